@@ -1,4 +1,4 @@
-//! Saves a cluster to a file and restores it: `raftq cluster backup`, `verify`, `restore`.
+//! Tests of `raftq cluster backup`, `verify` and `restore`.
 
 use std::{
     fs,
@@ -47,7 +47,7 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
         assert_eq!(restored_totals[total], totals[total], "{total}");
     }
 
-    // Workers and followers of events of the old cluster get an error that says so.
+    // Workers and event subscribers of the old cluster receive errors for their leases and positions.
     world.lease_refused(held.item("touch", json!({})), "not_claimed");
     world.call(Call::get("/v1/drain").header("raftq-min-index", token.clone())).refused(410, "gone");
     let (_, index) = token.rsplit_once('.').expect("CLUSTER.N");
@@ -57,7 +57,7 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
         assert!(gone.body["error"]["details"]["oldest"].is_string(), "{}", gone.text);
     }
 
-    // No job runs until the operator resumes the queues. Then all of them do.
+    // No job runs until the operator resumes the queues.
     assert!(world.claim_with(json!({"queues": ["held"]})).is_empty(), "all queues are paused");
     succeeds(&new, &["resume", "--all"]);
     let again =
@@ -159,7 +159,7 @@ fn node_killed_while_it_restores_is_pristine_or_done() {
     let file = old.directory().join("queue.raftq");
     succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
     old.kill_all();
-    // The stages of a restore: the file has arrived, the rows are being copied, the new state is in force.
+    // The stages of a restore are: the file is received, the rows are being copied, and the new state is active.
     let received =
         |node: &Node| fs::read_dir(node.data_dir().join("snapshot")).is_ok_and(|mut files| files.next().is_some());
     let copied = |node: &Node| node.data_dir().join("state/00000002").exists();
@@ -238,7 +238,7 @@ fn backup_counts_once_it_is_whole_and_copied() {
     assert_eq!(told(), confirmed, "a restart does not forget it");
 }
 
-/// Submits jobs of many kinds, whose visible state does not change by itself.
+/// Submits jobs in many different states that remain stable.
 fn history(world: &World) -> Vec<u64> {
     let done = world.submit(&json!({"shell": "echo out; echo err >&2; echo ::raftq log a line of it", "name": "done"}));
     world.wait_status(done, "success");
@@ -258,7 +258,7 @@ fn history(world: &World) -> Vec<u64> {
     vec![done, archived, failed, buried, canceled, delayed, waiting, blocked]
 }
 
-/// Everything that the API shows of a job, except why and until when it waits: that depends on other jobs.
+/// Returns everything that the API shows for a job, except `held_by` and `ready_at`, which depend on other jobs.
 fn seen(world: &World, id: u64) -> Value {
     let mut job = world.job(id);
     job.as_object_mut().expect("a job").retain(|field, _| field != "held_by" && field != "ready_at");
@@ -285,12 +285,12 @@ fn under_load<T>(cluster: &Cluster, mut act: impl FnMut() -> T) -> T {
     })
 }
 
-/// The output of `cluster verify` for an undamaged file.
+/// Returns the output of `cluster verify` for an intact file.
 fn verified(cluster: &Cluster, file: &Path) -> Value {
     answer(&succeeds(cluster, &["--json", "cluster", "verify", text(file)]))
 }
 
-/// Both commands refuse the file without changing anything: a node that was sent one is as pristine as before.
+/// Checks that `verify` and `restore` reject corrupt files, and that the nodes remain uninitialized.
 fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
     let whole = fs::read(file).expect("readable");
     let mut flipped = whole.clone();
@@ -303,7 +303,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
             assert_eq!(refused.status.code(), Some(1), "{command} {name}");
             assert_says(&refused, &[name, "damaged"]);
         }
-        // The API refuses it too, for clients that have not verified the file.
+        // The API also rejects the file, because other clients may not verify it first.
         let call = Call::post("/v1/cluster/restore", &json!({})).raw(bytes);
         let call = call.replacing("content-type", "application/octet-stream");
         cluster.client().call(call).refused(400, "invalid");
@@ -313,7 +313,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
     }
 }
 
-/// Three nodes without a cluster.
+/// Starts three uninitialized nodes.
 fn pristine() -> Cluster {
     let cluster = Cluster::builder().lay_out();
     for node in &cluster.nodes {

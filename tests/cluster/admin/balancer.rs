@@ -1,13 +1,14 @@
-//! Clients that reach one node only, as through a load balancer, and nodes whose addresses for clients nobody reaches.
+//! Tests with clients that can reach only one node, as through a load balancer, and cannot reach the advertised
+//! addresses.
 
 use std::fs;
 
 use crate::harness::{Cluster, Node, Process, SETTLE};
 
-/// Nobody listens there. It stands for the inner network of the nodes.
+/// An address without listeners, which simulates the nodes' private network.
 const INNER_HOST: &str = "127.0.0.254";
 
-/// A cluster whose nodes tell clients addresses that lead nowhere.
+/// Starts a cluster whose nodes advertise unreachable client addresses.
 fn behind_a_balancer() -> Cluster {
     let cluster = Cluster::builder().lay_out();
     let inner = |node: &Node| format!("{INNER_HOST}:{}", node.api.rsplit(':').next().expect("a port"));

@@ -1,5 +1,5 @@
-//! Members that know each other by names, as containers do. When these start again, each may get the address of another
-//! one, and name servers tell of it late.
+//! Tests with members that use hostnames, as containers do. After a restart, a container can have another member's
+//! address while DNS still returns stale records.
 
 use std::{fmt::Write, fs, net::Ipv4Addr, time::Duration};
 
@@ -10,14 +10,15 @@ use crate::{
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
-/// Three addresses at which no other test listens. The first one is that of the cluster.
+/// Returns three addresses that no other test uses. The first is the cluster's own address.
 fn machines(cluster: &Cluster) -> [Ipv4Addr; 3] {
     let (host, _) = cluster.nodes[0].api.split_once(':').expect("host and port");
     let [_, own, middle, low] = host.parse::<Ipv4Addr>().expect("an address").octets();
     [own, own ^ 0x40, own ^ 0xc0].map(|own| Ipv4Addr::new(127, own, middle, low))
 }
 
-/// A cluster whose nodes have the same ports, each on a machine of its own. `None` if names can't be made to lead there.
+/// Prepares a cluster whose nodes use the same ports on separate addresses. Returns `None` if name resolution cannot be
+/// overridden.
 fn named() -> Option<(Cluster, [Ipv4Addr; 3])> {
     let mut cluster = Cluster::builder().lay_out();
     let machines = machines(&cluster);
@@ -35,7 +36,7 @@ fn named() -> Option<(Cluster, [Ipv4Addr; 3])> {
     Some((cluster, machines))
 }
 
-/// Gives each node the address of this machine. They must be down.
+/// Assigns each node its address from `machines`. The nodes must be stopped.
 fn move_to(cluster: &mut Cluster, machines: [Ipv4Addr; 3]) -> Option<()> {
     let at = |address: &str, machine: Ipv4Addr| format!("{machine}:{}", address.rsplit(':').next().expect("a port"));
     let (api, peer) = (cluster.nodes[0].api.clone(), cluster.nodes[0].peer.clone());
@@ -60,7 +61,7 @@ fn members_that_have_exchanged_their_addresses_find_each_other_once_names_tell_i
     let new = [old[1], old[2], old[0]];
     move_to(&mut cluster, new).expect("it worked before");
     for (own, node) in cluster.nodes.iter().enumerate() {
-        // A container knows its own address at once.
+        // A container resolves its own name correctly from the start.
         let known = NAMES.into_iter().enumerate().map(|(at, name)| (name, if at == own { new[at] } else { old[at] }));
         node.knows_hosts(known);
     }
@@ -78,7 +79,7 @@ fn members_that_have_exchanged_their_addresses_find_each_other_once_names_tell_i
     agree(&cluster, SETTLE);
 }
 
-/// Installers write such a line into /etc/hosts for the machine's own name.
+/// Installers commonly map the machine's hostname to a loopback address in /etc/hosts.
 #[test]
 fn node_whose_name_means_its_own_machine_only_says_what_to_correct() {
     let Some((cluster, machines)) = named() else { return };

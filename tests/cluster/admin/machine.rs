@@ -1,5 +1,4 @@
-//! Nodes and the machine that they run on: logs that can't be written, the permissions of files, and how many may be
-//! open.
+//! Tests of a node's operating system environment: unwritable logs, file permissions and open file limits.
 
 use std::{
     fs::{self, File, Permissions},
@@ -25,7 +24,7 @@ use crate::{
     harness::{Call, Cluster, Node, Process, SETTLE, World, eventually},
 };
 
-/// One node's log is on a full disk. The others write to a pipe whose reader leaves after the first line.
+/// One node logs to a full disk. The other nodes log to pipes whose readers close after the first few bytes.
 #[test]
 fn nodes_whose_log_cannot_be_written_lead_and_run_commands() {
     let cluster = Cluster::builder().lay_out();
@@ -95,7 +94,7 @@ fn data_is_for_the_nodes_own_user_and_what_commands_write_is_as_ever() {
     assert_eq!(open_to_others(&node.data_dir()), Vec::<PathBuf>::new(), "as an older version left it");
 }
 
-/// A cluster whose nodes may have few files and connections open.
+/// Starts a cluster with a low limit on open files.
 fn with_few_files() -> Cluster {
     let cluster = Cluster::builder().lay_out();
     cluster.nodes.iter().for_each(|node| node.runs_after("ulimit -n 256"));
@@ -104,10 +103,10 @@ fn with_few_files() -> Cluster {
     cluster
 }
 
-/// Broken clients leave them behind. A node that can't open the next file of its log ends.
+/// Faulty clients leak idle connections, and a node exits if it cannot open its next log file.
 #[test]
 fn idle_connections_leave_a_node_its_files() {
-    /// More than a port holds.
+    /// More connections than a listener accepts.
     const IDLE: usize = 150;
     let cluster = with_few_files();
     let ports = cluster.nodes.iter().flat_map(|node| [&node.api, &node.peer]);
@@ -121,10 +120,11 @@ fn idle_connections_leave_a_node_its_files() {
     drop(idle);
 }
 
-/// Each takes a connection to the leader. With too many of them, the node could not open its own files any more.
+/// Each forwarded request needs a connection to the leader. Without a limit, the node would run out of file
+/// descriptors.
 #[test]
 fn node_with_few_files_forwards_only_so_many_requests_at_once() {
-    /// Of 256 files, an eighth is for such connections.
+    /// One eighth of the 256 file descriptors is available for forwarding.
     const FORWARDED_MAX: usize = 32;
     let cluster = with_few_files();
     let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
@@ -143,7 +143,7 @@ fn node_with_few_files_forwards_only_so_many_requests_at_once() {
         assert!(refused.text.contains(&format!("ask {}", leader.api)), "{}", refused.text);
         refused.refused(429, "busy");
         ask(Call::get("/v1/stats")).ok();
-        // A job for each ends the claims.
+        // Submit one job per claim, so that every claim completes.
         let jobs = vec![json!({"queue": "none", "kind": "task"}); FORWARDED_MAX];
         cluster.client_of(leader).post("/v1/jobs", &json!({"jobs": jobs})).ok();
         claims.into_iter().for_each(|claim| drop(claim.join().expect("it is answered").ok()));
@@ -152,7 +152,7 @@ fn node_with_few_files_forwards_only_so_many_requests_at_once() {
 }
 
 fn open_to_others(path: &Path) -> Vec<PathBuf> {
-    // Files that disappear during the check don't matter.
+    // Ignore files that are deleted during the check.
     let Ok(metadata) = fs::metadata(path) else { return Vec::new() };
     let below = fs::read_dir(path).into_iter().flatten().flatten().flat_map(|entry| open_to_others(&entry.path()));
     let own = (metadata.permissions().mode() & 0o077 != 0).then(|| path.to_owned());

@@ -1,4 +1,4 @@
-//! Operators form a cluster, change its members, read its status and stop it.
+//! Tests of bootstrapping, membership changes, cluster status and shutdown.
 
 use std::{fs, path::Path, thread, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// The result of `raftq cluster status` for a list of nodes, given in this order.
+/// Runs `raftq cluster status` against `nodes` in the given order. Returns the exit code, the JSON and standard error.
 fn status_of(nodes: &[&Node]) -> (Option<i32>, Value, String) {
     let servers: Vec<&str> = nodes.iter().map(|node| node.api.as_str()).collect();
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_raftq"))
@@ -35,7 +35,7 @@ fn run_without_timeout(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, S
     (code, fs::read_to_string(cluster.directory().join("command.log")).expect("readable"))
 }
 
-/// A cluster of one founder and two nodes that were added later.
+/// Starts a cluster with one initial member, then adds two voters.
 fn grown() -> Cluster {
     let mut cluster = Cluster::of_one();
     for id in [2, 3] {
@@ -50,7 +50,7 @@ fn grown() -> Cluster {
 
 #[test]
 fn node_without_a_file_is_a_queue_that_grows() {
-    // Its nodes are never started: it has free addresses, a directory, and clients that know where to ask.
+    // These nodes are never started. The cluster only provides free addresses, a directory and configured clients.
     let cluster = Cluster::builder().nodes(2).lay_out();
     let home = cluster.directory().join("home");
     let start = |name: &str, node: &Node, more: &[&str]| {
@@ -74,7 +74,7 @@ fn node_without_a_file_is_a_queue_that_grows() {
     assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
 }
 
-/// Only the queue itself was deleted from the data directory.
+/// The log and the state were deleted from the data directory, but other files remain.
 #[test]
 fn new_cluster_shows_no_charts_and_no_backup_of_the_one_before() {
     let cluster = Cluster::builder().nodes(1).lay_out();
@@ -95,7 +95,7 @@ fn new_cluster_shows_no_charts_and_no_backup_of_the_one_before() {
     assert!(!metrics.contains("raftq_last_backup_seconds 1"), "{metrics}");
 }
 
-/// Nobody else can run them meanwhile. That changes once another node votes.
+/// No other node could rerun the commands during the stall. That changes when a second voter joins.
 #[test]
 fn commands_of_a_node_that_is_alone_outlive_its_stalls() {
     let mut cluster = Cluster::of_one();
@@ -157,7 +157,7 @@ fn worker_goes_on_when_every_node_is_replaced_within_seconds() {
             let order = ["cluster", "replace", &old, &id, "--api", &new.api, "--peer", &new.peer];
             (Process::said(&cluster, &order).0 == Some(0)).then_some(())
         });
-        // The worker asks for the members each second, and tells its commands.
+        // The worker refreshes the member list every second and passes the list to its commands.
         let knows = format!("[[ $RAFTQ_SERVER = *{}* ]]", new.api);
         let ask = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--shell", &knows];
         eventually("the worker knows it", SOON, || (Process::said(&cluster, &ask).0 == Some(0)).then_some(()));
@@ -174,7 +174,7 @@ fn lone_founder_whose_disk_was_replaced_forms_no_second_cluster() {
     founder.kill();
     founder.wipe();
     founder.start();
-    // The disk may only not be mounted yet, so whatever starts the node should try again.
+    // The disk might just be unmounted, so the exit code lets the service manager retry.
     assert_eq!(founder.wait_exit(SOON).code(), Some(1), "{}", founder.log());
     let log = founder.log();
     let (_, told) = log.rsplit_once("look for node 1 with disk ").expect("the log names the missing node");
@@ -182,7 +182,7 @@ fn lone_founder_whose_disk_was_replaced_forms_no_second_cluster() {
     assert!(log.contains(id.as_str().expect("an id")), "it does not name the cluster");
     World::new(&cluster, "q").submit(&json!({"body": "on"}));
 
-    // A node that was not a founder gets the same message, and gets it from a member without a leader.
+    // A node that joined later gets the same error, even from a member that has no leader.
     let late = cluster.node(3);
     late.kill();
     late.wipe();
@@ -260,7 +260,7 @@ fn status_says_who_leads_a_majority_and_who_is_missing_why() {
     cluster.wires.mend();
     cluster.settle();
 
-    // The first server in the list is a node without a cluster, and another one is down.
+    // The first server in the list is uninitialized, and the second is down.
     cluster.enlist(9).start();
     let down = cluster.followers().iter().map(|node| node.id).find(|id| *id != 9).expect("there are two");
     cluster.node(down).kill();
@@ -321,7 +321,7 @@ fn members_that_answer_are_compared_and_the_missing_one_is_named() {
 fn follower_that_lacks_what_the_leader_has_is_not_ready() {
     let Some(cluster) = Cluster::failing() else { return };
     let late = cluster.followers()[0];
-    // The follower acknowledges no entry, so the leader keeps resending the first 64 and never sends the rest.
+    // The follower acknowledges no entries, so the leader keeps resending the first 64 and never sends the rest.
     late.fail(Fault::HungDisk);
     let leader = cluster.client_of(cluster.leader());
     (0..80).for_each(|_| drop(leader.post("/v1/jobs", &json!({"body": "on"})).ok()));
@@ -349,7 +349,8 @@ fn removed_leader_lets_its_jobs_end() {
 
 #[test]
 fn unfinished_change_of_voters_ends_by_itself() {
-    // The leader dies right after a change of members has begun. The next leader finishes whatever is in the log.
+    // The leader crashes just after a membership change starts. The next leader completes any change that is in the
+    // log.
     let cluster = Cluster::start();
     let leader = cluster.leader().id;
     let gone = cluster.followers()[0].id;

@@ -1,4 +1,4 @@
-//! Nodes and workers tell the service manager how far they are. The tests listen in its place.
+//! Tests of the status notifications that nodes and workers send to systemd. The tests provide the notification socket.
 
 use std::{fs, net::TcpStream, os::unix::net::UnixDatagram, path::Path, time::Duration};
 
@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::harness::{Cluster, Node, Process, SETTLE, World, eventually};
 
-/// A socket such as systemd gives to a service with `Type=notify`.
+/// A notification socket like the one that systemd passes to a `Type=notify` service.
 struct Manager {
     socket: UnixDatagram,
     path: String,
@@ -28,7 +28,7 @@ impl Manager {
         Process::start_with(cluster, "service", &[("NOTIFY_SOCKET", &self.path)], arguments)
     }
 
-    /// Returns everything that is said up to a line that begins in one of these ways.
+    /// Returns all received lines, up to the message with a line that starts with one of `beginnings`.
     fn hear(&self, beginnings: &[&str]) -> Vec<String> {
         let (mut lines, mut buffer) = (Vec::new(), [0; 4096]);
         loop {
@@ -43,7 +43,7 @@ impl Manager {
     }
 }
 
-/// With `Type=notify` the unit of the first of three nodes would otherwise never be started.
+/// Otherwise, the `Type=notify` unit of the first of three nodes would never finish starting.
 #[test]
 fn node_is_ready_before_there_is_a_leader() {
     let cluster = Cluster::builder().lay_out();
@@ -56,7 +56,7 @@ fn node_is_ready_before_there_is_a_leader() {
 
     cluster.nodes[1..].iter().for_each(Node::start);
     manager.hear(&["STATUS=leads", "STATUS=follows"]);
-    // As `systemctl reload` does it. There is nothing to read again, and the node goes on.
+    // `systemctl reload` sends this signal. The configuration is unchanged, and the node keeps running.
     node.hang_up();
     assert_eq!(node.end_with(Signal::SIGTERM, Duration::from_secs(30)), Some(0));
     manager.hear(&["STOPPING=1"]);
@@ -74,7 +74,7 @@ fn worker_says_when_it_takes_jobs_and_when_no_node_answers() {
     let log = format!("/v1/jobs/{}/log", world.submit(&json!({"queue": "etl", "shell": line})));
     eventually("the worker has told of it", SETTLE, || world.get(&log).ok()["log"][0].is_object().then_some(()));
     cluster.kill_all();
-    // The worker gives up a report sooner than a claim.
+    // A report times out sooner than a claim, so let the job finish.
     fs::write(end, "").expect("writable");
     manager.hear(&["STATUS=cannot reach"]);
     cluster.heal();
@@ -83,7 +83,7 @@ fn worker_says_when_it_takes_jobs_and_when_no_node_answers() {
     manager.hear(&["STOPPING=1"]);
 }
 
-/// `script` gives the node a terminal, as a person has it.
+/// `script` runs the node in a terminal, as in interactive use.
 #[test]
 fn hangup_reads_the_configuration_again_unless_the_terminal_is_closed() {
     let cluster = Cluster::builder().nodes(1).lay_out();

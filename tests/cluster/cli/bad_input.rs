@@ -1,4 +1,4 @@
-//! Every mistake leads to one clear sentence that says what to do, to the right status or exit code, and to no change.
+//! Tests that invalid input produces an actionable error and the correct status or exit code, and changes nothing.
 
 use std::{
     fs,
@@ -109,7 +109,7 @@ fn data_directory_of_another_cluster_is_refused_and_changes_nothing() {
     let directory = mine.display().to_string();
     assert_says(&first.log(), &[&directory, own, theirs, &cluster.node(2).peer, "[[member]]", "cluster replace"]);
     assert_eq!(world.status(id), "queued", "the others go on");
-    // Nothing was changed: each directory still works in its own cluster.
+    // Both directories are unmodified, so each still works in its own cluster.
     fs::rename(&mine, other.node(1).data_dir()).expect("moved back");
     fs::rename(&aside, &mine).expect("moved back");
     cluster.heal();
@@ -122,7 +122,7 @@ fn data_directory_of_another_cluster_is_refused_and_changes_nothing() {
 fn one_foreign_node_stops_no_node_and_is_told_by_those_without_a_leader() {
     let (cluster, other) = (Cluster::start(), Cluster::of_one());
     let (first, second, third) = (cluster.node(1), cluster.node(2), cluster.node(3));
-    // A node of another cluster answers at the address of a member that is down. Another member is down too.
+    // A node of another cluster responds at the address of a stopped member. A second member is also down.
     cluster.kill_all();
     other.kill_all();
     first.start();
@@ -135,7 +135,7 @@ fn one_foreign_node_stops_no_node_and_is_told_by_those_without_a_leader() {
     let told = raftq(&["cluster", "status", "--server", &first.api]);
     assert_eq!(told.status.code(), Some(3), "{}", said(&told));
     assert_says(&said(&told), &[&third.peer, "belongs to cluster", "data_dir"]);
-    // With a leader the foreign node does not matter, and it has stopped no member.
+    // The foreign node has not stopped any member, and is harmless once there is a leader.
     second.start();
     cluster.wait_ready(second);
     cluster.wait_ready(first);
@@ -287,13 +287,13 @@ fn errors_are_json_where_json_is_asked_for() {
     assert!(said(&text).starts_with("raftq: "), "{}", said(&text));
 }
 
-/// The lines that were written to standard error.
+/// Parses each line of standard error as JSON.
 fn json_lines(output: &Output) -> Vec<Value> {
     let lines = output.stderr.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     lines.map(|line| serde_json::from_slice(line).unwrap_or_else(|_| panic!("no JSON: {}", said(output)))).collect()
 }
 
-/// Changes node 1's configuration, and checks that the node names the mistake and leaves no data.
+/// Modifies node 1's configuration, and checks that the node reports the error and creates no data.
 #[track_caller]
 fn refuses_to_start(spoil: impl Fn(&Node), says: &[&str]) {
     let cluster = Cluster::builder().lay_out();
@@ -305,7 +305,7 @@ fn refuses_to_start(spoil: impl Fn(&Node), says: &[&str]) {
     assert!(!node.data_dir().exists(), "a refused configuration left data behind");
 }
 
-/// A file without which the store can't be opened.
+/// Returns a file that is required to open the store.
 fn vital_file(data_dir: &Path, store: &str) -> PathBuf {
     match store {
         "log" => log_file(&data_dir.join(store)),
@@ -313,12 +313,12 @@ fn vital_file(data_dir: &Path, store: &str) -> PathBuf {
     }
 }
 
-/// The log's first file. A new node has no other.
+/// Returns the first log file, which is the only log file of a new node.
 fn log_file(log: &Path) -> PathBuf {
     log.join("00000001.log")
 }
 
-/// RocksDB finds its other files through this one. It lies somewhere below the store's directory.
+/// Searches the store's directory recursively for the MANIFEST, which lists RocksDB's other files.
 fn manifest(below: &Path) -> PathBuf {
     let entries = fs::read_dir(below).expect("the store is there").map(|entry| entry.expect("readable").path());
     let mut paths: Vec<PathBuf> = entries.collect();
@@ -331,11 +331,11 @@ fn manifest(below: &Path) -> PathBuf {
     }
 }
 
-/// Changes the number of a store's format, as another version would have written it. Returns the old number.
+/// Changes a store's format version to simulate another release. Returns the previous version.
 type ChangeFormat = fn(&Path, &dyn Fn(u8) -> u8) -> u8;
 
 fn change_log_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
-    /// The number follows the word that every write begins with.
+    /// The offset of the version, which follows the marker at the start of every write.
     const AT: usize = 4;
     let mut bytes = fs::read(log_file(path)).expect("readable");
     let was = bytes[AT];
@@ -346,7 +346,7 @@ fn change_log_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
 
 fn change_state_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
     const KEY: &[u8] = b"identity";
-    /// The number follows the byte for the record's encoding. Small numbers take one byte.
+    /// The offset of the version, which follows the record's encoding byte. A small version occupies one byte.
     const AT: usize = 1;
     let options = rocksdb::Options::default();
     let families = rocksdb::DB::list_cf(&options, path).expect("the store is there");
@@ -376,7 +376,7 @@ fn unused_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("an address").port()
 }
 
-/// Runs the command line without a cluster.
+/// Runs the CLI without a configured server.
 fn raftq(arguments: &[&str]) -> Output {
     command(arguments).env_remove("RAFTQ_SERVER").output().expect("the binary can be started")
 }

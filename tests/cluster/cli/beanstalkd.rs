@@ -1,5 +1,4 @@
-//! `raftq beanstalkd`, as clients of beanstalkd see it: bytes over a socket, to the program with a cluster inside or
-//! beside a real one.
+//! Protocol-level tests of `raftq beanstalkd`, with an embedded cluster and with an external cluster.
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +21,7 @@ use crate::{
     security::tokens::{administrator_by, make},
 };
 
-/// The program in the place of beanstalkd, with a cluster of its own. It is ended when it goes out of scope.
+/// A `raftq beanstalkd` process with an embedded cluster. The process is killed on drop.
 struct Server {
     process: Child,
     socket: PathBuf,
@@ -66,7 +65,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The process may have ended by itself. It still has to be reaped.
+        // The process may have exited already, but must still be reaped.
         let _ = self.process.kill();
         self.process.wait().expect("a child can be waited for");
     }
@@ -75,7 +74,7 @@ impl Drop for Server {
 struct Client(BufReader<UnixStream>);
 
 impl Client {
-    /// Connects as soon as the program listens.
+    /// Connects as soon as the server is listening.
     fn connect(socket: &Path) -> Self {
         let stream = eventually("the program listens", SETTLE, || UnixStream::connect(socket).ok());
         stream.set_read_timeout(Some(SETTLE)).expect("a time limit can be set");
@@ -86,7 +85,7 @@ impl Client {
         self.0.get_mut().write_all(text).expect("the program reads");
     }
 
-    /// One answer with its body, or `None` if the program has closed the connection.
+    /// Reads one response with its body. Returns `None` if the server closed the connection.
     fn receive(&mut self) -> Option<Vec<u8>> {
         let mut answer = Vec::new();
         if self.0.read_until(b'\n', &mut answer).ok()? == 0 {
@@ -109,7 +108,7 @@ impl Client {
         String::from_utf8(answer).expect("text").trim_end_matches("\r\n").to_owned()
     }
 
-    /// A line of the statistics that `text` asks for.
+    /// Sends the statistics command `text`, and returns the value of `key`.
     fn number(&mut self, text: &str, key: &str) -> u64 {
         let statistics = self.ask(text);
         let line = statistics.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
@@ -117,7 +116,7 @@ impl Client {
     }
 }
 
-/// Every command with its answers, in the order in which beanstalkd tests for them.
+/// Commands and their expected responses, in the order in which beanstalkd checks for them.
 const DIALOGUE: &[(&str, &str)] = &[
     ("nonsense", "UNKNOWN_COMMAND"),
     ("put 1 0 60", "BAD_FORMAT"),
@@ -194,7 +193,7 @@ fn commands_that_are_sent_ahead_are_answered_in_order() {
     assert_eq!(answers, "USING a\r\nINSERTED 1\r\nUSING a\r\n");
 }
 
-/// A listing has a thousand jobs on a page, in the order of their ids.
+/// The job list is ordered by ID and has 1,000 jobs per page, so the earliest job is on the second page.
 #[test]
 fn first_of_many_delayed_and_buried_jobs_is_the_one_that_beanstalkd_takes() {
     let server = Server::start();
@@ -270,7 +269,7 @@ fn waiting_client_that_leaves_takes_no_job() {
     assert_eq!(client.number("stats-job 1", "reserves"), 1);
 }
 
-/// The cluster remembers the keys of the newest calls only. A client that waits must not depend on its own.
+/// The cluster retains only recent idempotency keys. A waiting client must still be served after its key is evicted.
 #[test]
 fn client_that_waits_for_long_is_served() {
     let server = Server::start();
@@ -305,8 +304,8 @@ fn jobs_outlive_the_process_and_a_signal_refuses_new_ones() {
     assert_eq!(client.ask("delete 1"), "DELETED");
 }
 
-/// Producers and workers go on while the leader is killed. Each acknowledged job is worked on at least once, and none
-/// is left.
+/// Producers and workers keep running while the leader is killed. Every acknowledged job is processed at least once,
+/// and no job remains.
 #[test]
 fn jobs_survive_the_death_of_the_leader_under_load() {
     const JOBS: usize = 400;
@@ -338,7 +337,7 @@ fn jobs_survive_the_death_of_the_leader_under_load() {
     assert!(lost.is_empty() && acknowledged.len() >= JOBS, "{} acknowledged, lost: {lost:?}", acknowledged.len());
 }
 
-/// Clients have no tokens of their own: what they may do is what the program's token may.
+/// beanstalkd clients have no tokens, so they get the permissions of the server's token.
 #[test]
 fn token_of_the_program_counts_for_its_clients() {
     let cluster = Cluster::of_one();
@@ -369,7 +368,7 @@ fn token_of_the_program_counts_for_its_clients() {
     assert_eq!(client.ask("reserve"), "INTERNAL_ERROR");
 }
 
-/// Puts jobs until there are enough. Returns the acknowledged ones.
+/// Puts jobs until the shared counter reaches `enough`. Returns the acknowledged IDs.
 fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
     let (mut client, mut ids) = (Client::connect(socket), Vec::new());
     while put.fetch_add(1, Ordering::Relaxed) < enough {
@@ -379,7 +378,7 @@ fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
     ids
 }
 
-/// Works on jobs until there are none left. Returns those that it was given.
+/// Reserves and deletes jobs until `stop` is set. Returns the reserved IDs.
 fn work(socket: &Path, stop: &AtomicBool) -> Vec<u64> {
     let (mut client, mut ids) = (Client::connect(socket), Vec::new());
     while !stop.load(Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! `raftq bench` as a user runs it. The numbers are small, because only its counting is tested.
+//! Tests of `raftq bench`. The loads are small, because the tests check counts and not performance.
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ fn bench_of_a_total_ends_with_it_and_keeps_the_jobs() {
     let cluster = Cluster::of_one();
     let report = bench(&cluster, &["submit", "--total", "60", "--batch", "10", "--in-flight", "2", "--keep"]);
     assert_eq!(report["runs"][0]["missing"], json!(0), "{report}");
-    // Requests that are under way when the total is reached are counted too.
+    // Requests that are in flight when the total is reached are also counted.
     let acknowledged = report["runs"][0]["acknowledged"].as_u64().expect("a number");
     assert!((60..80).contains(&acknowledged), "{report}");
     assert_eq!(live_jobs(&cluster), json!(acknowledged));
@@ -110,7 +110,7 @@ fn bench_of_commands_that_is_interrupted_puts_the_pools_size_back() {
     }
 }
 
-/// The benchmark may start right after a node, which learns of the leader a moment later.
+/// The benchmark can start right after a node, before the node knows the leader.
 #[test]
 fn bench_waits_for_a_leader() {
     let cluster = Cluster::builder().nodes(1).lay_out();

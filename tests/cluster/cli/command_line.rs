@@ -1,4 +1,4 @@
-//! What the command line says to people who wait for jobs, look at them, or mistype a name.
+//! Tests of the CLI's messages for waiting, inspecting jobs and mistyped names.
 
 use std::{
     process::{Command, Stdio},
@@ -15,7 +15,7 @@ use crate::{
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// How a command ended.
+/// The exit code and output of a command.
 struct Ran {
     exit: Option<i32>,
     out: String,
@@ -34,7 +34,7 @@ fn raftq(cluster: &Cluster, arguments: &[&str]) -> Ran {
     Ran { exit: output.status.code(), out: text(output.stdout), said: text(output.stderr) }
 }
 
-/// A cluster of one node, which is enough for what a command says.
+/// Starts a single-node cluster, which is sufficient for testing messages.
 fn small() -> Cluster {
     Cluster::of_one()
 }
@@ -57,7 +57,7 @@ fn interrupted_wait_says_that_the_job_goes_on() {
         let running = eventually("the command runs", SOON, || world.client.list("status=running").pop());
         let id = running["id"].as_u64().expect("an id");
         waiting.await_handler(Signal::SIGINT);
-        // Without an exit code: a shell sees that the signal ended it, reports 130, and stops its script.
+        // The process must die from the signal instead of exiting, so that a shell reports 130 and aborts its script.
         assert_eq!(waiting.end_with(Signal::SIGINT, SOON), None);
         let said = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("a log");
         assert!(
@@ -104,7 +104,7 @@ fn wait_takes_the_live_jobs_of_a_selection() {
     submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
     let ids = [(); 2].map(|()| submit(&["-g", "night", "-q", "later", "--", "true"]));
     submit(&["-g", "day", "--sleep", "600"]);
-    // The jobs must not end before they are selected.
+    // The jobs must not finish before they are selected.
     let waiting = Process::start(&cluster, "waiting", &["wait", "-g", "night"]);
     waiting.await_handler(Signal::SIGINT);
     assert_eq!(raftq(&cluster, &["worker", "-q", "later", "--exit-when-idle"]).exit, Some(0));
@@ -118,7 +118,7 @@ fn wait_takes_the_live_jobs_of_a_selection() {
     );
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
     assert_eq!((named.exit, named.out.lines().count()), (Some(1), 1), "{}{}", named.out, named.said);
-    // A job that failed before counts as well: the exit code must not depend on how soon somebody waits.
+    // Jobs that have already failed are included, so that the exit code does not depend on when the wait starts.
     let failed = raftq(&cluster, &["wait", "-g", "evening"]);
     assert_eq!((failed.exit, &*failed.out), (Some(1), "1\terror\t1\n"), "{}", failed.said);
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
@@ -205,7 +205,7 @@ fn kick_names_what_it_passes_over() {
 #[test]
 fn names_that_nobody_has_used_are_remarked_on() {
     let cluster = small();
-    // Older rules know no jobs that wait for a group.
+    // Older feature levels do not support dependencies on groups.
     await_newest_level(&cluster);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit", "--sleep", "600"], arguments].concat());
     assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no active job");

@@ -1,4 +1,4 @@
-//! What the command line gives to a terminal or a script: exit codes, output that is followed, output that is not read.
+//! Tests of the CLI in terminals and scripts: exit codes, followed output and closed pipes.
 
 use std::{
     path::Path,
@@ -16,7 +16,7 @@ pub struct Said {
     pub stderr: String,
 }
 
-/// Runs a line in bash. The exit code is that of raftq, the line's first command, even if a pipe follows.
+/// Runs `line` in bash. If the line ends with a pipeline, the exit code comes from the pipeline's first command.
 pub fn typed(cluster: &Cluster, line: &str) -> Said {
     let binary = Path::new(env!("CARGO_BIN_EXE_raftq")).parent().expect("the binary lies in a directory");
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").expect("PATH is set"));
@@ -55,7 +55,7 @@ fn waiting_ends_as_the_command_ended() {
     }
 }
 
-/// `script` gives the command a terminal, as a person has it.
+/// `script` runs the command in a terminal, as in interactive use.
 #[test]
 fn empty_listing_tells_people_of_archived_jobs() {
     let cluster = Cluster::of_one();
@@ -120,7 +120,7 @@ fn shell_completes_the_ids_and_names_that_the_cluster_has() {
     assert!(completed("raftq stat").contains("status"));
 }
 
-/// The exit code when neither standard output nor standard error is read.
+/// Returns the exit code of a command whose standard output and standard error have no reader.
 fn unread(cluster: &Cluster, arguments: &str) -> Option<i32> {
     // The first write to a pipe without a reader fails.
     let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -169,7 +169,7 @@ fn output_that_nobody_reads_is_no_fault() {
     }
 }
 
-/// A command for many jobs is applied to all of them, even if its output is not read.
+/// A bulk command applies to all jobs, even if its output is closed early.
 #[test]
 fn closed_output_stops_nothing_half_way() {
     let cluster = Cluster::of_one();
@@ -210,14 +210,14 @@ fn check_commands(cluster: &Cluster, queue: &str) {
     }
 }
 
-/// Checks the position of each part between marks: the bytes before it and the omitted bytes must add up to it.
+/// Checks that each part between omission markers matches the written bytes at the offset that the markers imply.
 fn check_followed(what: &str, followed: &str, written: &[u8]) {
     let mut position = 0;
     let mut rest = followed;
     loop {
         let part = rest.find("... omitting ").map_or(rest, |at| &rest[..at]);
         let marked = part.len() < rest.len();
-        // The mark begins on a new line.
+        // The marker starts on a new line.
         let part = if marked { part.strip_suffix('\n').unwrap_or(part) } else { part };
         if written[position..].starts_with(part.as_bytes()) {
             position += part.len();
@@ -236,7 +236,7 @@ fn check_followed(what: &str, followed: &str, written: &[u8]) {
     assert!(written.len() > 32_000 || !followed.contains("omitting"), "{what}: so little is shown whole");
 }
 
-/// Compares a part with bytes that are no text, each of which is shown as a replacement character. Returns where it ends.
+/// Compares a part in which each invalid UTF-8 byte appears as a replacement character. Returns the part's end offset.
 fn after_unclear(what: &str, part: &str, written: &[u8], mut position: usize) -> usize {
     for char in part.chars() {
         let length = if char == char::REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() };

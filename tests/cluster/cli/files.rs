@@ -1,4 +1,4 @@
-//! Jobs from files, pipes and flags, as a user types the commands in a shell. Each line of the table is a case.
+//! Tests of submitting jobs from files, pipes and flags in a shell. Each table row is one case.
 
 use std::{fs, path::Path, process::Command};
 
@@ -9,9 +9,9 @@ use crate::harness::{Cluster, World};
 struct Typed {
     line: &'static str,
     code: i32,
-    /// How many jobs are submitted.
+    /// The expected number of submitted jobs.
     jobs: usize,
-    /// A part of the message on standard error.
+    /// An expected substring of standard error.
     says: &'static str,
 }
 
@@ -30,14 +30,14 @@ const TABLE: &[Typed] = &[
     typed("mkfifo fifo; cat two.jsonl > fifo & raftq submit --file fifo", 0, 2, ""),
     typed("raftq submit --file .", 2, 0, "is a directory"),
     typed("raftq submit --file /dev/null", 0, 0, "there are no jobs in /dev/null"),
-    // Specs in every form.
+    // All supported spec formats.
     typed("raftq submit --file spec.json", 0, 1, ""),
     typed("raftq submit --file list.json", 0, 2, ""),
     typed("raftq submit --file batch.json", 0, 2, ""),
     typed("raftq submit --file utf16.jsonl", 0, 1, ""),
     typed("sed 's/$/\\r/' two.jsonl | raftq submit --file -", 0, 2, ""),
     typed("printf '\\xef\\xbb\\xbf' | cat - two.jsonl | raftq submit --file -", 0, 2, ""),
-    // A file is checked before anything is submitted. For a stream the message says where to continue.
+    // A file is validated before anything is submitted. For a stream, the error shows where to resume.
     typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: there is a comma"),
     typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
     typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were submitted before this"),
@@ -58,12 +58,12 @@ const TABLE: &[Typed] = &[
     typed("HOME=$PWD raftq submit --file=~/two.jsonl", 0, 2, ""),
     typed("HOME=$PWD raftq submit -q hold --body @~/spec.json", 0, 1, ""),
     typed("HOME=$PWD raftq submit -q hold --cwd=~/ -- true && raftq list --json | grep -q '~'", 1, 1, ""),
-    // Texts that begin like a flag.
+    // Values that start like a flag.
     typed("raftq submit -q hold --shell '-x; true' --comment '- a list' --reason -", 0, 1, ""),
-    // Text that was meant for a shell.
+    // Arguments that were intended for a shell.
     typed("raftq submit -q hold -- 'ls -l'", 0, 1, "--shell 'ls -l'"),
     typed("raftq submit -q hold -- cd /tmp", 0, 1, "--cwd"),
-    // Without `--` one word with spaces is such a text, and others are a command.
+    // Without `--`, a single argument with spaces is a shell command. Other arguments are a program and its arguments.
     typed("raftq submit -q hold 'hostname && pwd'", 0, 1, ""),
     typed("raftq submit -q hold ls", 0, 1, ""),
     // Text that is not UTF-8.
@@ -94,7 +94,7 @@ fn lay_out(directory: &Path) {
     fs::write(directory.join("utf16.jsonl"), utf16).expect("written");
 }
 
-/// The exit code, and the text on standard error.
+/// Runs `line` in bash, and returns the exit code and standard error.
 fn run(cluster: &Cluster, directory: &Path, line: &str) -> (Option<i32>, String) {
     let binary = Path::new(env!("CARGO_BIN_EXE_raftq")).parent().expect("the binary lies in a directory");
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap_or_default());
@@ -144,11 +144,11 @@ fn jobs_say_where_they_were_submitted() {
     let line = "cd current && raftq submit --file jobs.json && raftq submit -q hold --unique-command -- ./work";
     assert_eq!(run(&cluster, directory.path(), line).0, Some(0));
     let args = |id: u64| world.job(id)["ops"][0]["args"].clone();
-    // The job keeps the link to the current release, not its target.
+    // The job stores the path of the symlink and not its target.
     let place = current.to_str().expect("text");
     assert_eq!(args(1), json!({"argv": ["./work"], "env": {"RAFTQ_SUBMIT_DIR": place}}));
     assert_eq!(args(2), json!({"argv": ["./work"], "cwd": place}));
-    // The unique key is made from the directory that the link points to.
+    // The unique key is derived from the symlink's target.
     let again = "cd release-1 && raftq submit -q hold --unique-command -- ./work";
     assert!(run(&cluster, directory.path(), again).1.contains("job 2 already has this unique key"));
 }

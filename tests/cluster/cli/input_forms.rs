@@ -1,4 +1,4 @@
-//! JSON, `--set` and numbers as people write them are understood as they were meant, and messages use the same words.
+//! Tests that JSON, `--set` and numbers are parsed as users intend, and that errors refer to the user's own input.
 
 use std::fs;
 

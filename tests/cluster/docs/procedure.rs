@@ -1,7 +1,7 @@
-//! Plays numbered steps of docs/security.md as an operator would, command by command.
+//! Runs the numbered steps of docs/security.md command by command, as an operator would.
 //!
-//! Each node is a machine with directories of its own. Addresses and paths of the page are replaced by those of the test.
-//! The harness does what the page asks of systemd, and there is only one user.
+//! Each node simulates a machine with separate directories. The test replaces the documented addresses and paths with
+//! its own. The harness takes the role of systemd, and everything runs as one user.
 
 use std::{
     fs::{self, OpenOptions},
@@ -23,7 +23,7 @@ pub const PAGE: &str = "docs/security.md";
 pub const NEW_CLUSTER: &str = "\n## A new secure cluster\n";
 pub const RUNNING_CLUSTER: &str = "\n## From a running cluster to a secure one\n";
 
-/// A numbered step: what it says, and its blocks of code with their languages.
+/// A numbered step, with its text and its code blocks as `(language, code)`.
 #[derive(Default)]
 pub struct Step {
     pub text: String,
@@ -31,7 +31,7 @@ pub struct Step {
 }
 
 impl Step {
-    /// The same step without one of its commands.
+    /// Returns a copy of this step without `command`.
     pub fn without(&self, command: &str) -> Self {
         let left = |(language, text): &(String, String)| {
             assert!(text.contains(command), "{text}");
@@ -41,7 +41,7 @@ impl Step {
     }
 }
 
-/// The steps below a heading of the page.
+/// Returns the steps in the section `heading`.
 pub fn steps(heading: &str) -> Vec<Step> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE)).expect("the page is there");
     let (_, below) = page.split_once(heading).expect("the heading is there");
@@ -62,20 +62,20 @@ pub fn steps(heading: &str) -> Vec<Step> {
     steps
 }
 
-/// The name of an address on loopback, in a form that only the C library takes for an address. To raftq it is a host that
-/// may be anywhere, so a cluster with such addresses counts as one that others reach.
+/// Returns a loopback address in a form that only the C library parses as an address. raftq treats that form as a
+/// hostname, and therefore considers the cluster reachable from other machines.
 pub fn as_name(address: &str) -> String {
     let (host, port) = address.split_once(':').expect("host and port");
     let host: std::net::Ipv4Addr = host.parse().expect("an address");
     format!("0x{:08x}:{port}", host.to_bits())
 }
 
-/// Whoever follows the page.
+/// A simulated operator who follows the documentation.
 pub struct Operator<'c> {
     cluster: &'c Cluster,
-    /// What the shell on the first machine keeps from one command to the next.
+    /// The shell commands that restore the first machine's session state before each command.
     shell: String,
-    /// The worker that systemd has started.
+    /// The worker that the simulated systemd has started.
     worker: Option<Process>,
 }
 
@@ -110,7 +110,7 @@ impl<'c> Operator<'c> {
         String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
     }
 
-    /// Changes the mode of a port on each machine.
+    /// Changes the TLS mode of a port on every machine.
     pub fn set(&self, port: &str, from: &str, to: &str) {
         for node in &self.cluster.nodes {
             change(node, &format!("{port} = \"{from}\""), &format!("{port} = \"{to}\""));
@@ -149,7 +149,7 @@ impl<'c> Operator<'c> {
         }
     }
 
-    /// Starts a worker as its unit does, with the variables of this file.
+    /// Starts a worker as its systemd unit does, with the variables in the file `defaults`.
     pub fn start_worker(&mut self, defaults: &Path) {
         let text = fs::read_to_string(defaults).expect("the page has written it");
         let variables: Vec<(&str, &str)> = text.lines().filter_map(|line| line.split_once('=')).collect();
@@ -159,7 +159,7 @@ impl<'c> Operator<'c> {
         self.worker = Some(Process::start_with(self.cluster, "worker", &variables, &arguments));
     }
 
-    /// What the page calls `/etc/raftq`.
+    /// Returns the directory that replaces `/etc/raftq`.
     pub fn etc(&self, node: &Node) -> PathBuf {
         self.cluster.directory().join(format!("etc{}", node.id))
     }
@@ -185,7 +185,7 @@ impl<'c> Operator<'c> {
     }
 }
 
-/// Writes a whole configuration, or adds a section to the one that is there.
+/// Writes a complete configuration, or appends a section to the existing configuration.
 pub fn configure(node: &Node, text: &str) {
     if text.starts_with("id = ") {
         return fs::write(node.config_path(), format!("{text}\n[raft]\nprofile = \"test\"\n")).expect("written");
@@ -194,7 +194,7 @@ pub fn configure(node: &Node, text: &str) {
     file.and_then(|mut file| write!(file, "\n{text}")).expect("written");
 }
 
-/// Makes the changes that a step only mentions.
+/// Applies the configuration changes that a step describes only in prose.
 fn change_settings(node: &Node, told: &str) {
     for port in ["peer_mode", "api_mode"] {
         if told.to_lowercase().contains(&format!("set `{port} = \"require\"`")) {

@@ -1,4 +1,4 @@
-//! The measuring scripts still run and count when they are started as a person would.
+//! Smoke tests for the benchmark scripts.
 
 use std::{
     fs::{self, File},
@@ -20,7 +20,7 @@ const ROUND: Duration = Duration::from_secs(90);
 /// How long the script may take to remove its network.
 const CLEAN_UP: Duration = Duration::from_secs(15);
 
-/// Needs root and network namespaces, and no other drill may run on this machine.
+/// The test needs root and network namespaces, and cannot run concurrently with another drill.
 #[test]
 fn cut_drill_counts_a_cut_and_leaves_no_network_behind() {
     if let Some(reason) = no_drill_because() {
@@ -57,7 +57,7 @@ fn namespaces() -> String {
     listed.map(|listed| String::from_utf8_lossy(&listed.stdout).into_owned()).unwrap_or_default()
 }
 
-/// Starts the script in its own process group, so that all of its processes can be ended together.
+/// Starts the script in its own process group, so that all of its processes can be killed together.
 fn start_cut_drill(directory: &Path) -> Child {
     let said = File::create(directory.join("said")).expect("a file can be made");
     Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/drills/network-partition"))
@@ -73,13 +73,13 @@ fn start_cut_drill(directory: &Path) -> Child {
         .expect("the script can be started")
 }
 
-/// Waits for the script. If it takes too long, it is ended with a signal and cleans up.
+/// Waits for the script. After a timeout, sends SIGTERM so that the script can clean up, and then SIGKILL.
 fn end_of(mut drill: Child) -> Option<ExitStatus> {
     let group = Pid::from_raw(drill.id() as i32);
     let mut ended = |limit| within(limit, || drill.try_wait().expect("a child can be waited for"));
     let status = ended(ROUND);
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        // If the script has ended in order, its process group no longer exists.
+        // After a clean exit, the process group no longer exists.
         let _ = killpg(group, signal);
         if status.is_some() || ended(CLEAN_UP).is_some() {
             break;

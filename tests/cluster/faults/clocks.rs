@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong, on one node or on all.
+//! Tests with incorrect wall clocks, on one node or on all nodes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
 const SOON: Duration = Duration::from_secs(30);
 const HOUR_MS: i64 = 3_600_000;
 
-/// Restarts all nodes with their wall clocks off by `off_ms`.
+/// Restarts all nodes with a wall clock offset of `off_ms`.
 fn set_clocks(cluster: &Cluster, off_ms: i64) {
     cluster.kill_all();
     cluster.nodes.iter().for_each(|node| node.wall_clock_off_by(off_ms));
@@ -25,7 +25,7 @@ fn wait_for_level_2(cluster: &Cluster) {
     });
 }
 
-/// The newest slot that submitted a job, once there are `more` of them than before.
+/// Waits for `more` additional scheduled runs, and returns the scheduled time of the latest run.
 fn last_slot(world: &World, more: u64) -> u64 {
     let submitted = || world.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
     let before = submitted();
@@ -96,7 +96,7 @@ fn job_with_a_time_to_run_is_held_by_a_leader_whose_clock_is_ahead() {
     world.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": world.task(1)})).ok();
     told("schedule show tick", "wall clock");
 
-    // A leader whose clock is right starts the jobs that are due.
+    // A leader with a correct clock starts the jobs that are due.
     let due = at(in_half_an_hour - 31 * 60_000);
     wrong.kill();
     eventually("what is due runs", SOON, || (world.status(due) != "delayed").then_some(()));

@@ -1,4 +1,5 @@
-//! Damaged files of the state store. A restart can't mend them, so the node must end with the code that says so.
+//! Tests with corrupt state store files. A restart cannot repair these files, so the node must exit with the code for a
+//! permanent error.
 
 use std::{
     collections::BTreeSet,
@@ -13,11 +14,11 @@ use serde_json::json;
 use crate::harness::{Call, Cluster, Process, World, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
-/// So much is left of a MANIFEST that has lost its end. RocksDB takes it for a whole one. Of the shorter one it learns of
-/// no rows, and of the longer one of none that came with the backup.
+/// Lengths of a truncated MANIFEST, which RocksDB accepts as complete. With the shorter file RocksDB finds no rows, and
+/// with the longer file it misses the rows from the backup.
 const MANIFEST_BYTES: [u64; 2] = [1_000, 400];
 
-/// A node that was restored from a backup. Its log begins where the backup ended.
+/// Returns a single-node cluster that was restored from a backup. Its log starts at the backup's last index.
 fn restored() -> Cluster {
     let old = Cluster::of_one();
     let world = World::new(&old, "q");
@@ -75,7 +76,7 @@ fn damaged_state_ends_its_node_for_good_and_loses_no_file() {
 
     whole.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("written"));
     for (path, mut bytes) in whole.iter().filter(|(path, _)| **path != manifest).cloned() {
-        // In the first rows. The store opens, because it reads them later.
+        // Corrupt the first rows. The store still opens, because RocksDB reads them lazily.
         bytes[10] ^= 0x55;
         fs::write(path, bytes).expect("written");
     }

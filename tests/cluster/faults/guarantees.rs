@@ -1,4 +1,4 @@
-//! The twelve promises in docs/guarantees.md, each with a test that tries to break it.
+//! Tests that try to violate each of the twelve guarantees in docs/guarantees.md.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ fn promise_01_acknowledged_writes_survive_the_death_of_all_nodes() {
     }
 }
 
-/// P2: ids are unique, increasing, never reused, across failovers and restarts.
+/// P2: job IDs are unique, increasing and never reused, across failovers and restarts.
 #[test]
 fn promise_02_ids_rise_across_failovers() {
     let cluster = Cluster::builder().runtime_threads(4).start();
@@ -55,7 +55,7 @@ fn promise_02_ids_rise_across_failovers() {
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
 }
 
-/// P3: an op has at most one valid lease; lease numbers rise; a stale one changes nothing.
+/// P3: an op has at most one valid lease, lease numbers increase, and a stale lease has no effect.
 #[test]
 fn promise_03_racing_claimers_never_share_an_op() {
     const JOBS: usize = 400;
@@ -150,7 +150,7 @@ fn promise_05_drain_holds_through_failovers() {
     client.post("/v1/jobs", &json!({"queue": "q", "ops": [{"kind": "task"}]})).ok();
 }
 
-/// P6: reads are linearizable from any node; local ones say at which index they were taken.
+/// P6: reads are linearizable on every node, and local reads report their log index.
 #[test]
 fn promise_06_every_node_reads_what_was_acknowledged() {
     let cluster = Cluster::builder().runtime_threads(4).start();
@@ -170,7 +170,8 @@ fn promise_06_every_node_reads_what_was_acknowledged() {
     assert!(world.client.call(local).index.is_some_and(|index| index.contains('.')));
 }
 
-/// P7: a write repeated under its key has one effect and gets its first answer again, across a leader change too.
+/// P7: a write that is retried with the same idempotency key is applied once and returns the original response, even
+/// after a failover.
 #[test]
 fn promise_07_repeated_key_has_one_effect() {
     let cluster = Cluster::builder().runtime_threads(4).start();
@@ -210,7 +211,7 @@ fn promise_08_finished_jobs_stay_readable() {
     }
 }
 
-/// P9: replicas at the same index hold the same state.
+/// P9: replicas at the same index have the same state.
 #[test]
 fn promise_09_replicas_agree() {
     let cluster = Cluster::builder().runtime_threads(4).start();
@@ -225,7 +226,7 @@ fn promise_09_replicas_agree() {
     agree(&cluster, SOON);
 }
 
-/// P10: no lease and no delay fires early, not at a leader change and not after a stall.
+/// P10: leases and delays never expire early, even after a failover or a stall.
 #[test]
 fn promise_10_nothing_fires_early() {
     const GRANTED: Duration = Duration::from_secs(4);
@@ -237,7 +238,7 @@ fn promise_10_nothing_fires_early() {
     let delayed = world.submit(&world.task_with(1, json!({"delay_ms": GRANTED.as_millis() as u64})));
     assert_eq!(held.job, held_id);
 
-    // The nodes stall and then the leader changes, both before the granted time is over.
+    // The stall and the failover both happen before the lease and the delay expire.
     cluster.nodes.iter().for_each(Node::pause);
     stays("nobody runs", Duration::from_millis(800), || true);
     cluster.nodes.iter().for_each(Node::resume);
@@ -254,7 +255,7 @@ fn promise_10_nothing_fires_early() {
     }
 }
 
-/// P11: a minority refuses within the deadline, with a typed error.
+/// P11: a minority rejects requests with a typed error when their deadline expires.
 #[test]
 fn promise_11_minority_answers_everything_in_time() {
     let cluster = Cluster::builder().runtime_threads(4).start();
@@ -272,7 +273,7 @@ fn promise_11_minority_answers_everything_in_time() {
         Call::get("/v1/jobs?queue=q"),
     ];
     for (place, call) in calls.into_iter().enumerate() {
-        // During the first call, the leader learns that it has lost the others.
+        // The leader detects that it has lost the majority during the first request.
         let timeout = if place == 0 { "1500" } else { "500" };
         // The client waits only as long as the server's default timeout, so a response shows that the header applies.
         let call = world.client.keyed(call).header("raftq-timeout-ms", timeout).within(Duration::from_secs(10));
@@ -285,7 +286,7 @@ fn promise_11_minority_answers_everything_in_time() {
     cluster.settle();
 }
 
-/// P12: a job whose leader died is run again.
+/// P12: the next leader reruns the jobs of a crashed leader.
 #[test]
 fn promise_12_jobs_of_a_dead_leader_run_again() {
     let cluster = Cluster::builder().pool_size(4).start();
@@ -306,7 +307,7 @@ fn promise_12_jobs_of_a_dead_leader_run_again() {
     assert_eq!(client.list("queue=default&status=running"), Vec::<Value>::new());
 }
 
-/// Runs `disturb` while four clients submit jobs, each job once.
+/// Runs `disturb` while four clients submit jobs without retries.
 fn under_load(cluster: &Cluster, oracle: &Oracle, disturb: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     let submit = |client: Client| {

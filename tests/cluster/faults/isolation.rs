@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Call, Client, Cluster, Fault, Node, SETTLE, World, eventually, stays};
 
-/// A command in the pool that runs until it is released, and that would be buried if it were interrupted.
+/// A command in the pool that runs until the test releases it. An interruption would bury its job.
 struct LongCommand<'a> {
     cluster: &'a Cluster,
     id: u64,

@@ -1,4 +1,4 @@
-//! The guarantees under crashes, partitions, failing disks and wrong clocks.
+//! Tests of the guarantees under crashes, partitions, disk failures and clock skew.
 
 mod clocks;
 mod damage;

@@ -31,8 +31,8 @@ fn scenario_46_everything_is_as_before_after_all_nodes_stopped() {
     let delayed = world.submit(&world.task_with(1, json!({"delay_ms": 3_600_000})));
     let queued = world.submit(&world.task_with(1, json!({"priority": -3, "name": "kept"})));
     let ids = [success, buried, running, reserved, delayed, queued];
-    // The cluster clock stands still while there is no leader, so the job becomes ready that much later by the wall
-    // clock, and its worker seems to have been heard that much later.
+    // The cluster clock stops while there is no leader. The wall-clock times `ready_at` and `heard_at` therefore shift
+    // by the duration of the outage.
     let job = |id: u64| {
         let mut job = world.job(id);
         for op in job["ops"].as_array_mut().expect("ops") {
@@ -96,7 +96,7 @@ fn scenario_47_follower_catches_up_by_snapshot_and_hashes_agree() {
     let world = World::new(&cluster, "q");
     let behind = cluster.followers()[0];
     behind.kill();
-    // 100 000 operations in requests of a thousand. They have more bytes than the log keeps behind a snapshot.
+    // Submit 100,000 ops in batches of 1,000. Their size exceeds what the log retains after a snapshot.
     let task = json!({"queue": world.queue, "kind": "task", "body": "x".repeat(1000)});
     let submit = Call::post("/v1/jobs", &json!({"jobs": vec![task; 1000]}));
     for _ in 0..100 {
@@ -116,7 +116,8 @@ fn scenario_47_follower_catches_up_by_snapshot_and_hashes_agree() {
 
 #[test]
 fn scenario_48_wiped_node_never_votes_and_is_replaced_under_a_new_id() {
-    // The lowest founder. It would form a new cluster if it took an empty disk for a first start.
+    // The initial member with the lowest ID would bootstrap a new cluster if it mistook an empty disk for a first
+    // start.
     const WIPED: u64 = 1;
     const FRESH: u64 = 4;
     let mut cluster = Cluster::start();
@@ -132,7 +133,7 @@ fn scenario_48_wiped_node_never_votes_and_is_replaced_under_a_new_id() {
         wiped.log().contains("cluster replace").then_some(())
     });
 
-    // The new node has no vote. With another node down there is no majority, although two processes run.
+    // The wiped node cannot vote. With another node down there is no majority, although two processes are running.
     let down = cluster.leader().id;
     assert_ne!(down, WIPED, "a wiped node leads");
     cluster.node(down).kill();
@@ -218,7 +219,7 @@ fn alone_refuses(survivor: impl Fn(&Cluster) -> u64) {
     ] {
         // The client waits only as long as the server's default timeout, so a response shows that the header applies.
         let call = client.keyed(call).header("raftq-timeout-ms", "1500").within(Duration::from_secs(10));
-        // A follower forwards requests to the leader that has just died until it notices the death.
+        // A follower redirects requests to the crashed leader until it detects the failure.
         let answer = eventually("an answer of its own", SOON, || {
             let answer = client.once(&alone.api, &call).expect("a minority answers");
             (answer.status != 307).then_some(answer)
@@ -259,7 +260,7 @@ fn scenario_50_rolling_restart_under_load_fails_nothing() {
     agree(&cluster, SOON);
 }
 
-/// Waits until all nodes report the same state hash at the same index (promise P9).
+/// Waits until all nodes report the same state hash at the same index (guarantee P9).
 pub fn agree(cluster: &Cluster, limit: Duration) {
     eventually("all nodes tell one hash at one index", limit, || {
         let hashes: Vec<Value> = cluster.nodes.iter().map(|node| cluster.status(node)["hash"].clone()).collect();
@@ -271,7 +272,7 @@ pub fn agree(cluster: &Cluster, limit: Duration) {
     });
 }
 
-/// A metric of one node. 0 while the node does not answer.
+/// Returns a metric of one node, or 0 if the node does not respond.
 pub fn metric(cluster: &Cluster, node: &Node, name: &str) -> usize {
     let told = cluster.client_of(node).once(&node.api, &Call::get("/metrics"));
     let text = told.map_or(String::new(), |answer| answer.text);
@@ -282,7 +283,7 @@ fn local(id: u64) -> Call {
     Call::get(&format!("/v1/jobs/{id}")).header("raftq-consistency", "local")
 }
 
-/// A client that knows every node except one.
+/// Returns a client for every node except node `id`.
 pub fn client_without(cluster: &Cluster, id: u64) -> Client {
     Client::new(cluster.nodes.iter().filter(|node| node.id != id).map(|node| node.api.clone()).collect())
 }

@@ -1,4 +1,4 @@
-//! Networks and disks fail while the processes go on.
+//! Tests in which networks and disks fail while the processes keep running.
 
 use std::{fs, time::Duration};
 
@@ -16,7 +16,7 @@ fn leader_cut_off_from_both_peers_refuses_in_time_and_its_commands_are_dead_befo
     let cluster = Cluster::builder().wired().start();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory();
-    // Each run reports processes of an earlier run that are alive, and goes on until there is a file named `end`.
+    // Each run records any surviving processes of earlier runs, then waits until the file `end` exists.
     let script = format!(
         "cd {}; for pid in $(cat pids 2>/dev/null); do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo $pid >> overlap; done; \
          (sleep 300 | cat) & setsid sleep 300 & echo $$ $(jobs -p) >> pids; echo run >> runs; \
@@ -76,7 +76,7 @@ fn leader_whose_disk_hangs_gives_the_lead_away_and_follows_again() {
     let hung = cluster.leader();
     hung.fail(Fault::HungDisk);
     let others = client_without(&cluster, hung.id);
-    // The other two are a majority, so the leader goes on for a while. Then another node leads.
+    // The other two nodes form a majority, so the leader keeps serving for a while before another node takes over.
     let write = others.keyed(Call::post("/v1/jobs", &world.task(1)));
     let answer = eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
     let later = answer.ok()["results"][0]["id"].as_u64().expect("accepted");
@@ -84,7 +84,7 @@ fn leader_whose_disk_hangs_gives_the_lead_away_and_follows_again() {
     eventually("another node leads", SOON, || (cluster.leader().id != hung.id).then_some(()));
     hung.mend(Fault::HungDisk);
     if hung.exited().is_some() {
-        // The node could not hand over in time and ended instead. That is allowed.
+        // The node is allowed to exit if it cannot transfer leadership in time.
         hung.wait_exit(SOON);
     }
     cluster.heal();

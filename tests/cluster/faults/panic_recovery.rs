@@ -1,4 +1,4 @@
-//! A request on which every node fails costs none of them, then or at a later start.
+//! A request that panics on every node must not stop any node, either immediately or after a restart.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::{
     harness::{Cluster, SETTLE, World, eventually},
 };
 
-/// The version with which debug builds fail on changes of jobs in the queue `panics`.
+/// The version that makes debug builds panic on changes to jobs in the queue `panics`.
 const VERSION: &str = "1+panics";
 
 #[test]
@@ -46,7 +46,7 @@ fn request_that_all_nodes_fail_on_is_refused_and_ends_no_node() {
     let fault = problems.iter().find(|problem| problem["code"] == "fault").unwrap_or_else(|| panic!("{health}"));
     assert!(fault["text"].as_str().is_some_and(|text| text.contains(&format!(": job {stuck}."))), "{health}");
 
-    // Time passes in the queue also while a job is held and other entries never pause.
+    // Delays still expire while a job is deferred and other entries arrive continuously.
     let later = good.submit(&json!({ "queue": "other", "kind": "x", "delay_ms": 100 }));
     let (path, until) = (format!("/v1/jobs/{later}"), Instant::now() + SETTLE);
     while good.get(&path).ok()["status"] == "delayed" {
@@ -55,7 +55,7 @@ fn request_that_all_nodes_fail_on_is_refused_and_ends_no_node() {
     }
 
     cluster.kill_all();
-    // The next version does not fail on it, and must not do it either.
+    // The next version does not panic on the entry, but must still skip it.
     cluster.nodes.iter().for_each(|node| node.runs(None));
     cluster.heal();
     assert_eq!((bad.status(stuck), good.status(free)), ("queued".into(), "canceled".into()));

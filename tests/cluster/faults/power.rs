@@ -1,4 +1,4 @@
-//! Power failures of one node, of a majority, and of all: the log, the state store, renames and `CURRENT`
+//! Tests of the log, the state store, renames and `CURRENT` under power failures of one node, a majority and all nodes
 //! (docs/guarantees.md, P1).
 
 use std::{
@@ -13,7 +13,7 @@ use crate::harness::{Call, Cluster, Left, Node, Oracle, Process, World, eventual
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Ends the load, also if the test fails.
+/// Stops the load when dropped, even if the test panics.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -22,7 +22,7 @@ impl Drop for Over<'_> {
     }
 }
 
-/// In turn, nothing is left of what was not synced, and some of it.
+/// Alternates between losing all unsynced data and losing part of it.
 fn left(round: u64) -> Left {
     if round.is_multiple_of(2) { Left::Nothing } else { Left::Some(round) }
 }
@@ -44,7 +44,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
         for (round, failing) in (0..).zip([1, 2, 3, 1, 2, 3]) {
             let enough = oracle.acknowledged().len() + 20;
             eventually("jobs are submitted", SOON, || (oracle.acknowledged().len() > enough).then_some(()));
-            // In the later rounds the power fails while the state store is flushed and the log is cut.
+            // In the later rounds, the power fails during a state store flush and log truncation.
             if round >= 3 {
                 scope.spawn(|| drop(cluster.client().attempt(&Call::post("/v1/cluster/snapshot", &json!({})))));
             }
@@ -77,7 +77,7 @@ fn node_whose_power_fails_during_its_first_start_starts_again() {
     }
 }
 
-/// A restored cluster begins with another state store, and the other nodes get theirs as a snapshot.
+/// A restored cluster starts with a new state store, which the other nodes receive as a snapshot.
 #[test]
 fn restored_cluster_survives_a_power_failure_of_all_nodes() {
     let old = Cluster::of_one();

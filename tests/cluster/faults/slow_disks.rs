@@ -1,14 +1,15 @@
-//! A slow disk of one node of three delays nobody and deposes no leader: the other two are a majority.
+//! One slow disk in a three-node cluster must not delay clients or cause an election, because the other two nodes form
+//! a majority.
 
 use std::time::{Duration, Instant};
 
 use crate::harness::{Call, Cluster, Fault, Node, World};
 
 const WRITES: usize = 40;
-/// A leader whose disk makes no progress for longer gives the lead away (`leader_whose_disk_hangs_…` in `outages.rs`).
+/// A leader transfers leadership if its disk stalls for longer than this. `outages.rs` tests that case.
 const STALL: Duration = Duration::from_secs(4);
 
-/// The leader and a follower, and the term in which it leads.
+/// Returns the leader, a follower and the current term.
 fn two_of(cluster: &Cluster) -> ([&Node; 2], u64) {
     let leader = cluster.leader();
     ([leader, cluster.followers()[0]], term(cluster, leader))
@@ -45,13 +46,13 @@ fn sync_that_takes_long_holds_up_no_answer() {
     for node in nodes {
         let began = Instant::now();
         node.fail(Fault::HungDisk);
-        // All of them are answered before the sync ends, because it ends only after them.
+        // The sync stays blocked until all of these writes have been acknowledged.
         for _ in 0..WRITES / 4 {
             let write = world.client.keyed(Call::post("/v1/jobs", &world.task(1)));
             cluster.client_of(nodes[0]).once(&nodes[0].api, &write).expect("an answer").ok();
         }
         node.mend(Fault::HungDisk);
-        // On a machine that was busy for so long it would be right to elect another one.
+        // An election is legitimate if a busy machine prolonged the stall this much.
         if began.elapsed() < STALL {
             assert_eq!(term(&cluster, nodes[0]), before, "one sync of node {} took long", node.id);
         }

@@ -64,7 +64,7 @@ fn scenario_31_kill_ends_the_whole_process_tree() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let pids = cluster.directory().join("pids");
-    // A shell that ignores TERM, a pipeline, and a child in its own session.
+    // The tree consists of a shell that ignores SIGTERM, a pipeline, and a child in its own session.
     let script = format!(
         "trap '' TERM; (sleep 300 | cat) & setsid sleep 300 & echo $$ $! $(jobs -p) > {}; wait; sleep 300",
         pids.display()
@@ -127,8 +127,7 @@ fn scenario_38_only_final_jobs_are_archived_and_once(world: &World) {
     assert!([success, error, canceled].iter().all(|id| with_archived.contains(id)), "{with_archived:?}");
 }
 
-/// The tests of the core check the exact minute. Here the clocks are real, and a jump makes the jobs as old as the
-/// scenario needs.
+/// The core tests check the exact boundary. This test uses real clocks and ages the jobs with a clock jump.
 #[test]
 fn scenario_39_autoarchive_of_a_minute_takes_only_what_is_older() {
     const APART_MS: u64 = 8000;
@@ -146,7 +145,7 @@ fn scenario_39_autoarchive_of_a_minute_takes_only_what_is_older() {
     });
     let running = world.submit(&world.task(1));
     world.take();
-    // After the jump the older job ended at least 62 s ago, and the younger one less than 60 s ago.
+    // The jump makes the older job at least 62 s old, and the younger job less than 60 s old.
     let passed_s = (young_end - old_end).div_ceil(1000);
     cluster.nodes.iter().for_each(|node| node.fail(Fault::ClockAhead(62 - passed_s)));
     eventually("the members agree on the new time", Duration::from_secs(10), || {
@@ -169,7 +168,7 @@ fn scenario_39_autoarchive_takes_what_ended_long_enough_ago() {
     let old = world.submit(&world.task(1));
     world.succeed(&world.take(), json!(null));
     let ended = world.job(old)["ended_at"].as_u64().expect("ended");
-    // The cluster's wall clock, read from jobs that end now.
+    // Read the cluster's wall clock from jobs that finish now.
     eventually("a second has passed", Duration::from_secs(10), || {
         let id = world.submit(&world.task(1));
         world.succeed(&world.take(), json!(null));
@@ -196,7 +195,7 @@ fn age_ms(world: &World, id: u64) -> u64 {
     now.saturating_sub(world.job(id)["ended_at"].as_u64().expect("a time"))
 }
 
-/// The process ids in a file, once it is complete.
+/// Returns the PIDs in a file, or `None` if the file is incomplete.
 fn words(path: &Path) -> Option<Vec<String>> {
     let text = fs::read_to_string(path).ok().filter(|text| text.ends_with('\n'))?;
     Some(text.split_whitespace().map(str::to_owned).collect())

@@ -46,13 +46,13 @@ fn scenario_35_relative_dependencies_are_stored_absolute(world: &World) {
 }
 
 fn scenario_36_outcomes_of_dependencies(world: &World) {
-    // If a canceled job's status is not listed as accepted, the dependent job is canceled.
+    // If a dependency is canceled and that status is not accepted, the dependent job is canceled.
     let x = world.submit(&world.task(1));
     let id = world.submit(&depending(world, json!([[x, ["success"]]])));
     world.verb(x, "cancel", json!({}));
     assert_eq!(world.status(id), "canceled");
 
-    // If a job must succeed and ends as an error, the dependent job ends as an error that names it.
+    // If a dependency must succeed but fails, the dependent job fails with an error that identifies the dependency.
     let x = world.submit(&world.task_with(1, json!({"on_failure": "error"})));
     let id = world.submit(&depending(world, json!([[x, ["success"]]])));
     world.fail(&world.take(), "exit_nonzero");
@@ -61,7 +61,7 @@ fn scenario_36_outcomes_of_dependencies(world: &World) {
     let op = job["ops"][0].to_string();
     assert!(op.contains("dependency") && op.contains(&x.to_string()), "{op} does not name {x}");
 
-    // An archived job still counts as a success.
+    // An archived job still satisfies a dependency on its success.
     let x = world.submit(&world.task(1));
     finish(world, x);
     world.verb(x, "archive", json!({}));
@@ -97,7 +97,7 @@ fn finish(world: &World, id: u64) {
     world.succeed(&held, json!(null));
 }
 
-/// The ids that a job waits for.
+/// Returns the IDs of the jobs that block `job`.
 fn blocked_by(job: &Value) -> Vec<u64> {
     let list = job["blocked_by"].as_array().cloned().unwrap_or_default();
     list.iter().map(|on| on["id"].as_u64().expect("an id")).collect()

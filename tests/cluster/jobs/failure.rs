@@ -28,7 +28,7 @@ fn scenario_21_retries_then_buried_and_scenario_26_kicked() {
             world.fail(&held, "exit_nonzero");
             let job = world.job(id);
             assert_eq!(job["attempts"], attempt);
-            // A back-off of a tenth of a second may already be over when a new leader answers.
+            // The backoff can expire before the read, after a failover or on a slow machine.
             let can_be_due = world.is_disturbed() || before_failure.elapsed() >= Duration::from_millis(100);
             if !(after == "delayed" && can_be_due && job["status"] == "queued") {
                 assert_eq!(job["status"], after);
@@ -89,7 +89,7 @@ fn scenario_24_missing_directory_buries_without_an_attempt() {
     assert!(job.to_string().contains("cwd_missing"), "{job}");
 }
 
-/// The worker without the program fails a job at once, and would get nearly all of them.
+/// The worker that does not have the program fails jobs immediately, so it would otherwise claim nearly all of them.
 #[test]
 fn jobs_that_one_machine_cannot_run_run_on_another() {
     let cluster = Cluster::of_one();
@@ -142,7 +142,7 @@ fn scenario_25_command_that_kills_the_leader_each_time_is_buried_and_the_rest_go
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let runs = cluster.directory().join("runs");
-    // The other job starts next to it each time, and must not be lost each time.
+    // The other job runs concurrently, and must not be lost on every attempt.
     let script = format!("echo run >> {}; sleep 1; {KILL_THE_WORKER}; sleep 300", runs.display());
     let deadly = world.submit(&json!({"shell": script, "lost_limit": 3}));
     let innocent = world.submit(&json!({"shell": "echo done", "priority": 1, "keep_output": true}));
@@ -215,14 +215,14 @@ fn scenario_28_job_that_must_not_rerun_starts_once_though_its_leader_dies() {
     }
 }
 
-/// The newest attempt of the first op.
+/// Returns the latest attempt of the first op.
 #[track_caller]
 pub fn last_attempt(job: &Value) -> Value {
     let attempts = job["ops"][0]["history"].as_array().unwrap_or_else(|| panic!("no attempts in {job}"));
     attempts.last().unwrap_or_else(|| panic!("no attempt in {job}")).clone()
 }
 
-/// The command dies a moment after it has written them.
+/// The command exits immediately after it writes the checkpoint and the progress.
 #[test]
 fn checkpoint_and_progress_of_the_last_moment_are_kept() {
     let cluster = Cluster::of_one();

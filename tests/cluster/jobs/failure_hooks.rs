@@ -1,4 +1,4 @@
-//! Commands that are run when something fails (docs/jobs.md, Failure notifications).
+//! Tests of commands that run when a job fails (docs/jobs.md, Failure notifications).
 
 use std::{fs, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What a lease's holder and a claim by id may ask beyond the usual, and pauses that end by themselves.
+//! Tests of optional features of lease operations and claims by ID, and of timed pauses.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Held, Process, World, eventually, scenario};
 
-/// Waits until the newest rules are in force. A new cluster begins with the oldest ones.
+/// Waits until the latest feature level is active. A new cluster starts at the oldest level.
 pub fn await_newest_level(cluster: &Cluster) {
     eventually("the newest rules are in force", Duration::from_secs(20), || {
         let status = cluster.status(cluster.leader());
@@ -18,7 +18,7 @@ fn is_gone(world: &World, id: u64) -> bool {
     world.get(&format!("/v1/jobs/{id}")).code() == "not_found"
 }
 
-/// Claims these jobs, whatever holds them back.
+/// Claims the given jobs, even if they are delayed, buried or paused.
 fn claim_any(world: &World, ids: &[u64]) -> Vec<Value> {
     let claim = json!({"worker": {"id": "tester"}, "ids": ids, "any_state": true, "start": true});
     world.post("/v1/claim", &claim).ok()["jobs"].as_array().expect("an answer for each").clone()
@@ -98,7 +98,7 @@ fn pause_for_a_time_ends_by_itself() {
     world.put(&format!("/v1/queues/{}", world.queue), &json!({"paused": false})).ok();
     let before_pause = Instant::now();
     assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "2s"]).0, Some(0));
-    // A claim that waits is woken by the end of the pause.
+    // The waiting claim wakes when the pause expires.
     assert_eq!(world.claim_with(json!({"wait_ms": 20_000})).len(), 1);
     assert!(before_pause.elapsed() >= Duration::from_secs(1), "the pause did not delay the claim");
     assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "0s"]).0, Some(2));

@@ -1,4 +1,4 @@
-//! Scenarios 16 to 20: leases, and what happens when a lease or its holder is gone.
+//! Scenarios 16 to 20: leases, lease expiry and worker failures.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -32,7 +32,7 @@ fn scenario_16_made_up_lease_is_refused_and_changes_nothing() {
     });
 }
 
-/// The items of a request are applied one after the other. Each sees the results of those before it.
+/// The items of a request are applied in order, and each item sees the effects of the previous items.
 #[test]
 fn many_calls_in_one_request_are_answered_each_for_itself() {
     scenario(|world| {
@@ -186,8 +186,8 @@ fn scenario_20_frozen_leader_acknowledges_nothing_and_its_commands_are_dead_befo
     let cluster = Cluster::builder().pool_size(2).start();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory().display();
-    // Each run first checks whether any process of an earlier run is alive. Then it leaves processes of its own: the
-    // shell, a pipeline, and a child that left the process group.
+    // Each run first checks for surviving processes of earlier runs. The run then records its own processes: the shell,
+    // a pipeline, and a child that left the process group.
     let script = format!(
         "cd {directory}; for pid in $(cat pids 2>/dev/null); do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo $pid >> overlap; done; \
          (sleep 300 | cat) & setsid sleep 300 & sleep 300 & echo $$ $(jobs -p) >> pids; echo $RAFTQ_LEASE >> leases; \
@@ -236,7 +236,7 @@ fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// A zombie counts as dead: its parent has only not reaped it yet.
+/// Returns whether a process is running. A zombie is treated as dead.
 pub fn is_alive(pid: &str) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let state = status.lines().find_map(|line| line.strip_prefix("State:"));

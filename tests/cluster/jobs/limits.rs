@@ -1,4 +1,4 @@
-//! Scenarios 41, 42 and 45: limits, and learned needs.
+//! Scenarios 41, 42 and 45: limits and learned resource requests.
 
 use serde_json::json;
 

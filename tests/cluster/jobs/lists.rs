@@ -1,4 +1,4 @@
-//! Lists of commands that are given again, and jobs that wait for a whole group.
+//! Tests of resubmitted command lists, and of jobs that depend on a group.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Scenarios 9 to 15: a job goes through its ops.
+//! Scenarios 9 to 15: running the ops of a job.
 
 use std::{fs, time::Duration};
 
@@ -175,7 +175,7 @@ fn scenario_14_remaining_ops_run_after_a_leader_change() {
     }
 }
 
-/// The pool and a remote worker give commands the same results, including those of an op that submitted jobs.
+/// The pool and a remote worker pass the same results to commands, including the result of an op that submitted jobs.
 #[test]
 fn command_reads_the_results_of_the_ops_before_it() {
     let cluster = Cluster::of_one();
@@ -200,7 +200,7 @@ fn command_reads_the_results_of_the_ops_before_it() {
 #[test]
 fn scenario_15_command_submits_jobs_with_its_finish() {
     let cluster = Cluster::of_one();
-    // Until then a wrong line spares the others.
+    // At older feature levels, an invalid line does not reject the other lines.
     await_newest_level(&cluster);
     let world = World::new(&cluster, "children");
     let child = r#"{"queue": "children", "ops": [{"kind": "task"}]}"#;
@@ -218,7 +218,7 @@ fn scenario_15_command_submits_jobs_with_its_finish() {
             "they come with the parent's finish"
         );
     }
-    // A wrong line is a mistake of the command. If the others were submitted, it would go unnoticed.
+    // An invalid line is a bug in the command. Submitting the other lines would hide the bug.
     let none_more = before(&world);
     let job = world.wait_status(world.submit(&leaves_jobs(&cluster, &[child, bad, child])), "buried");
     assert_eq!(job["fail_reason"], "invalid_exit", "{job}");
@@ -231,7 +231,7 @@ fn scenario_15_command_submits_jobs_with_its_finish() {
     assert_eq!(world.client.list("queue=children").len(), before);
 }
 
-/// A command that leaves these lines for raftq to submit.
+/// Returns the spec of a command that writes `lines` to its jobs file.
 fn leaves_jobs(cluster: &Cluster, lines: &[&str]) -> Value {
     let file = cluster.directory().join("specs");
     fs::write(&file, lines.iter().map(|line| format!("{line}\n")).collect::<String>()).expect("writable");
@@ -278,7 +278,7 @@ fn results(job: &Value) -> Vec<Value> {
     job["ops"].as_array().expect("a job has ops").iter().map(|op| op["result"].clone()).collect()
 }
 
-/// The serial numbers of the log lines behind `after`. Every node must report the same ones.
+/// Returns the serial numbers of the log lines after `after`, once two consecutive reads agree.
 fn log_serials(world: &World, id: u64, after: u64) -> Vec<u64> {
     let path = format!("/v1/jobs/{id}/log?after={after}");
     let read = |answer: Value| -> Vec<u64> {

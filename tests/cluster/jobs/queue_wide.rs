@@ -127,7 +127,7 @@ fn scenario_44_waiting_for_a_change_of_a_job() {
     assert!(began.elapsed() >= Duration::from_millis(100), "answered before its time");
     assert_eq!(world.get(&wait(0)).ok()["unchanged"], true);
 
-    // A change of the job ends a wait on every node.
+    // A change to the job completes a wait on any node.
     for node in &cluster.nodes {
         let version = world.job(id)["version"].clone();
         let call = Call::get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000"));
@@ -170,7 +170,7 @@ fn scenario_44_many_waits_outlast_a_leader_change_and_all_hear_of_it() {
             (0..WAITS).map(|_| small().spawn_scoped(scope, wait).expect("a thread can be started")).collect();
         eventually("all wait", Duration::from_secs(30), || (waiting() == WAITS).then_some(()));
         cluster.kill_leader();
-        // The requests that the dead node held wait on other nodes now.
+        // The clients of the killed node have retried on the other nodes.
         eventually("all wait again", Duration::from_secs(30), || (waiting() == WAITS).then_some(()));
         world.verb(id, "priority", json!({"priority": -5}));
         for wait in waits {

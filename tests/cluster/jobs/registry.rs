@@ -1,4 +1,4 @@
-//! Names that the queue keeps until an operator removes them: workers, and queues with totals.
+//! Tests of workers and queue totals, which the cluster retains until an operator removes them.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What people do once something has failed: they give a list again, with other limits, or submit the next night's job.
+//! Tests of recovery after failures: resubmitting a list, possibly with different limits, and submitting the next
+//! nightly job.
 
 use crate::{
     cli::exit_codes::typed,
@@ -12,14 +13,14 @@ fn commands_that_do_different_things_are_different_jobs_of_a_list() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let lines = [
-        // Jobs that differ in their variables, in their files, and in where they were submitted.
+        // These jobs differ in their environment, their files or their submission directory.
         r#"for s in 1 2 3; do echo '{"shell": "echo $SEED >> seeds", "env": {"SEED": "'$s'"}}'; done > seeds.jsonl"#,
         r#"for f in 1 2; do echo '{"argv": ["cat"], "stdin_file": "in'$f'", "stdout_file": "out'$f'"}'; echo $f > in$f; done > files.jsonl"#,
         "for run in 1 2; do raftq submit --once --file seeds.jsonl --wait && raftq submit --once --file files.jsonl --wait || exit 1; done",
         r#"for d in p1 p2; do mkdir -p $d; (cd $d; echo '{"shell": "pwd > where"}' | raftq submit --once --file - --wait) || exit 1; done"#,
         "for s in 1 2 1; do raftq submit --once -e SEED=$s --wait --shell 'echo $SEED >> flags' || exit 1; done",
         "for s in 1 2 1; do SEED=$s TERM=x$RANDOM raftq submit --once --env-inherit --wait --shell 'echo $SEED >> inherited' || exit 1; done",
-        // Limits and priorities do not make another job of it.
+        // A different limit does not create a different job.
         r#"for t in 5 6; do echo '{"ops": [{"shell": "echo ran >> ops", "timeout_s": '$t'}, {"sleep": 0}]}' | raftq submit --once --file - --wait || exit 1; done"#,
     ];
     for line in lines {
@@ -42,16 +43,16 @@ fn list_given_again_runs_with_its_new_limits() {
     assert_ne!(typed(&cluster, &format!("raftq {list} --time-limit 100ms")).code, 0);
     assert_eq!(typed(&cluster, &format!("raftq {list} --time-limit 20s")).code, 0);
     assert_eq!(typed(&cluster, "cat done; raftq list -o id,status").stdout, "2\n1\tsuccess\n");
-    // A job that waits in vain can be mended too.
+    // Resubmitting also updates a job that no worker can run.
     typed(&cluster, "echo 'echo big' > list; raftq submit --once --commands list --ram 900T -q nowhere");
     assert_eq!(typed(&cluster, &format!("raftq {list} --ram 1M -r 2")).code, 0);
-    // One that runs keeps what it has.
+    // A running job retains its settings.
     typed(&cluster, "raftq submit --once --shell 'sleep 600'; raftq list --wait --running");
     let said = typed(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
     assert!(said.contains("job 3 existed already and keeps its own retries, timeout_s"), "{said}");
 }
 
-/// As in a crontab: the job of yesterday has failed.
+/// Simulates a crontab entry whose previous job has failed.
 #[test]
 fn failed_job_does_not_keep_its_unique_key_from_the_next() {
     let cluster = Cluster::of_one();
@@ -131,7 +132,7 @@ fn kick_of_a_group_says_that_its_failed_jobs_are_archived() {
     }
 }
 
-/// A page that is changed while it is indexed has to be indexed once more, and only once.
+/// For example, a page that changes while it is being indexed must be indexed exactly once more.
 #[test]
 fn unique_key_until_the_start_drops_nothing_that_comes_while_the_job_runs() {
     let cluster = Cluster::of_one();
@@ -166,7 +167,7 @@ fn listing_in_a_pipe_is_whole() {
     }
 }
 
-/// The list was given under another group before.
+/// The list was previously submitted with a different group.
 #[test]
 fn group_of_a_list_has_all_its_jobs_whenever_they_succeeded() {
     let cluster = Cluster::of_one();
@@ -210,7 +211,7 @@ fn jobs_behind_a_mended_line_wait_for_the_new_job() {
         let said = typed(&cluster, &format!("raftq why {old}")).stdout;
         assert!(said.contains(&format!("job {new} takes its place")) && !said.contains("kick"), "{said}");
     }
-    // As whoever runs all again that has not succeeded.
+    // Simulate a user who retries every unsuccessful job.
     let kicked = typed(&cluster, "raftq kick 1-6 2>&1");
     assert!(kicked.code == 1 && kicked.stdout.contains("job 5 takes its place"), "{}", kicked.stdout);
     assert_eq!(typed(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
@@ -275,7 +276,7 @@ fn mend_a_line(cluster: &Cluster) {
     assert_eq!(typed(cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
 }
 
-/// A kick takes a thousand jobs at a time.
+/// A kick processes 1,000 jobs per batch.
 #[test]
 fn what_was_put_aside_stays_there_however_much_it_is() {
     let cluster = Cluster::of_one();
@@ -423,7 +424,7 @@ fn needs_that_are_said_again_come_down_whatever_else_the_edit_changes() {
     assert_eq!(needs(), 10);
 }
 
-/// The part is new, and the merge stands in the next request.
+/// Submits a part and the merge job that depends on it in separate requests.
 const PART_AND_MERGE: &str = r#"printf '%s\n' \
     '{"groups": ["p"], "shell": "test -e ok || exit 1; until test -e go; do sleep 0.1; done; echo part >> ran", "on_failure": "error"}' \
     '{"shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}' \
@@ -496,7 +497,8 @@ fn job_whose_line_no_longer_waits_does_not_end_with_one_that_is_replaced() {
     assert_eq!(typed(&cluster, &line).stdout, "buried\ncanceled\ncanceled\nsuccess\nsuccess\nsuccess\n");
 }
 
-/// Gives a list whose first line fails, then types `between`, and gives it with these lines behind the first.
+/// Submits a list whose first line fails, runs `between`, and resubmits the list. `behind` contains the remaining lines
+/// for each of the two submissions.
 fn give_again(behind: [&[&str]; 2], flags: &str, between: &str) -> (Cluster, String) {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);

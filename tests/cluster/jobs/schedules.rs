@@ -1,4 +1,5 @@
-//! Schedules on real nodes: each slot submits one job, whichever node leads at that time.
+//! Tests of schedules on real nodes. Each scheduled run submits exactly one job, regardless of which node is the
+//! leader.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::harness::{Cluster, Process, World, eventually, stays};
 const SOON: Duration = Duration::from_secs(30);
 const EVERY_MS: u64 = 1_000;
 
-/// The slots that a schedule's jobs name in their reasons, in the order of the jobs.
+/// Returns the scheduled time of each job that the schedule submitted, in job order.
 pub fn slots(world: &World, name: &str) -> Vec<String> {
     let jobs = world.client.list(&format!("queue={}&fields=id,reasons&archived=true", world.queue));
     let slot = |job: &Value| {
@@ -43,12 +44,13 @@ fn schedule_takes_each_slot_once_through_the_death_of_leaders() {
     let passed = (last["slot_at"].as_u64().expect("a time") - made["defined_at"].as_u64().expect("a time")) / EVERY_MS;
     assert!(taken <= passed, "{taken} jobs for {passed} slots");
 
-    // A restart of all nodes changes none of this, and the schedule goes on.
+    // The schedule's state survives a restart of all nodes.
     cluster.kill_all();
     cluster.heal();
     let without_seen = |mut schedule: Value| (schedule["recent_jobs"].take(), schedule);
     let (seen, restarted) = without_seen(world.get("/v1/schedules/tick").ok());
-    // Each node tells the jobs that it has seen itself. The one that leads now may have been down meanwhile.
+    // Each node reports only the recent jobs that it observed, and the current leader may have been down for some of
+    // them.
     assert_eq!(seen.as_array().and_then(|jobs| jobs.last()), Some(&paused["last_job"]));
     assert_eq!(restarted, without_seen(paused.clone()).1);
     let resumed = world.post("/v1/schedules/tick/resume", &json!({})).ok();

@@ -1,4 +1,4 @@
-//! Scenarios 1 to 8: submission, ids, order.
+//! Scenarios 1 to 8: submission, job IDs and ordering.
 
 use std::{
     collections::BTreeSet,
@@ -175,7 +175,7 @@ fn submit_one_of(client: &Client, spec: &Value) -> u64 {
     answer["results"][0]["id"].as_u64().unwrap_or_else(|| panic!("refused: {answer}"))
 }
 
-/// Checks the error of one spec in a batch: its code, and the field that its message names.
+/// Checks the error code for one spec in a batch, and that the error mentions `field`.
 #[track_caller]
 fn assert_error(result: &Value, code: &str, field: &str) {
     assert_eq!((&result["ok"], &result["error"]["code"]), (&json!(false), &json!(code)), "{result}");

@@ -1,18 +1,19 @@
-//! Forms clusters that other machines seem to reach. The nodes listen on loopback alone, so nothing is ever open.
+//! Tests of clusters that appear to be reachable from other machines. The nodes listen only on loopback, so nothing is
+//! exposed.
 
 use std::{fs, net::Ipv4Addr};
 
 use crate::harness::{Cluster, Node, Process, SETTLE, eventually};
 
-/// One node whose api address is written as `0x7f000001:7401`. The C library reads that as an address of loopback, but
-/// raftq takes it for a name, and a name may lead anywhere.
+/// Prepares one node with an API address such as `0x7f000001:7401`. The C library resolves that form to loopback, but
+/// raftq treats it as a hostname that could be public.
 fn cluster_with_a_name() -> (Cluster, String) {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let name = use_name(cluster.node(1));
     (cluster, name)
 }
 
-/// Rewrites the API address in the node's configuration as such a name, and returns the name.
+/// Rewrites the node's API address in that hexadecimal form, and returns the new address.
 fn use_name(node: &Node) -> String {
     let (host, port) = node.api.split_once(':').expect("host and port");
     let host: Ipv4Addr = host.parse().expect("an address");
@@ -39,7 +40,7 @@ fn cluster_that_others_reach_is_formed_only_by_its_word() {
     assert_eq!(Process::output(&cluster, &["cluster", "init", "--insecure"]).0, Some(0));
     cluster.settle();
 
-    // It exists now, and needs no word any more.
+    // An existing cluster restarts without the flag.
     node.terminate(SETTLE);
     node.start();
     cluster.settle();

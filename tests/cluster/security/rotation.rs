@@ -1,4 +1,4 @@
-//! Certificates and their CAs are replaced as docs/security.md says, while clients go on.
+//! Tests the rotation of certificates and CAs from docs/security.md while clients keep running.
 
 use std::{fs, path::Path, process::Command};
 
@@ -17,7 +17,7 @@ fn certificates_and_their_cas_are_replaced_without_a_failed_request() {
     let mut operator = Operator::new(&cluster);
     let trusted = cluster.directory().join("trusted.pem");
     give(&ca(&cluster), &trusted);
-    // The pool tells commands how to ask a cluster with TLS.
+    // The pool passes the TLS settings to its commands.
     let inner = format!("'{}' submit -q hold -- true", env!("CARGO_BIN_EXE_raftq"));
     let environment = [("RAFTQ_CA", trusted.to_str().expect("text"))];
     let follow = ["submit", "--follow", "--timeout", "30s", "--shell", &inner];
@@ -26,10 +26,10 @@ fn certificates_and_their_cas_are_replaced_without_a_failed_request() {
     load.goes_on();
 
     let blocks = blocks(PAGE, "\n## When certificates expire\n");
-    // Certificates of the same CAs, both CAs, certificates of the new ones, and these alone.
+    // The four steps are: renew the certificates, trust both CAs, switch to the new CAs, and remove the old CAs.
     for (step, block) in blocks[..4].iter().enumerate() {
         for example in block {
-            // These certificates are new, and would be left as they are.
+            // Without `--all`, these recent certificates would not be renewed.
             let all = if step == 0 { " --all" } else { "" };
             run(&cluster, &format!("{}{all}", example.command));
         }
@@ -39,7 +39,7 @@ fn certificates_and_their_cas_are_replaced_without_a_failed_request() {
         load.goes_on();
     }
 
-    // The command judges files as the nodes do.
+    // The command validates files in the same way as the nodes.
     let node = cluster.directory().join("node1");
     let show = ["certs", "show", node.to_str().expect("text")];
     assert_eq!(Process::said(&cluster, &show).0, Some(0));
@@ -55,13 +55,13 @@ fn certificates_and_their_cas_are_replaced_without_a_failed_request() {
     load.end();
 }
 
-/// A client finds the old file or the new one, and never none.
+/// Replaces the trusted CA file atomically, so that clients always find a complete file.
 fn give(ca: &Path, trusted: &Path) {
     let new = trusted.with_extension("new");
     fs::copy(ca, &new).and_then(|_| fs::rename(&new, trusted)).expect("written");
 }
 
-/// Submits jobs and waits for them.
+/// Starts a load that submits jobs and waits for them to finish.
 fn whole_lives(cluster: &Cluster, ca: &Path) -> Load {
     let (servers, ca) = (cluster.servers().join(","), ca.to_owned());
     Load::start(move || {

@@ -1,4 +1,4 @@
-//! The two ways to a secure cluster, played as they stand in docs/security.md.
+//! Tests both procedures in docs/security.md: creating a secure cluster and securing a running cluster.
 
 use std::{
     collections::BTreeSet,
@@ -16,12 +16,12 @@ use crate::{
     harness::{Call, Cluster, Load, Process, SETTLE, eventually},
 };
 
-/// The CA that the page gives to clients.
+/// Returns the CA file that the documented procedure distributes to clients.
 pub fn ca(cluster: &Cluster) -> PathBuf {
     cluster.directory().join("etc1/api-ca.pem")
 }
 
-/// A cluster that speaks only TLS. It is on one machine, so it asks nobody for a token yet.
+/// Starts a cluster that requires TLS. All nodes are on one machine, so tokens are not required yet.
 pub fn start_secure() -> Cluster {
     let cluster = Cluster::builder().lay_out();
     let mut operator = Operator::new(&cluster);
@@ -65,10 +65,10 @@ fn new_cluster_is_secure_from_its_first_job_on() {
     }
 }
 
-/// The ids of all jobs that were acknowledged.
+/// The IDs of all acknowledged jobs.
 type Acknowledged = Arc<Mutex<BTreeSet<u64>>>;
 
-/// Somebody who submits one job after the other, each with the environment that he has at that moment.
+/// A simulated user who submits jobs sequentially, each with the user's current environment.
 struct User {
     environment: Arc<Mutex<Vec<(&'static str, String)>>>,
     work: Load,
@@ -102,14 +102,14 @@ impl User {
     }
 }
 
-/// Everybody who uses the cluster while it becomes secure. They come without TLS and tokens.
+/// The clients of a cluster that is being secured. They start without TLS and tokens.
 struct Crowd {
     acknowledged: Acknowledged,
-    /// A program that knows nothing of TLS, and is switched off in time.
+    /// A program without TLS support, which is stopped before TLS becomes mandatory.
     script: Load,
-    /// Submits and goes.
+    /// Submits jobs without waiting.
     ann: User,
-    /// Waits for his jobs.
+    /// Waits for each job.
     bob: User,
     worker: Process,
 }
@@ -119,7 +119,7 @@ impl Crowd {
         let acknowledged = Acknowledged::default();
         let (client, ids) = (cluster.client(), Arc::clone(&acknowledged));
         let job = json!({ "queue": "build", "ops": [{ "shell": "true", "cwd": "/" }] });
-        // It waits for each job, or the others would wait behind all of its jobs.
+        // The script waits for each job, because a backlog of its jobs would delay the other clients.
         let script = Load::start(move || {
             let id = client.post("/v1/jobs", &job).ok()["results"][0]["id"].as_u64().expect("accepted");
             ids.lock().expect("nobody panics with it").insert(id);
@@ -140,7 +140,7 @@ impl Crowd {
         [&self.script, &self.ann.work, &self.bob.work].into_iter().for_each(Load::goes_on);
     }
 
-    /// Everybody changes to TLS and tokens at his own pace, and the leader dies meanwhile.
+    /// Migrates the clients to TLS and tokens at different times, and kills the leader during the migration.
     fn moves(self, operator: &mut Operator, cluster: &Cluster, start_worker: &Step) -> (Acknowledged, [User; 2]) {
         let token = || cluster.directory().join("ci-token");
         self.ann.gets("RAFTQ_CA", ca(cluster));
@@ -159,7 +159,7 @@ impl Crowd {
     }
 }
 
-/// Debian 12's nginx, and clients with an old OpenSSL, speak nothing newer.
+/// Debian 12's nginx and clients with an old OpenSSL support only TLS 1.2.
 #[test]
 fn port_for_clients_speaks_tls_1_2_and_the_one_between_nodes_does_not() {
     let cluster = start_secure();
@@ -178,7 +178,7 @@ fn port_for_clients_speaks_tls_1_2_and_the_one_between_nodes_does_not() {
         .refused(426, "tls_required");
 }
 
-/// A cluster that others reach, and that runs because somebody has allowed it.
+/// Starts a cluster that appears to be reachable from other machines and has `insecure = true`.
 fn start_insecure() -> Cluster {
     let cluster = Cluster::builder().pool_size(0).lay_out();
     for node in &cluster.nodes {
@@ -231,7 +231,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     let status = operator.run("raftq cluster status");
     assert!(["anyone who can connect", "without TLS"].iter().all(|no| !status.contains(no)), "{status}");
 
-    // The way back.
+    // Roll back the migration.
     operator.run("raftq auth off");
     operator.set("api_mode", "require", "optional");
     wait_until_plain_requests_get(200, &cluster);
@@ -248,7 +248,7 @@ fn wait_until_plain_requests_get(status: u16, cluster: &Cluster) {
     });
 }
 
-/// Each acknowledged job has succeeded, and there are no others.
+/// Checks that every acknowledged job has succeeded and that no other jobs exist.
 fn all_are_done(operator: &Operator, acknowledged: &BTreeSet<u64>) {
     let jobs = eventually("all jobs have succeeded", SETTLE, || {
         let listed = operator.run("raftq list --json --limit 100000 -o id,status 2>/dev/null");

@@ -1,4 +1,4 @@
-//! A cluster with TLS and tokens, and the programs that ask it in their own ways: the load generator, and a worker.
+//! Tests of the load generator and a worker against a cluster that requires TLS and tokens.
 
 use std::{fs, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! Tokens on the command line: keeping one, replacing one, and what is left of a user whose token is revoked.
+//! Tests of the CLI commands that store, renew and revoke tokens, and of the effects on a revoked user's jobs.
 
 use std::{
     fs::{self, File, Permissions},
@@ -17,7 +17,7 @@ use crate::{
     workers::supervisor::{living, unique},
 };
 
-/// A cluster that requires tokens, and the file with an administrator's.
+/// Starts a cluster that requires tokens. Also returns the path of an administrator's token.
 fn guarded() -> (Cluster, PathBuf) {
     let cluster = Cluster::of_one();
     let ops = administrator_by(&cluster, cluster.node(1));
@@ -44,7 +44,7 @@ fn job(cluster: &Cluster, ops: &Path, id: &str) -> Value {
 #[test]
 fn token_is_kept_for_whom_it_names_and_refusals_say_where_it_is_from() {
     let (cluster, ops) = guarded();
-    // The user of this machine has another name.
+    // The token's user differs from the local account.
     let ci = make(&cluster, "ci", with(&cluster, &ops, &["token", "create", "ci", "--role", "submit"]));
     let home = cluster.directory().join("home");
     let raftq = |arguments: &[&str], input: Stdio| {
@@ -56,7 +56,7 @@ fn token_is_kept_for_whom_it_names_and_refusals_say_where_it_is_from() {
     let (code, said) = raftq(&["login"], File::open(&ci).expect("there").into());
     assert!(code == Some(0) && said.contains("logged in as ci"), "{code:?} {said}");
     assert_eq!(raftq(&["submit", "--", "true"], Stdio::null()).0, Some(0));
-    // A variable goes before that, and a file before both.
+    // `RAFTQ_TOKEN` overrides the stored token, and `RAFTQ_TOKEN_FILE` overrides both.
     let administrator = fs::read_to_string(&ops).expect("there");
     for (user, own) in [
         ("ci", &[][..]),
@@ -97,7 +97,7 @@ fn worker_goes_on_with_the_token_that_has_replaced_its_own() {
     assert_eq!(worker.end_with(Signal::SIGTERM, Duration::from_secs(20)), Some(0));
 }
 
-/// The end of a job is reported together with a claim for the next one.
+/// A worker reports a finished job in the same request that claims the next job.
 #[test]
 fn worker_that_may_claim_no_more_finishes_all_its_jobs() {
     let (cluster, ops) = guarded();
@@ -138,7 +138,7 @@ fn revoked_user_leaves_no_job_behind_if_asked() {
     let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
     let _worker = Process::start_with(&cluster, "worker", &environment, &worker);
     let mark = unique();
-    // It writes all the time, so its worker soon asks the cluster.
+    // The command writes continuously, so its worker contacts the cluster soon.
     let command = format!("while echo {mark}; do sleep 1; done");
     let (_, held) = with(&cluster, &ci, &["submit", "-q", "remote", "--shell", &command]);
     let held = held.trim();
@@ -151,7 +151,7 @@ fn revoked_user_leaves_no_job_behind_if_asked() {
     assert_eq!(job(&cluster, &ops, held)["status"], "canceled");
 }
 
-/// In a hurry the token is revoked, and the rest is seen to later.
+/// In an emergency, an operator revokes the token first and cleans up later.
 #[test]
 fn user_whose_token_is_revoked_already_loses_what_he_holds() {
     let (cluster, ops) = guarded();
@@ -190,7 +190,7 @@ fn new_cluster_begins_with_the_token_in_the_file_and_a_restored_one_may_leave_it
     let answer: Value = serde_json::from_str(&answer).expect("JSON");
     assert_eq!((&answer["you"]["user"], &answer["you"]["roles"]), (&json!("bootstrap"), &json!(["admin"])), "{answer}");
 
-    // Later the file no longer matters.
+    // The file is ignored once the cluster exists.
     fs::write(&first, "nothing").expect("written");
     node.terminate(SETTLE);
     node.start();

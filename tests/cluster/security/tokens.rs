@@ -1,4 +1,4 @@
-//! Tokens with the real program, and with programs that know nothing of raftq.
+//! Tests of tokens with the CLI and with generic HTTP clients.
 
 use std::{
     fs::{self, OpenOptions},
@@ -11,12 +11,12 @@ use serde_json::json;
 
 use crate::harness::{Call, Cluster, Node, Process, SETTLE, eventually};
 
-/// Runs a command that shows the token in this file.
+/// Runs a command that authenticates with the token in the file `token`.
 fn with(cluster: &Cluster, token: &Path, arguments: &[&str]) -> (Option<i32>, String) {
     Process::output_with(cluster, &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))], arguments)
 }
 
-/// Makes a token and keeps it in a file.
+/// Checks that a token was created, and saves it in the file `name`.
 pub fn make(cluster: &Cluster, name: &str, made: (Option<i32>, String)) -> PathBuf {
     let (code, token) = made;
     assert_eq!(code, Some(0), "{name}: {token}");
@@ -25,7 +25,7 @@ pub fn make(cluster: &Cluster, name: &str, made: (Option<i32>, String)) -> PathB
     file
 }
 
-/// The first token is made through the socket in a node's data directory.
+/// Creates the first token through the admin socket in the node's data directory.
 pub fn administrator_by(cluster: &Cluster, node: &Node) -> PathBuf {
     let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
     let create = ["--server", &socket, "token", "create", "ops", "--role", "admin"];
@@ -35,7 +35,7 @@ pub fn administrator_by(cluster: &Cluster, node: &Node) -> PathBuf {
     })
 }
 
-/// Nodes that log everything that they can.
+/// Starts a cluster that logs at trace level.
 fn talkative() -> Cluster {
     let cluster = Cluster::builder().lay_out();
     for node in &cluster.nodes {
@@ -47,7 +47,7 @@ fn talkative() -> Cluster {
     cluster
 }
 
-/// Submits a job by a POST to a node. The library drops the token when it is redirected to another port.
+/// Submits a job with a POST request. `requests` drops the token when it is redirected to another port.
 const PYTHON: &str = "
 import os, requests
 answer = requests.post(os.environ['URL'], data=os.environ['JOB'], headers={
@@ -121,7 +121,7 @@ fn any_program_writes_through_a_follower_and_its_secrets_stay_with_it() {
     let refused = Process::said(&cluster, &shown);
     assert!(refused.0 == Some(4) && refused.1.contains("admin"), "{refused:?}");
 
-    // This is the risk that was accepted above.
+    // This is the risk that `--same-user` accepted above.
     let socket = node.data_dir().join("admin.sock");
     let program = env!("CARGO_BIN_EXE_raftq");
     let create = format!("{program} --server unix:{} token create thief --role admin", socket.display());
@@ -155,12 +155,12 @@ fn has(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|part| part == text.as_bytes())
 }
 
-/// The first line that has one of these.
+/// Returns the first line that contains any of the `canaries`.
 fn tells<'t>(text: &'t str, canaries: &[&String]) -> Option<&'t str> {
     text.lines().find(|line| canaries.iter().any(|canary| line.contains(*canary)))
 }
 
-/// Looks for a token's secret in everything that the nodes have written.
+/// Checks that a token's secret appears in neither the data directories nor the backup.
 fn is_stored_nowhere(cluster: &Cluster, secret: &str, backup: &Path) {
     let mut files = vec![backup.to_owned()];
     let mut directories: Vec<_> = cluster.nodes.iter().map(Node::data_dir).collect();
@@ -176,7 +176,7 @@ fn is_stored_nowhere(cluster: &Cluster, secret: &str, backup: &Path) {
     }
     assert!(files.len() > 10);
     for file in files {
-        // A file may have been replaced meanwhile.
+        // The node may have deleted the file since it was listed.
         let Ok(bytes) = fs::read(&file) else { continue };
         assert!(!has(&bytes, secret), "{} has the secret of a token", file.display());
     }

@@ -1,4 +1,4 @@
-//! What commands write and submit, tested with whole clusters. The pool and `raftq worker` have to treat them alike.
+//! Tests of the output and child jobs of commands. The pool and `raftq worker` must behave identically.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Process, World, eventually};
 
-/// Runs `check` with a queue that the pool serves, and with one that a remote worker serves.
+/// Runs `check` with a queue of the pool, and then with a queue of a remote worker.
 fn everywhere(check: impl Fn(&World, &str)) {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");

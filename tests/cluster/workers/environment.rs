@@ -1,12 +1,12 @@
-//! `--env-inherit`: the submitter's environment reaches the command, in the pool and at a remote worker.
+//! Tests that `--env-inherit` passes the submitter's environment to commands in the pool and on remote workers.
 
 use serde_json::json;
 
 use crate::harness::{Cluster, Process, World};
 
-/// Two variables of the submitter's shell. A flag sets the second one too.
+/// Two variables in the submitter's shell. A flag also sets the second variable.
 const SHELL: [(&str, &str); 2] = [("FROM_SHELL", "a b"), ("IN_BOTH", "shell")];
-/// The command's result is what it finds in its environment.
+/// Writes the variables that the command receives to its result file.
 const SHOW: &str = r#"printf '"%s,%s,%s"' "$FROM_SHELL" "$IN_BOTH" "$FROM_FLAG" > "$RAFTQ_RESULT_FILE""#;
 
 #[test]
@@ -29,7 +29,7 @@ fn environment_of_the_submitter_reaches_commands_of_the_pool_and_of_remote_worke
     }
 }
 
-/// One request brings more environments than the cluster stores at a time.
+/// The request contains more environments than the cluster stores in one batch.
 #[test]
 fn each_job_of_a_large_request_may_have_its_own_environment() {
     let cluster = Cluster::of_one();

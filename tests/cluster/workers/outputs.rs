@@ -1,4 +1,4 @@
-//! All that commands write, for people who watch it and for those who come next week.
+//! Tests of streaming and storing the full output of commands.
 
 use std::{
     fs::{self, File},
@@ -51,7 +51,7 @@ fn every_line_of_a_fast_command_is_printed_and_kept() {
     assert_same(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs without the node that ran it");
 }
 
-/// The files of the first job on this node.
+/// Returns the output directory of job 1 on `node`.
 pub fn files(node: &Node) -> PathBuf {
     node.data_dir().join("output/0/1")
 }
@@ -67,7 +67,7 @@ pub fn metric(cluster: &Cluster, node: &Node, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// Waits until another member than the leader has all that the first job has written, and returns it.
+/// Waits until a follower has a complete copy of job 1's output, and returns that follower.
 pub fn copied(cluster: &Cluster) -> &Node {
     let leader = cluster.leader();
     let has_copy = || cluster.nodes.iter().find(|node| node.id != leader.id && files(node).exists());
@@ -100,7 +100,7 @@ fn disk_that_fills_up_ends_the_keeping_and_no_command() {
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
     let disk = statvfs(cluster.directory()).expect("the directory is there");
-    // Output is kept down to 1 GiB, or to a quarter of a small disk, and jobs are taken down to half of that.
+    // Output is stored while 1 GiB is free, or a quarter of a small disk. Jobs are accepted down to half of that.
     let reserve = (1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4);
     let little = Fault::LittleSpace(reserve / 3 * 2);
     let is_told = || {
@@ -123,7 +123,7 @@ fn disk_that_fills_up_ends_the_keeping_and_no_command() {
     eventually("all is well again", SOON, || (!is_told()).then_some(()));
 }
 
-/// The first attempt is given back, which does not count: the next one has its number too.
+/// The first attempt is released and therefore not counted, so the next attempt has the same number.
 #[test]
 fn attempts_of_the_same_number_are_printed_one_after_the_other() {
     let cluster = Cluster::of_one();
@@ -143,7 +143,7 @@ fn attempts_of_the_same_number_are_printed_one_after_the_other() {
     assert_eq!((next.0, watch.ended(SOON)), (Some(0), Some(0)));
     assert_eq!(world.job(1)["attempts"], 1, "it was interrupted, and that does not count");
     let second: String = (30_000..=90_000).map(|number| format!("{number}\n")).collect();
-    // Remarks stand between them.
+    // The log also contains notes between the output lines.
     let is_output = |line: &&str| line.bytes().all(|byte| byte.is_ascii_digit());
     let printed: String = log("watch").lines().filter(is_output).map(|line| format!("{line}\n")).collect();
     assert_same(&printed, &(numbers(20_000) + &second), "watch");
@@ -188,12 +188,12 @@ fn output_that_fits_into_the_record_makes_no_file() {
         assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", line]).0, Some(0));
     }
     let output = cluster.nodes[0].data_dir().join("output/0");
-    // They are written in the order of their ends.
+    // Files are written in the order in which the jobs finish.
     eventually("the long one has a file", SOON, || output.join("2").exists().then_some(()));
     assert!(!output.join("1").exists(), "the short one has one too");
 }
 
-/// Its jobs have the numbers of the old ones.
+/// The new cluster reuses the job IDs of the old cluster.
 #[test]
 fn cluster_formed_anew_shows_no_output_of_the_old_one() {
     let cluster = Cluster::of_one();
@@ -211,13 +211,13 @@ fn cluster_formed_anew_shows_no_output_of_the_old_one() {
     assert_same(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs");
 }
 
-/// Behind a connection that passes nothing on, and then while there is no node at all.
+/// The worker is first partitioned from the node, and later the node is down.
 #[test]
 fn output_waits_at_a_worker_that_is_cut_off() {
     const WORKER: u64 = 99;
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = &cluster.nodes[0];
-    // Clients and workers are sent to the wire.
+    // Advertise the proxy's address to clients and workers.
     let wire = cluster.wires.lay(node.id, &node.api);
     let text = fs::read_to_string(node.config_path()).expect("written");
     let (own, members) = text.split_once("[[member]]").expect("it is a founder");
@@ -250,7 +250,8 @@ fn output_waits_at_a_worker_that_is_cut_off() {
     assert_same(&text, &numbers(300_000), "logs");
 }
 
-/// The time from a kill until it serves again.
+/// Startup time must not depend on the amount of stored output. The test blocks the scan of the output directory
+/// forever, and the node must still become ready.
 #[test]
 fn node_with_much_output_starts_as_fast_as_without() {
     let cluster = Cluster::of_one();
@@ -305,7 +306,7 @@ fn logs_prints_the_part_that_is_asked_for() {
     }
 }
 
-/// 120 MB are copied in six seconds.
+/// Copying 120 MB takes six seconds.
 #[test]
 fn removal_waits_until_outputs_are_copied_and_goes_on_when_it_is_repeated() {
     let cluster = Cluster::start();
@@ -328,7 +329,7 @@ fn removal_waits_until_outputs_are_copied_and_goes_on_when_it_is_repeated() {
     }
 }
 
-/// Three nodes of the last release, and its program. `None` in a clone without its history.
+/// Starts three nodes of a released version, and returns the cluster and the binary. Returns `None` in a shallow clone.
 pub fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
     let Some(released) = released_program(release) else {
         eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
@@ -341,7 +342,7 @@ pub fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
     Some((cluster, released))
 }
 
-/// Nodes, workers and command lines of both versions read what the others keep.
+/// Nodes, workers and clients of both versions can read the output that the other version stores.
 #[test]
 fn outputs_are_whole_while_a_cluster_is_upgraded() {
     let Some((cluster, released)) = released_cluster(&[]) else { return };

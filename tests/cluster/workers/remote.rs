@@ -1,5 +1,5 @@
-//! `raftq worker` on a machine of its own: which jobs it takes, what it reports, and how it ends. Scenario 19 (lost
-//! leases) is in `leases.rs`, and scenario 25 (commands that kill their worker) is in `failure.rs`.
+//! Tests of how `raftq worker` claims jobs, reports results and shuts down. Scenario 19 (lost leases) is in
+//! `leases.rs`, and scenario 25 (commands that kill their worker) is in `failure.rs`.
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
@@ -54,14 +54,14 @@ fn worker_names_the_process_of_each_command() {
     let attempt = &job["ops"][0]["history"][0];
     assert_eq!((&attempt["pid"], attempt["host"].is_string()), (&json!(running), true), "{job}");
 
-    // The worker claimed this job together with the finish of the one before. It ended before the worker had reported
-    // its process.
+    // The worker claimed this job in the request that finished the previous job. The command exited before the worker
+    // reported its PID.
     let job = world.wait_status(short, "success");
     let attempt = &job["ops"][0]["history"][0];
     assert_eq!(attempt["pid"].to_string(), attempt["stdout"].as_str().unwrap_or("").trim(), "{job}");
 }
 
-/// The worker reports several jobs in one request, even if the report of one of them is refused.
+/// The worker reports several jobs in one request, even if one of the reports is rejected.
 #[test]
 fn worker_tells_of_several_jobs_at_once_a_lost_one_among_them() {
     let cluster = Cluster::of_one();
@@ -78,7 +78,8 @@ fn worker_tells_of_several_jobs_at_once_a_lost_one_among_them() {
     eventually("the short lease runs too", Duration::from_secs(20), || again.exists().then_some(()));
     world.wait_status(lost, "running");
 
-    // The commands end while the worker is stopped. One of them is lost because its lease ends first.
+    // The commands exit while the worker is paused. The job with the short lease is lost, because its lease expires
+    // first.
     worker.pause();
     fs::write(&go, "").expect("writable");
     world.wait_status(lost, "queued");
@@ -95,7 +96,7 @@ fn worker_tells_of_several_jobs_at_once_a_lost_one_among_them() {
     }
 }
 
-/// The texts of a job's log.
+/// Returns the text of each line in a job's log.
 fn log(world: &World, id: u64) -> Vec<String> {
     let log = world.get(&format!("/v1/jobs/{id}/log")).ok();
     let lines = log["log"].as_array().unwrap_or_else(|| panic!("no log: {log}"));
@@ -113,7 +114,7 @@ fn worker_loses_no_running_job_to_a_leader_change() {
     let lines = || fs::read_to_string(&runs).unwrap_or_default().lines().count();
     eventually("the command runs", Duration::from_secs(20), || (lines() == 1).then_some(()));
     cluster.kill_leader();
-    // This is longer than the lease, so the worker must have renewed it at the new leader.
+    // This wait outlasts the lease, so the worker must renew the lease with the new leader.
     stays("the job is held", Duration::from_secs(5), || world.status(id) == "running");
     fs::write(&go, "").expect("writable");
     let job = world.wait_status(id, "success");
@@ -150,7 +151,7 @@ fn worker_never_packs_more_than_it_has() {
     let needs = |needs: Value| command(&world, "sleep 300", json!({"needs": needs}));
     let (first, second) = (needs(json!({"cores": 0.6})), needs(json!({"cores": 0.6})));
     let (small, large) = (needs(json!({"cores": 0.4})), needs(json!({"ram_mb": 1001})));
-    // With a short lease the worker soon learns of the cancel.
+    // A short lease makes the worker notice the cancellation quickly.
     let arguments = ["worker", "--queue", "remote", "--slots", "4", "--cores", "1", "--ram", "1000M", "--lease", "3s"];
     let _worker = Process::start(&cluster, "worker", &arguments);
     world.wait_status(first, "running");
@@ -190,10 +191,11 @@ fn worker_that_is_to_end_when_idle_may_wait_for_more_jobs() {
     assert_eq!(worker.ended(Duration::from_secs(20)), Some(0));
 }
 
-/// How long a worker without a cluster may take to end on a busy machine. It used to take half a minute.
+/// The deadline for a worker to exit without a leader. The regular shutdown timeout of 25 s is longer, so the worker
+/// must detect that the cluster is unavailable.
 const END_UNSERVED: Duration = Duration::from_secs(20);
 
-/// Kills all nodes except one, which then has no leader.
+/// Kills all nodes except one, and waits until the survivor reports that there is no leader.
 fn leave_a_minority(cluster: &Cluster) {
     let alone = cluster.followers()[0].id;
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(|node| node.kill());
@@ -246,7 +248,7 @@ fn worker_without_a_leader_stops_its_commands_and_says_what_nobody_heard() {
 fn worker_that_is_told_twice_to_end_kills_what_runs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
-    // The command ignores SIGTERM, so it would have five seconds.
+    // The command ignores SIGTERM, so only SIGKILL stops it.
     let deaf = "trap '' TERM; echo '::raftq log deaf'; while true; do sleep 1; done";
     let id = command(&world, deaf, json!({"lease_ms": 60_000}));
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
@@ -281,7 +283,8 @@ fn wait_for_a_job_that_nobody_runs_says_so_once() {
     }
 }
 
-/// A batch system sends one signal, at the end of a time limit that only it knows.
+/// A batch system sends a single signal when its own time limit expires. The worker must not treat that signal as a
+/// second signal just because it is already stopping.
 #[test]
 fn worker_that_ends_by_itself_is_told_for_the_first_time_by_a_signal() {
     let cluster = Cluster::of_one();

@@ -1,5 +1,5 @@
-//! A running command meets another failure: a full disk, a stalled leader, a signal to all processes. The pool and a
-//! remote worker must handle it alike.
+//! Tests of running commands during other failures: a full disk, a stalled leader, or a signal to all processes. The
+//! pool and remote workers must behave identically.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -13,7 +13,8 @@ use crate::harness::{Cluster, Fault, Process, World, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// A command whose first run does `first`, and whose next run ends at once. A run is counted once `on_term` is set.
+/// Returns a command that runs `first` on its first attempt and exits immediately on later attempts. An attempt is
+/// recorded after the `on_term` trap is installed.
 fn twice(cluster: &Cluster, name: &str, on_term: &str, first: &str) -> String {
     let runs = cluster.directory().join(name);
     format!("trap {on_term} TERM; test -e {0} && again=exit; echo run >> {0}; $again; {first}", runs.display())
@@ -29,12 +30,12 @@ fn runs(cluster: &Cluster, name: &str) -> usize {
     fs::read_to_string(cluster.directory().join(name)).unwrap_or_default().lines().count()
 }
 
-/// The process group of a job's command, once it has one.
+/// Waits until a job's command has started, and returns its process group.
 fn group(world: &World, id: u64) -> Pid {
     eventually("its process is known", SOON, || {
         let pid = world.job(id)["ops"][0]["pid"].as_i64()?;
         let pid = Pid::from_raw(i32::try_from(pid).ok()?);
-        // At first the job shows the process of its worker.
+        // The job initially shows the PID of its worker.
         let is_command =
             fs::read_to_string(format!("/proc/{pid}/environ")).is_ok_and(|text| text.contains("RAFTQ_LEASE"));
         is_command.then_some(pid)
@@ -49,7 +50,8 @@ fn pid(process: u32) -> Pid {
     Pid::from_raw(i32::try_from(process).expect("a process id"))
 }
 
-/// A service manager sends SIGTERM to all processes when it stops a service. So does a shutdown of the machine.
+/// Returns jobs that react differently to SIGTERM. A service manager sends that signal to all processes when it stops a
+/// service or the machine.
 fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
     let spec = |line: String| json!({"queue": queue, "shell": line});
     let told = cluster.directory().join("told");
@@ -58,7 +60,7 @@ fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
     [
         spec(twice(cluster, "plain", "-", "sleep 300; true")),
         spec(twice(cluster, "trap", "'exit 0'", "sleep 300 & wait")),
-        // Ignores the signal, and ends by itself more than a second later.
+        // This command ignores the signal and exits normally more than a second later.
         spec(twice(
             cluster,
             "deaf",
@@ -88,7 +90,7 @@ fn commands_that_get_the_signal_of_their_node_run_again() {
     let leader = cluster.leader();
     let node = pid(leader.pid().expect("it runs"));
     let commands: Vec<Pid> = groups.iter().map(|group| Pid::from_raw(-group.as_raw())).collect();
-    // The node gets the signal first: on a busy machine, signals that are sent at once may be handled in any order.
+    // Signal the node first, because a busy machine can handle simultaneous signals in any order.
     term(&[node]);
     eventually("the node has heard it", SOON, || leader.log().contains("stopping in order").then_some(()));
     term(&commands);
@@ -102,7 +104,7 @@ fn commands_that_get_the_signal_of_their_worker_run_again() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let mut specs = specs(&cluster, "remote");
-    // A worker that gets SIGTERM stops its running commands and does not wait for them.
+    // On SIGTERM, a worker stops its running commands instead of waiting for them.
     specs[2]["shell"] = json!(twice(&cluster, "deaf", "-", "true"));
     let ids = world.submit_each(&specs);
     let arguments = ["worker", "--queue", "remote", "--slots", "4"];
@@ -110,7 +112,7 @@ fn commands_that_get_the_signal_of_their_worker_run_again() {
     let groups: Vec<Pid> = [0, 1, 3].iter().map(|at| Pid::from_raw(-group(&world, ids[*at]).as_raw())).collect();
     until_all_run(&cluster);
     world.wait_status(ids[2], "success");
-    // As with the node. The worker stops its commands as well, so some may have gone.
+    // Signal the worker first, as in the previous test. The worker also stops its commands, so some may have exited.
     worker.terminate();
     let log = cluster.directory().join("worker.log");
     let has_heard = || fs::read_to_string(&log).unwrap_or_default().contains("stopping running jobs").then_some(());
@@ -216,14 +218,14 @@ fn worker_that_is_forgotten_loses_its_jobs_to_others() {
     assert_eq!((&world.job(ids[0])["lost"], &world.job(ids[1])["lost"]), (&json!(0), &json!(1)));
     assert_eq!(forget(&[]).0, Some(1), "there is none any more");
 
-    // A worker need not register. This one has just taken a job, and then renews its lease.
+    // Registration is optional. This unregistered worker claims a job and renews its lease.
     let held = world.take();
     world.touch(&held);
     assert_eq!((forget(&[]).0, world.status(held.job).as_str()), (Some(1), "running"));
     assert_eq!((forget(&["--force"]).0, world.status(held.job).as_str()), (Some(0), "queued"));
 }
 
-/// Nodes have a common file of variables, and somebody has copied the unit of a worker.
+/// This happens when nodes share an environment file, or when a worker's unit file is copied.
 #[test]
 fn processes_with_one_scratch_directory_keep_their_files_apart() {
     let cluster = Cluster::builder().lay_out();
@@ -238,7 +240,8 @@ fn processes_with_one_scratch_directory_keep_their_files_apart() {
     };
     let _one = worker("a");
     let world = World::new(&cluster, "a");
-    // One runs there, the other in the leader's pool. Each writes its result, and ends once it is told to.
+    // One job runs on the worker and the other in the leader's pool. Each writes its result and waits for the file
+    // `go`.
     let jobs = ["a", "default"].map(|queue| {
         let write = format!("echo '{{\"of\": \"{queue}\"}}' > $RAFTQ_RESULT_FILE; touch wrote-{queue}");
         let script = format!("cd '{directory}'; {write}; until test -f go; do sleep 0.05; done");
@@ -247,7 +250,7 @@ fn processes_with_one_scratch_directory_keep_their_files_apart() {
     let wrote = |queue: &str| cluster.directory().join(format!("wrote-{queue}")).exists();
     eventually("both have written", SOON, || jobs.iter().all(|(queue, _)| wrote(queue)).then_some(()));
 
-    // Meanwhile others begin and end in the same directory.
+    // Other processes start and stop with the same scratch directory while the jobs wait.
     let _other = worker("b");
     let silent = world.submit(&json!({"queue": "b", "shell": "true"}));
     assert_eq!(world.wait_status(silent, "success")["ops"][0]["result"], Value::Null);

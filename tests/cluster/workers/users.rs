@@ -1,4 +1,4 @@
-//! Commands under other users on a real node: what they reach, and who decides on the user. Needs root.
+//! Tests of how a real node selects the user for a command, and what that user can access. The tests need root.
 
 use std::{
     fs::{self, OpenOptions, Permissions},
@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Process, SETTLE, eventually};
 
 const SETTINGS: &str = "\n[commands]\nuser = \"daemon\"\nusers = [\"nobody\"]\n";
 
-/// `None` if this machine can't run the test.
+/// Starts a node that runs commands as other users. Returns `None` without root.
 fn cluster() -> Option<Cluster> {
     if !geteuid().is_root() {
         eprintln!("skipped: only root can run commands as other users");
@@ -29,7 +29,7 @@ fn cluster() -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The output of a shell line, and whether it succeeded.
+/// Runs a shell command as a job. Returns whether the job succeeded, and its output.
 fn shell(cluster: &Cluster, token: &Path, flags: &[&str], line: &str) -> (bool, String) {
     let arguments = [&["submit", "--follow", "--cwd", "/"], flags, &["--shell", line]].concat();
     let token = [("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))];
@@ -105,7 +105,7 @@ fn token_decides_on_the_user_of_its_commands() {
     let listed: Value = serde_json::from_str(&listed).expect("JSON");
     assert!(listed["tokens"].as_array().is_some_and(|all| all.iter().any(|one| one["run_as"] == "nobody")), "{listed}");
 
-    // The pool is no danger to the node, so nobody has to accept one.
+    // Commands cannot access the node's data, so `--same-user` is not required.
     assert_eq!(Process::output_with(&cluster, &ops_token, &["auth", "require"]).0, Some(0));
     assert_eq!(shell(&cluster, &ops, &[], "id -un"), (true, "daemon".to_owned()));
     assert_eq!(shell(&cluster, &ci, &[], "id -un"), (true, "nobody".to_owned()));

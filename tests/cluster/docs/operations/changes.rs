@@ -1,4 +1,4 @@
-//! Nodes come, move, are replaced and go.
+//! Tests of adding, moving, replacing and removing nodes.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ use crate::{
     harness::{Cluster, SETTLE},
 };
 
-/// The role in which the leader knows a node.
+/// Returns a node's role as reported by the leader.
 fn role(site: &Site, id: u64) -> String {
     let members = site.cluster.status(site.cluster.leader())["members"].clone();
     let member = members.as_array().expect("a list").iter().find(|member| member["id"] == id).cloned();
@@ -86,7 +86,7 @@ fn node_whose_disk_is_lost_says_how_it_is_replaced() {
     lost.kill();
     lost.wipe();
     lost.start_with(&[]);
-    // The disk may only not be mounted yet, so systemd starts the node again.
+    // The disk might just be unmounted, so the exit code makes systemd restart the node.
     assert_eq!(lost.wait_exit(SETTLE).code(), Some(1), "{}", lost.log());
     let says = format!("raftq cluster replace 3 NEW_ID --peer {} --api {}", lost.peer, lost.api);
     assert!(lost.log().contains(&says), "{}", lost.log());
@@ -97,7 +97,7 @@ fn node_whose_disk_is_lost_says_how_it_is_replaced() {
     site.types(1, &replace);
     assert_eq!((role(&site, 3), role(&site, 4)), ("none".to_owned(), "voter".to_owned()));
     traffic.goes_on();
-    // The new node votes: without it there would be no majority.
+    // The new node must vote, because there would be no majority without it.
     site.node(2).kill();
     traffic.goes_on();
     site.start(2);

@@ -1,4 +1,4 @@
-//! What to do at three in the morning.
+//! Tests of the emergency procedures.
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
     harness::{Call, Cluster, Fault, Process, SETTLE, World, eventually},
 };
 
-/// Types a command until it names this part of the page.
+/// Runs a command until its error output refers to the section `heading`.
 fn is_sent_to(site: &Site, command: &str, heading: &str) {
     let words: Vec<&str> = command.split(' ').skip(1).collect();
     let pointer = format!("docs/operations.md, `{heading}`");
@@ -46,7 +46,7 @@ fn one_machine_is_down_and_then_another() {
     agree(&site.cluster, SETTLE);
 }
 
-/// Jobs that have ended, as this machine knows without the others.
+/// Returns the successful jobs in this machine's local replica.
 fn ended_at(site: &Site, machine: u64) -> BTreeSet<u64> {
     let call = Call::get("/v1/jobs?status=success&name=traffic&fields=id&limit=1000");
     let node = site.node(machine);
@@ -55,10 +55,10 @@ fn ended_at(site: &Site, machine: u64) -> BTreeSet<u64> {
     page["jobs"].as_array().expect("a page").iter().filter_map(|job| job["id"].as_u64()).collect()
 }
 
-/// A restored cluster gives no lower ids.
+/// The lowest job ID that a restored cluster can assign.
 const FIRST_AFTER_RESTORE: u64 = 1_000_000_000;
 
-/// Loses machines 2 and 3 with their disks, and recovers on machine 1.
+/// Destroys machines 2 and 3 and their disks, and recovers the cluster on machine 1.
 pub fn lose_two_and_recover(site: &Site, recover: &str) {
     [2, 3].iter().for_each(|gone| site.node(*gone).kill());
     [2, 3].iter().for_each(|gone| site.node(*gone).wipe());
@@ -89,7 +89,7 @@ fn two_of_three_are_gone_for_good() {
     site.types(1, &list);
     assert!(ended_at(&site, 1).is_superset(&ended));
     site.types(1, &resume);
-    // The same clients and the same worker go on.
+    // The existing clients and the worker continue without a restart.
     traffic.goes_on();
     add_two(&site, [&add_2, &add_3]);
     traffic.goes_on();
@@ -191,7 +191,7 @@ fn damaged_file_costs_its_node_and_nothing_else() {
     agree(&site.cluster, SETTLE);
 }
 
-/// A node was moved. Then its old machine starts by itself, and the members look for the node there.
+/// After a node has moved, its old machine restarts while the members still use the old address.
 #[test]
 fn copy_of_a_node_runs_where_the_members_look_for_it() {
     let [add, status] = commands("A copy of a node runs");
@@ -229,7 +229,7 @@ fn copy_of_a_node_runs_where_the_members_look_for_it() {
     agree(&site.cluster, SETTLE);
 }
 
-/// Members of two versions fail on a request, so both stop. The operator decides that it is left out.
+/// Members of two versions panic on a request, so they exit. The operator then decides to skip the entry.
 #[test]
 fn request_that_two_versions_fail_on_is_left_out_by_hand() {
     let [status, why, folder, leave_out] = commands("A request that raftq fails on");
@@ -242,7 +242,7 @@ fn request_that_two_versions_fail_on_is_left_out_by_hand() {
     let world = World::new(&cluster, "panics");
     let stuck = world.submit(&world.task(1));
     let cancel = Call::post(&format!("/v1/jobs/{stuck}/cancel"), &json!({}));
-    // The leader ends before it can answer.
+    // The leader exits before it can respond.
     assert!(world.client.attempt(&cancel).is_err());
     eventually("no majority is left", SETTLE, || {
         (cluster.nodes.iter().filter(|node| node.exited().is_some()).count() > 1).then_some(())
@@ -268,7 +268,7 @@ fn request_that_two_versions_fail_on_is_left_out_by_hand() {
         let agreed = || node.log().contains("all members run the same version").then_some(());
         eventually("the nodes know that they run the same version", SETTLE, agreed);
     }
-    // From now on they need nobody for that.
+    // With identical versions, the nodes skip such entries automatically.
     assert!(world.claim().is_none());
     for (command, told) in [
         (status, format!("raftq itself fails on this, and tries again later: job {stuck}.")),

@@ -1,4 +1,4 @@
-//! Planned work: restarts, a stop of the whole site, drains and pauses.
+//! Tests of planned maintenance: restarts, a full shutdown, drains and pauses.
 
 use serde_json::json;
 
@@ -45,7 +45,7 @@ fn site_is_stopped_and_started_again() {
     let acknowledged = traffic.acknowledged().len();
     (1..=3).for_each(|machine| drop(site.types(machine, &stop)));
 
-    // Two machines are up, and the third takes longer.
+    // Two machines start before the third.
     [1, 2].iter().for_each(|machine| site.start(*machine));
     site.start_worker();
     site.cluster.settle();

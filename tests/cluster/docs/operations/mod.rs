@@ -1,12 +1,12 @@
-//! The procedures in docs/operations.md. Their commands are taken from the page and typed as they stand there, while
-//! clients submit jobs and workers run them.
+//! Tests of the procedures in docs/operations.md. The tests extract the commands from the page and run them as written,
+//! while clients submit jobs and workers run them.
 //!
 //! ```text
-//!   docs/operations.md ──► page (commands of a part) ──► site (our addresses and paths in the place of theirs) ──► sh
-//!                          traffic (jobs that go in and run meanwhile) ──► afterwards: an account of every job
+//!   docs/operations.md ──► page (commands of a section) ──► site (substitutes test addresses and paths) ──► sh
+//!                          traffic (background jobs) ──► afterward: a check of every job
 //! ```
 //!
-//! A test names each command of its part. If the page gets another one, the test fails until it plays that as well.
+//! Each test binds every command of its section to a variable, so a new command fails the test until it is covered.
 
 mod changes;
 mod emergencies;

@@ -1,4 +1,4 @@
-//! What docs/operations.md tells its reader to type.
+//! Extracts the commands from docs/operations.md.
 
 use std::{fs, path::Path};
 
@@ -6,10 +6,10 @@ use crate::docs::readme::blocks;
 
 const PAGE: &str = "docs/operations.md";
 
-/// How commands in the text begin. Other words in backquotes are names.
+/// The prefixes that distinguish inline commands from other code spans.
 const PROGRAMS: [&str; 3] = ["raftq ", "sudo ", "systemctl "];
 
-/// Parts whose commands other tests run.
+/// The sections whose commands are covered by other tests.
 const ELSEWHERE: [(&str, &str); 6] = [
     ("Three machines from scratch", "tests/system/package/upgrade-scenario"),
     ("Without the package", "tests/system/package/upgrade-scenario"),
@@ -26,7 +26,7 @@ const TESTS: [&str; 4] = [
     include_str!("safety.rs"),
 ];
 
-/// The commands between this heading and the next, in their order. Panics if there are not as many as the test plays.
+/// Returns the commands between `heading` and the next heading, in order. Panics unless there are exactly `N`.
 pub fn commands<const N: usize>(heading: &str) -> [String; N] {
     let found = typed_below(heading);
     found.try_into().unwrap_or_else(|found: Vec<String>| {
@@ -41,7 +41,7 @@ fn typed_below(heading: &str) -> Vec<String> {
     let part = below.split_once("\n#").map_or(below, |(part, _)| part);
     let mut blocks = blocks(PAGE, &line).into_iter();
     let mut found = Vec::new();
-    // Every second piece is a block.
+    // Every second piece is a code block.
     for (place, piece) in part.split("```").enumerate() {
         if place % 2 == 0 {
             found.extend(in_text(piece));
@@ -61,7 +61,7 @@ fn text() -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE)).expect("the page is there")
 }
 
-/// A new part of the page needs a test, too.
+/// Fails if a section with commands has no test.
 #[test]
 fn each_command_of_the_page_is_played() {
     let tests = TESTS.concat();

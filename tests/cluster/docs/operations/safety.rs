@@ -1,4 +1,4 @@
-//! Backups that are made by themselves.
+//! Tests of automatic backups.
 
 use std::{fs, path::PathBuf};
 
@@ -14,7 +14,7 @@ use crate::{
     security::tokens::administrator_by,
 };
 
-/// The only backup: of those of one hour, the newest is kept.
+/// Returns the only backup. Retention deletes all but the newest backup of each hour.
 fn backup(site: &Site) -> PathBuf {
     let files = fs::read_dir(site.backups()).expect("readable").map(|entry| entry.expect("readable").path());
     let found: Vec<_> = files.collect();
@@ -43,7 +43,7 @@ fn timer_makes_backups_also_where_everybody_needs_a_token() {
     fs::remove_file(made).expect("it can be removed");
     site.types(1, &first);
     backup(&site);
-    // For a machine without a node.
+    // These commands are for a machine without a node.
     site.types(1, &token);
     site.types(1, &keep);
 }

@@ -1,4 +1,4 @@
-//! The same procedures in a cluster as the page sets it up: with TLS, and with a token for everybody.
+//! Tests of the same procedures in a cluster that requires TLS and tokens.
 
 use super::{
     emergencies::{add_two, lose_two_and_recover},
@@ -25,7 +25,7 @@ fn site() -> Site {
     site
 }
 
-/// The ids of all jobs.
+/// Returns the IDs of all jobs.
 fn jobs(site: &Site) -> Vec<u64> {
     let listed = site.types(1, "raftq list --output id --limit 1000");
     listed.lines().filter_map(|line| line.trim().parse().ok()).collect()

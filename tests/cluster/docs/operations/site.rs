@@ -1,4 +1,4 @@
-//! The machines of docs/operations.md, as the harness has them.
+//! Simulates the machines of docs/operations.md with the test harness.
 
 use std::{
     cell::RefCell,
@@ -14,17 +14,17 @@ use crate::{
     harness::{Call, Cluster, Node, Process, SETTLE, eventually},
 };
 
-/// What the worker's unit runs.
+/// The arguments that the worker's systemd unit uses.
 const WORKER: [&str; 5] = ["worker", "--queue", "remote", "--slots", "4"];
-/// The lag of a node that has caught up while jobs go in.
+/// The maximum lag of a node that has caught up under load.
 const NEAR_0: u64 = 20;
 
 pub struct Site {
     /// `raftq-worker.service` on machine 1.
     worker: RefCell<Option<Process>>,
-    /// Which node runs on which machine. Machine N of the page has the address 10.0.0.N.
+    /// Maps each machine to the ID of its node. In the documentation, machine N has the address 10.0.0.N.
     machines: BTreeMap<u64, u64>,
-    /// What the operator has exported in his shell.
+    /// The variables that the operator has exported.
     exports: Vec<(&'static str, String)>,
     pub cluster: Cluster,
 }
@@ -41,7 +41,7 @@ impl Site {
         Self { worker: RefCell::default(), machines, exports: Vec::new(), cluster }
     }
 
-    /// Says that this node runs on this machine from now on.
+    /// Records that `node` now runs on `machine`.
     pub fn place(&mut self, node: u64, machine: u64) {
         self.machines.insert(machine, node);
     }
@@ -54,7 +54,7 @@ impl Site {
         self.cluster.node(self.machines[&machine])
     }
 
-    /// The page's words and ours.
+    /// Returns the documented paths and addresses, each with its replacement for the test.
     fn translations(&self, machine: u64) -> Vec<(String, String)> {
         let directory = self.cluster.directory();
         let mut table: Vec<(String, String)> = [
@@ -83,7 +83,7 @@ impl Site {
         table.iter().fold(typed.to_owned(), |command, (theirs, ours)| command.replace(theirs, ours))
     }
 
-    /// Types a command of the page on a machine. It must succeed. Returns what it printed.
+    /// Runs a documented command on a machine, and returns its output. Panics if the command fails.
     pub fn types(&self, machine: u64, typed: &str) -> String {
         let command = self.translated(machine, typed);
         match command.split(' ').collect::<Vec<_>>()[..] {
@@ -122,7 +122,7 @@ impl Site {
         }
     }
 
-    /// Starts the node as its unit does. systemd waits until it listens.
+    /// Starts the node as its systemd unit does, and waits until the node is listening.
     pub fn start(&self, machine: u64) {
         let node = self.node(machine);
         node.start_with(&[]);
@@ -136,12 +136,12 @@ impl Site {
         self.worker.replace(Some(Process::start(&self.cluster, "worker", &WORKER)));
     }
 
-    /// Where `raftq-backup.service` writes to.
+    /// Returns the directory that `raftq-backup.service` writes to.
     pub fn backups(&self) -> PathBuf {
         self.cluster.directory().join("backups")
     }
 
-    /// Runs what `raftq-backup.service` runs each time, with its own environment.
+    /// Runs the command of `raftq-backup.service` with the unit's environment.
     fn back_up(&self) {
         let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/raftq-backup.service");
         let unit = fs::read_to_string(unit).expect("the unit is there");
@@ -153,7 +153,7 @@ impl Site {
         run(&self.cluster, &format!("export {}; {}", setting("Environment="), setting("ExecStart=")));
     }
 
-    /// Types `raftq cluster status` until it shows the node of this machine as reachable with a lag near 0.
+    /// Runs `raftq cluster status` until it shows this machine's node as reachable with a lag near 0.
     pub fn waits_for(&self, machine: u64, status: &str) {
         let (id, words) = (self.node(machine).id.to_string(), status.split(' ').skip(1).collect::<Vec<_>>());
         eventually(&format!("`{status}` shows node {id} without a lag"), SETTLE, || {

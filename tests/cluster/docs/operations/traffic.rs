@@ -1,4 +1,4 @@
-//! Jobs that go in and run while an operator works, and an account of them afterwards.
+//! Generates background load during a procedure, and verifies every job afterward.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,24 +11,24 @@ use serde_json::{Value, json};
 
 use crate::harness::{Answer, Call, Client, Cluster, Load, SETTLE, eventually};
 
-/// Nobody takes jobs from this queue, so they must wait there afterwards.
+/// No worker serves this queue, so its jobs must still be queued at the end.
 const KEPT: &str = "kept";
-/// Most jobs only wait. Some are run by the worker, and some by the leader's pool.
+/// Most jobs stay queued. The worker and the leader's pool run the rest.
 const MIXED: &[&str] = &[KEPT, KEPT, "remote", KEPT, KEPT, "default"];
 const LIVES: &[&str] = &["remote", "default"];
 /// The number of jobs that are acknowledged before a procedure starts, so that even a quick procedure has jobs to lose.
 const MIN_ACKNOWLEDGED: usize = 20;
 
-/// What clients have been told.
+/// The responses that the client has received.
 #[derive(Default)]
 struct Answers {
-    /// The jobs with their queues.
+    /// The queue of each acknowledged job.
     acknowledged: BTreeMap<u64, &'static str>,
-    /// The codes of refusals.
+    /// The error codes of rejected submissions.
     refused: BTreeSet<String>,
 }
 
-/// One client that submits a job after the other, each under an idempotency key.
+/// A client that submits jobs sequentially, each with an idempotency key.
 pub struct Traffic {
     load: Load,
     answers: Arc<Mutex<Answers>>,
@@ -40,7 +40,7 @@ impl Traffic {
         Self::of(cluster, MIXED)
     }
 
-    /// Every job is run.
+    /// Starts traffic in which every job runs.
     pub fn of_lives(cluster: &Cluster) -> Self {
         Self::of(cluster, LIVES)
     }
@@ -72,18 +72,18 @@ impl Traffic {
         self.wait_for_acknowledged(self.acknowledged().len() + 10);
     }
 
-    /// The jobs that were acknowledged until now.
+    /// Returns the jobs that have been acknowledged so far.
     pub fn acknowledged(&self) -> Vec<u64> {
         self.answers.lock().expect("no holder panics").acknowledged.keys().copied().collect()
     }
 
-    /// Waits until a submission was refused with this code.
+    /// Waits until a submission is rejected with `code`.
     pub fn is_refused(&self, code: &str) {
         let refused = || self.answers.lock().expect("no holder panics").refused.contains(code);
         eventually(&format!("submissions are refused as {code}"), SETTLE, || refused().then_some(()));
     }
 
-    /// Ends the submissions, waits until every job that is to run has run, and collects what is known of each.
+    /// Stops submitting, waits until all runnable jobs have finished, and collects the results.
     pub fn ends(self, cluster: &Cluster) -> Account {
         self.load.end();
         let client = cluster.client();
@@ -114,13 +114,13 @@ impl Answers {
     }
 }
 
-/// Repeats the call under its key until there is a definite answer, however long the cluster is down.
+/// Retries the request with the same idempotency key until its outcome is known, even through a long outage.
 fn patiently(client: &Client, call: &Call) -> Value {
     let attempt = || client.attempt(call).ok().filter(Answer::is_definite);
     eventually("a definite answer", SETTLE * 5, attempt).body
 }
 
-/// What clients were told, what the cluster shows, and what has run.
+/// The client's responses, the cluster's job records and the observed runs.
 pub struct Account {
     answers: Answers,
     jobs: BTreeMap<u64, Value>,
@@ -128,18 +128,18 @@ pub struct Account {
     runs: BTreeMap<u64, Vec<String>>,
 }
 
-/// No job was interrupted.
+/// The run limit if no job can be interrupted.
 pub fn once(_: &Value) -> usize {
     1
 }
 
-/// A job may have run once more for each run that was lost with its machine.
+/// The run limit if machines fail: one additional run for each lost attempt.
 pub fn again_after_a_loss(job: &Value) -> usize {
     1 + job["lost"].as_u64().map_or(0, |lost| usize::try_from(lost).expect("a small number"))
 }
 
 impl Account {
-    /// Takes note that these acknowledged jobs are lost, which the page must admit.
+    /// Excludes acknowledged jobs that were lost. The documentation must warn about such a loss.
     pub fn without(mut self, lost: &[u64]) -> Self {
         self.answers.acknowledged.retain(|id, _| !lost.contains(id));
         self
@@ -149,13 +149,13 @@ impl Account {
         self.answers.acknowledged.keys().copied().collect()
     }
 
-    /// The acknowledged jobs that the cluster does not have.
+    /// Returns the acknowledged jobs that are missing from the cluster.
     pub fn missing(&self) -> Vec<u64> {
         self.answers.acknowledged.keys().filter(|id| !self.jobs.contains_key(id)).copied().collect()
     }
 
-    /// Checks that submissions had no other refusals than these, that each acknowledged job is there and no other, and
-    /// that none has run more often than it may.
+    /// Checks that submissions failed with exactly the codes in `refusals`, that the cluster has exactly the
+    /// acknowledged jobs, and that no job ran more often than `most_runs` allows.
     #[track_caller]
     pub fn fits(&self, refusals: &[&str], most_runs: impl Fn(&Value) -> usize) {
         assert!(self.answers.refused.iter().eq(refusals), "refused as {:?}", self.answers.refused);

@@ -18,7 +18,7 @@ pub struct Example {
     printed: Vec<String>,
 }
 
-/// The console blocks of a page in their order. With `heading`, only those below it.
+/// Returns the console blocks of a page in order, starting after `heading`.
 pub fn blocks(page: &str, heading: &str) -> Vec<Vec<Example>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
     let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{page}: {error}"));
@@ -73,14 +73,14 @@ fn examples_of_other_pages_run_as_they_stand() {
         let blocks = blocks(page, "");
         assert!(!blocks.is_empty(), "{page} has none");
         for block in blocks {
-            // In one shell, because one may set a variable for the next.
+            // Run the block in one shell, because a command can set a variable for the next command.
             let commands: Vec<String> = block.into_iter().map(|example| example.command).collect();
             run(&cluster, &format!("set -ex\n{}", commands.join("\n")));
         }
     }
 }
 
-/// The page promises what becomes of the jobs, not only that its commands are accepted.
+/// Checks the documented outcome of the jobs, in addition to the exit codes of the commands.
 #[test]
 fn what_to_do_after_a_failure_mends_it() {
     let cluster = Cluster::of_one();
@@ -117,7 +117,7 @@ fn http_examples_run_as_they_stand() {
     }
 }
 
-/// Checks that the answer contains no refusal, neither of the whole request nor of a part.
+/// Checks that the response contains no error for the request or for any of its items.
 fn check_answer(command: &str, answer: &str) {
     if command.contains("/v1/events") {
         return assert!(answer.contains("event: posted"), "{answer}");

@@ -1,4 +1,4 @@
-//! LSF is not free software, so small scripts stand for its commands.
+//! Autoscaler tests for LSF. LSF is proprietary, so a script mocks its commands.
 
 use std::{fs, os::unix::fs::symlink, path::PathBuf, time::Duration};
 
@@ -40,7 +40,7 @@ impl Lsf {
         fs::read_to_string(self.directory.join(name)).unwrap_or_default()
     }
 
-    /// Workers that run or wait.
+    /// Returns the entries of running and pending workers.
     fn entries(&self) -> Vec<PathBuf> {
         let all = fs::read_dir(&self.directory).expect("readable").flatten().map(|entry| entry.path());
         all.filter(|path| path.to_string_lossy().ends_with(']')).collect()
@@ -58,7 +58,7 @@ impl Drop for Lsf {
         for entry in self.entries() {
             let pid = fs::read_to_string(entry.join("pid")).ok().and_then(|pid| pid.trim().parse().ok());
             if let Some(pid) = pid {
-                // It may have ended.
+                // The process may have exited already.
                 let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
             }
         }
@@ -85,8 +85,8 @@ fn runners_of_lsf_run_jobs_and_withdraw_what_is_too_much() {
     assert_eq!(lsf.read("most").trim(), "3");
 }
 
-/// A site that counts memory in GB and reserves it for each core, and whose hosts are not equally fast. Its time limits
-/// are those of a slow one, and at their end it sends USR2 to all processes.
+/// Simulates a site that measures memory in GB, reserves memory per core, and has hosts of different speeds. Time
+/// limits are relative to a slow host, and LSF sends SIGUSR2 to all processes when a limit expires.
 #[test]
 fn runners_ask_for_what_lsf_understands_at_another_site() {
     let cluster = Cluster::of_one();
@@ -129,7 +129,7 @@ fn runners_say_what_lsf_refuses() {
     world.wait_status(id, "success");
 }
 
-/// A process that was killed has told LSF something or not. Its successor looks.
+/// A killed autoscaler may or may not have submitted workers, so its successor must query LSF.
 #[test]
 fn runners_that_are_killed_again_and_again_never_start_too_many() {
     let cluster = Cluster::of_one();

@@ -1,5 +1,4 @@
-//! `raftq runners` starts workers that do users' jobs: on this machine, through a real Slurm, and through commands that
-//! stand for LSF's.
+//! Tests of `raftq runners`, which starts workers locally, through a real Slurm, or through mock LSF commands.
 
 mod lsf;
 mod slurm;
@@ -13,12 +12,12 @@ use crate::harness::{Cluster, Process, World, eventually};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// What `raftq why` says of a job.
+/// Returns the explanation that `raftq why` gives for a job.
 fn why(world: &World, id: u64) -> String {
     world.get(&format!("/v1/jobs/{id}/why")).ok()["why"].to_string()
 }
 
-/// Names of workers that `raftq runners` has started.
+/// Returns the names of the workers that `raftq runners` has started.
 fn started(world: &World) -> BTreeSet<String> {
     let answer = world.get("/v1/workers").ok();
     let workers = answer["workers"].as_array().expect("a list").iter();
@@ -26,7 +25,7 @@ fn started(world: &World) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Takes the duty from a process that was killed. Otherwise its lease would hold for another minute.
+/// Revokes the lease of a killed autoscaler, which would otherwise remain valid for another minute.
 fn free_duty(cluster: &Cluster, world: &World) {
     let held = world.get("/v1/jobs?queue=raftq-runners&status=running&fields=ops").ok();
     for job in held["jobs"].as_array().expect("a list") {
@@ -81,7 +80,7 @@ fn only_one_of_several_runners_acts_and_the_next_takes_over() {
     eventually("a job runs", SOON, || ids.iter().any(|id| world.status(*id) == "running").then_some(()));
     let before = started(&world);
 
-    // The first one is killed. Its workers live on, and the second one counts them.
+    // Kill the first autoscaler. Its workers keep running and count toward the second autoscaler's limit.
     drop(first);
     free_duty(&cluster, &world);
     said(&cluster, "second", "starts workers");

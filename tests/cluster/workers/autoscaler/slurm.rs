@@ -1,5 +1,5 @@
-//! A real Slurm: Debian's packages, unpacked into the cache, with two pretended nodes on loopback. It needs root,
-//! because `slurmd` changes users.
+//! Autoscaler tests with a real Slurm: Debian's packages, unpacked into the cache, with two simulated nodes on
+//! loopback. The tests need root, because `slurmd` switches users.
 
 use std::{
     fs::{self, File},
@@ -17,19 +17,19 @@ use serde_json::{Value, json};
 use super::{SOON, why};
 use crate::harness::{Cluster, Process, World, eventually, stays};
 
-/// The ports in `slurm.conf`: that of the controller, and those of the two nodes.
+/// The ports of the controller and the two nodes in `slurm.conf`.
 const PORTS: std::ops::RangeInclusive<u16> = 26_817..=26_819;
 
 struct Slurm {
     root: PathBuf,
     run: PathBuf,
     daemons: Vec<Child>,
-    /// There is one Slurm at a time, because of the ports.
+    /// Only one Slurm can run at a time, because the ports are fixed.
     _turn: Flock<File>,
 }
 
 impl Slurm {
-    /// `site` changes the configuration. An error is a reason to skip the test.
+    /// Starts Slurm with a configuration that `site` can modify. An error is the reason for skipping the test.
     fn start(directory: &Path, site: fn(String) -> String) -> Result<Self, String> {
         if !nix::unistd::geteuid().is_root() {
             return Err("a Slurm of its own needs root".to_owned());
@@ -116,7 +116,7 @@ impl Slurm {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// `raftq runners`, as a user starts it on a machine of this Slurm.
+    /// Starts `raftq runners` with the environment of this Slurm installation.
     fn runners(&self, cluster: &Cluster, variables: &[(&str, &str)], more: &[&str]) -> Process {
         let log = cluster.directory().join("workers.log").display().to_string();
         let arguments = [&["runners", "--via", "slurm", "-q", "etl", "--every", "1s", "--log", &log], more].concat();
@@ -126,7 +126,7 @@ impl Slurm {
         Process::start_with(cluster, "runners", &environment, &arguments)
     }
 
-    /// `PD` and `R` of our workers.
+    /// Returns the Slurm state of each worker, such as `PD` or `R`.
     fn states(&self) -> Vec<String> {
         self.output("squeue", &["-h", "-r", "-o", "%t"]).lines().map(|line| line.trim().to_owned()).collect()
     }
@@ -139,7 +139,7 @@ impl Drop for Slurm {
         let is_over = || (self.states().is_empty()).then_some(());
         crate::harness::within(std::time::Duration::from_secs(10), is_over);
         for daemon in self.daemons.iter_mut().rev() {
-            // It may have ended.
+            // The daemon may have exited already.
             let _ = daemon.kill();
             daemon.wait().expect("a child can be waited for");
         }
@@ -172,7 +172,8 @@ fn runners_of_slurm_run_jobs_of_all_sizes_and_go_when_there_are_none() {
     assert!(said.contains("it needs 9 cores; the largest worker has 8"), "{said}");
     assert!(slurm.states().len() <= 12);
 
-    // More than the nodes have room for: some wait, and go when nobody needs them.
+    // These jobs exceed the nodes' capacity, so some workers stay pending. They are canceled when the demand
+    // disappears.
     let many = world.submit_each(&vec![job(json!({"cores": 8, "time_s": 1800})); 6]);
     eventually("some wait", SOON, || slurm.states().iter().any(|state| state == "PD").then_some(()));
     for id in many {
@@ -182,8 +183,7 @@ fn runners_of_slurm_run_jobs_of_all_sizes_and_go_when_there_are_none() {
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
 }
 
-/// Nobody has said how much memory the machines have, and a user may submit three jobs at once. His profile has
-/// variables for `squeue`.
+/// Configures a site without memory sizes that limits job arrays to three tasks.
 fn difficult(site: String) -> String {
     let site = site.replace(" RealMemory=8000", "").replace(" DefMemPerCPU=100", "");
     site.replace("CR_CPU_Memory", "CR_CPU").replace("SchedulerParameters=", "SchedulerParameters=max_array_tasks=3,")

@@ -1,4 +1,4 @@
-//! Commands that end by themselves.
+//! Tests of commands that exit on their own.
 
 use raftq_worker::Progress;
 
@@ -26,7 +26,7 @@ async fn exit_codes_have_their_reasons() {
     bench.end().await;
 }
 
-/// Scenario 23. Without bash there is no pipefail.
+/// Scenario 23. `pipefail` is available only with bash.
 #[tokio::test]
 async fn failure_within_a_pipeline_is_a_failure() {
     let bench = Bench::new();
@@ -139,7 +139,7 @@ async fn command_sees_a_clean_environment_and_its_own() {
     let line =
         "echo $RAFTQ_SERVER $RAFTQ_JOB_ID $RAFTQ_OP $RAFTQ_ATTEMPT $RAFTQ_LEASE; pwd; cat; ls /proc/self/fd | wc -l";
     let report = bench.run(json!({"shell": line, "cwd": "/usr", "env": {"RAFTQ_JOB_ID": "forged"}})).await;
-    // Three streams, and the directory that `ls` reads.
+    // The four descriptors are the standard streams and the directory that `ls` reads.
     assert_eq!(report.stdout.text, "127.0.0.1:7401 17 2 3 2\n/usr\n4\n");
     bench.end().await;
 }
@@ -242,8 +242,7 @@ async fn work_of_the_whole_tree_is_measured() {
     bench.end().await;
 }
 
-/// A loop that is woken again and again by an event which it does not handle, such as the end of a closed pipe, fails
-/// this test.
+/// Detects a busy loop on an event that the supervisor does not handle, such as EOF on a closed pipe.
 #[tokio::test]
 async fn command_that_says_nothing_costs_nothing() {
     let bench = Bench::new();

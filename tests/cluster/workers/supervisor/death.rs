@@ -1,4 +1,4 @@
-//! Nodes and supervisors are killed or stopped, and no command outlives them.
+//! Tests that no command outlives a killed or stopped node or supervisor.
 
 use super::*;
 use std::{
@@ -13,8 +13,8 @@ use nix::{
 
 const STAND_IN_LINE: &str = "RAFTQ_TEST_STAND_IN";
 
-/// Stands in for a node: a separate process that runs one command and keeps renewing its permit until it is killed or
-/// stopped. The tests below start it.
+/// Simulates a node in a separate process, which the tests below start. The process runs one command and renews its
+/// permit until it is killed or stopped.
 #[tokio::test]
 #[ignore = "not a test: started by the tests of this file"]
 async fn stand_in() {
@@ -77,7 +77,7 @@ impl Drop for StandIn {
     }
 }
 
-/// A shell line that starts every escape and then waits, and the number of processes with the token that this makes.
+/// Returns a shell command that starts all [`escapes`] and then waits, and the number of processes with the token.
 fn all_escapes(token: &str) -> (String, usize) {
     let escapes = escapes(token);
     let line: String = escapes.iter().map(|(_, line, _)| format!("{line}\n")).collect();
@@ -96,7 +96,7 @@ fn killed_node_leaves_no_process() {
     until("the supervisor has ended", || !living("__supervisor").contains(&supervisor));
 }
 
-/// Scenario 20, for the worker alone: the stopped node itself can do nothing.
+/// Scenario 20, for the worker alone. The supervisor must act, because the stopped node cannot.
 #[test]
 fn stopped_node_leaves_no_process() {
     let token = unique();
@@ -109,8 +109,8 @@ fn stopped_node_leaves_no_process() {
     assert!(stand_in.line_with("ended").contains("Interrupted"));
 }
 
-/// Scenario 25, for the worker alone: the next commands run, and a lost command is distinguished from one that was
-/// stopped by order.
+/// Scenario 25, for the worker alone. Later commands still run, and a lost command is distinguished from a canceled
+/// command.
 #[tokio::test]
 async fn killed_supervisor_loses_its_commands_and_is_replaced() {
     let bench = Bench::new();
@@ -132,8 +132,8 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
     bench.end().await;
 }
 
-/// Processes that have left every trace of their parent are still in the supervisor's cgroup. Needs root, or a
-/// delegated cgroup, and a kernel from 5.14.
+/// Processes that are fully detached from their parent remain in the supervisor's cgroup. The test needs Linux 5.14 or
+/// later, and root or a delegated cgroup.
 #[tokio::test]
 async fn killed_supervisor_leaves_nothing_that_hides() {
     let bench = Bench::new();
@@ -150,7 +150,7 @@ async fn killed_supervisor_leaves_nothing_that_hides() {
     bench.end().await;
 }
 
-/// A node gives it ten seconds.
+/// The test shortens the timeout, which is ten seconds on a node.
 #[tokio::test]
 async fn supervisor_that_hangs_is_replaced() {
     let bench = Bench::with(|options| options.unanswered_max = 6);

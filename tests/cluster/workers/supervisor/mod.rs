@@ -1,5 +1,5 @@
-//! The worker module with a real supervisor: what becomes of commands, and that no process is left. No test here needs
-//! root.
+//! Tests of the worker with a real supervisor, which check the outcomes of commands and that no process survives. Tests
+//! that need privileges are skipped without them.
 #![allow(clippy::unwrap_used, reason = "helpers of tests, as the tests themselves")]
 
 mod commands;
@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A runner whose permit to run lasts longer than any test.
+/// A runner whose run permit outlasts any test.
 struct Bench {
     runner: Runner,
     supervisor: u32,
@@ -69,7 +69,7 @@ impl Bench {
         self.run(json!({ "shell": line })).await
     }
 
-    /// Stops the runner and checks that nothing is left: no process, no scratch directory.
+    /// Stops the runner and checks that the scratch directory is empty.
     async fn end(self) {
         tokio::time::timeout(PATIENCE, self.runner.stop()).await.expect("the runner stops");
         let left: Vec<_> = fs::read_dir(self.directory.path().join("scratch")).unwrap().collect();
@@ -116,12 +116,12 @@ fn succeeded(report: &Arc<AttemptReport>) {
     assert_eq!(report.outcome, AttemptOutcome::Success, "{report:?}");
 }
 
-/// A text that no other process on this machine has on its command line.
+/// Returns a token that appears in no other command line on this machine.
 pub fn unique() -> String {
     format!("4{:09}", rand::random::<u32>() % 1_000_000_000)
 }
 
-/// The processes that have `token` on their command line. Zombies have no command line.
+/// Returns the processes whose command line contains `token`. Zombies have no command line.
 pub fn living(token: &str) -> Vec<i32> {
     let entries = fs::read_dir("/proc").unwrap().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -152,8 +152,8 @@ async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until the supervisor has found that the command holds so much memory.
-async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
+/// Waits until the supervisor has measured at least `ram_mb` for the command.
+async fn until_measured(handle: &Handle, ram_mb: u64) {
     let give_up = Instant::now() + PATIENCE;
     while handle.tail().await.is_none_or(|tail| tail.ram_mb < ram_mb) {
         assert!(Instant::now() < give_up, "{ram_mb} MB were not measured in time");
@@ -163,8 +163,8 @@ async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
     }
 }
 
-/// Ways in which a command's processes can outlive it. Each shell line ends at once and leaves `count` processes with
-/// the token.
+/// Returns the ways in which child processes can outlive a command, as `(name, line, count)`. Each line exits
+/// immediately and leaves `count` processes with the token.
 fn escapes(token: &str) -> Vec<(&'static str, String, usize)> {
     vec![
         ("background", format!("sleep {token} &"), 1),

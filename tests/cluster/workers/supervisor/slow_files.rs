@@ -11,7 +11,7 @@ use raftq_worker::CancelMode;
 
 use super::*;
 
-/// The fields of a spec that name a file which a start opens.
+/// The spec fields that refer to a file which is opened when the command starts.
 const FILE_FIELDS: [&str; 5] = ["argv", "stdin_file", "stdout_file", "stderr_file", "env_file"];
 
 /// A file with a write lease, which blocks every `open` and `execve` until this value is dropped.
@@ -25,7 +25,7 @@ impl SlowFile {
     /// The content is valid as a program, as input and as an environment file.
     fn new(bench: &Bench, field: &'static str) -> Self {
         let path = bench.directory.path().join(field);
-        // Another process writes the file. A write descriptor in this one could leak into a concurrent test's fork.
+        // A child process writes the file, because a writable descriptor could leak into a concurrent test's fork.
         let script = r#"echo '#!/bin/sh' > "$0" && echo 'A=$(touch "$0.ran")' >> "$0" && chmod 755 "$0""#;
         assert!(Command::new("sh").args(["-c", script]).arg(&path).status().unwrap().success());
         // SAFETY: no handler is installed. The kernel sends SIGIO to the holder of a lease when another process waits.
@@ -40,14 +40,15 @@ impl SlowFile {
         unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETLEASE, kind) }
     }
 
-    /// While another process waits, the kernel reports the lease that the holder is asked to downgrade to.
+    /// Waits until another process blocks on the file. The kernel then reports the lease type that the holder must
+    /// downgrade to.
     async fn until_blocking(&self) {
         // SAFETY: the descriptor is open, and no memory is passed.
         let lease = || unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_GETLEASE) };
         until_async("something waits for the file", || lease() != libc::F_WRLCK).await;
     }
 
-    /// A command that names this file in its field.
+    /// Returns a spec that refers to this file in `field`.
     fn command(&self) -> Value {
         match self.field {
             "argv" => json!({"argv": [self.path]}),

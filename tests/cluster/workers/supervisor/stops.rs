@@ -1,11 +1,11 @@
-//! Commands are stopped: by users, by limits, because of the processes that they leave, or because the permit to run is
-//! lost.
+//! Tests of stopping commands after a cancellation, an exceeded limit or an expired run permit, and of cleaning up
+//! their child processes.
 
 use raftq_worker::CancelMode;
 
 use super::*;
 
-/// Each of these processes outlives its shell. The report waits until they are gone.
+/// Each of these processes outlives its shell. The report must wait until the processes have exited.
 #[tokio::test]
 async fn report_is_made_when_the_whole_tree_is_gone() {
     let bench = Bench::new();
@@ -19,7 +19,8 @@ async fn report_is_made_when_the_whole_tree_is_gone() {
     bench.end().await;
 }
 
-/// Daemons change their session and program while they are orphans. They must not be taken for strays in between.
+/// Daemons change their session and executable while they are orphans. The supervisor must not kill them as strays
+/// during that transition.
 #[tokio::test]
 async fn daemon_lives_as_long_as_its_job() {
     let bench = Bench::new();
@@ -117,7 +118,7 @@ async fn time_limit_ends_it_with_its_children() {
 #[tokio::test]
 async fn memory_limit_counts_the_whole_tree() {
     let bench = Bench::new();
-    // A command follows `sleep` because a shell replaces itself by its last command, and would free the memory.
+    // A command must follow `sleep`, because the shell would otherwise exec its last command and free the memory.
     let hold = "x=$(head -c 40000000 /dev/zero | tr '\\0' x); sleep 1000; echo $x";
     let report = bench.run(json!({"shell": format!("({hold}) & ({hold}) & wait"), "max_ram_mb": 60})).await;
     failed(&report, FailureReason::Ram);
@@ -125,7 +126,7 @@ async fn memory_limit_counts_the_whole_tree() {
     bench.end().await;
 }
 
-/// Commands may exceed their needs while there is enough memory for all.
+/// Commands can exceed their memory requests while the machine has enough memory.
 #[tokio::test]
 async fn machine_short_of_memory_ends_who_is_furthest_over_its_needs() {
     let directory = tempfile::tempdir().unwrap();
@@ -165,7 +166,7 @@ async fn fork_bomb_is_ended() {
     let count = format!("echo >> {}", born.display());
     let bomb = format!("f() {{ {count}; [ $1 -gt 9 ] || {{ f $(($1+1)) & f $(($1+1)) & }}; sleep {token}; }}; f 0");
     let handle = bench.start(json!({ "shell": bomb }));
-    // Not by /proc: on a busy machine it would have stopped breeding before that is read.
+    // Count forks in a file. On a busy machine, forking could finish before a scan of /proc completes.
     until_async("it breeds", || fs::metadata(&born).is_ok_and(|file| file.len() > 50)).await;
     handle.cancel(CancelMode::Kill);
     failed(&report_of(&handle).await, FailureReason::Killed);
@@ -173,7 +174,7 @@ async fn fork_bomb_is_ended() {
     bench.end().await;
 }
 
-/// All commands run at once, and each is stopped in a different way. That keeps the machine busy.
+/// All commands run concurrently and are stopped in different ways, which keeps the machine busy.
 #[tokio::test]
 async fn many_that_are_stopped_in_every_way_leave_nothing() {
     let bench = Bench::with(|options| options.grace_ms = 300);
@@ -217,7 +218,7 @@ async fn kill_everything_returns_when_all_is_gone() {
         .collect();
     handles.push(bench.runner.run(bench.task("sleep", json!({"seconds": 1000}))));
     until_async("all run", || tokens.iter().all(|token| living(token).len() == 2)).await;
-    // One more command, which has not even been sent to the supervisor when the order comes.
+    // This command has not reached the supervisor yet when the kill request arrives.
     handles.push(bench.start(json!({"argv": ["sleep", "1000"]})));
     bench.runner.kill_all(Duration::from_millis(200)).await.unwrap();
     assert!(tokens.iter().all(|token| living(token).is_empty()));
@@ -251,7 +252,7 @@ async fn commands_end_when_the_proof_of_leadership_runs_out() {
     failed(&report_of(&deaf).await, FailureReason::Interrupted);
     none_lives(&token, "");
     let late_ms = Boottime::now().ms_since(runs_out);
-    // SIGKILL follows after the grace period. On a busy machine it may come much later.
+    // SIGKILL follows after the grace period. A busy machine can delay the signal, so there is no upper bound.
     assert!(late_ms >= 200, "{late_ms} ms");
     failed(&report_of(&sleeping).await, FailureReason::Interrupted);
 
@@ -260,7 +261,7 @@ async fn commands_end_when_the_proof_of_leadership_runs_out() {
     runner.stop().await;
 }
 
-/// The node was the only voter, and is not any more.
+/// This happens when a second voter joins a single-node cluster.
 #[tokio::test]
 async fn commands_that_had_no_time_limit_get_one() {
     let bench = Bench::new();
@@ -274,7 +275,7 @@ async fn commands_that_had_no_time_limit_get_one() {
     bench.end().await;
 }
 
-/// If only the supervisor stalls, a command whose permit was renewed meanwhile keeps running.
+/// If only the supervisor stalls, commands keep running as long as the node renewed their permit during the stall.
 #[tokio::test]
 async fn proof_that_waited_in_the_socket_counts() {
     let directory = tempfile::tempdir().unwrap();
@@ -282,8 +283,8 @@ async fn proof_that_waited_in_the_socket_counts() {
     let pid = nix::unistd::Pid::from_raw(supervisor.pid() as i32);
     let runner = Runner::new(supervisor);
     let runs_out = Boottime::now().after_ms(3000);
-    runner.set_leadership_deadline(runs_out);
-    // The commands write output, so that the supervisor has more to do than to read the socket when it continues.
+    runner.alive(runs_out);
+    // The commands write output, so the supervisor has other events to handle besides the socket when it resumes.
     let line = "trap '' TERM; while :; do echo; read -t 0.05 < <(:) ; done";
     let handles: Vec<TaskHandle> =
         (1..=10).map(|lease| runner.run(task(lease, "exec", json!({ "shell": line })))).collect();

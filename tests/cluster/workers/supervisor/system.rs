@@ -1,4 +1,4 @@
-//! Effects of the operating system on commands, and commands that were not written for raftq.
+//! Tests of operating system behavior, and of commands that were not written for raftq.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const MB: usize = 1_000_000;
 
-/// No way to end may be taken for "no process has ended": the ends of later commands would go unnoticed.
+/// If the supervisor mistook any exit status for "no process has exited", it would miss the exits of later commands.
 #[tokio::test]
 async fn commands_that_die_of_any_signal_are_noticed() {
     let bench = Bench::new();
@@ -14,7 +14,7 @@ async fn commands_that_die_of_any_signal_are_noticed() {
         let report = bench.shell(&format!("kill -{signal} $$; sleep 1000")).await;
         failed(&report, FailureReason::Signal);
         assert!(report.error.as_deref().unwrap().contains(&format!("signal {signal}")), "{report:?}");
-        // The same for an orphan of the command, which the supervisor has to reap.
+        // Repeat the check with an orphan of the command, which the supervisor must reap.
         succeeded(&bench.shell(&format!("setsid sh -c 'sleep 0.1; kill -{signal} $$' & sleep 0.2")).await);
         succeeded(&bench.shell("true").await);
     }
@@ -121,15 +121,16 @@ async fn ram_limit_with_non_ascii_program_name_is_enforced() {
     bench.end().await;
 }
 
-/// Search indexes are files that a command maps and reads as a whole. The machine can drop their pages.
+/// Search tools map and read entire index files. The kernel can evict those pages, so they do not count toward the
+/// limit.
 #[tokio::test]
 async fn mapped_file_is_no_memory_of_the_command() {
     let bench = Bench::new();
-    // What lies in a tmpfs is memory.
+    // Avoid a tmpfs, whose files do count as memory.
     let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let index = disk.path().join("index");
     std::fs::write(&index, vec![1_u8; 150 << 20]).unwrap();
-    // The 40 MB of its own come last, so a measurement that shows them has seen the file as well.
+    // The command allocates its own 40 MB last, so a measurement that includes them also includes the mapped file.
     let search = "import mmap, os, sys, time\nf = open(sys.argv[1], 'rb')\nm = mmap.mmap(f.fileno(), 0, prot=mmap.PROT_READ)\n\
                   own = None\nwhile os.path.exists(sys.argv[1]):\n  m[::4096]; own = own or b'x' * (40 << 20); time.sleep(0.02)";
     let handle = bench.start(json!({"argv": ["python3", "-c", search, index], "max_ram_mb": 100}));
@@ -141,7 +142,7 @@ async fn mapped_file_is_no_memory_of_the_command() {
     bench.end().await;
 }
 
-/// The supervisor may stall, most likely when memory is short.
+/// The supervisor can stall, especially under memory pressure.
 #[tokio::test]
 async fn memory_limit_holds_after_a_measurement_that_took_long() {
     let directory = tempfile::tempdir().unwrap();
@@ -150,7 +151,7 @@ async fn memory_limit_holds_after_a_measurement_that_took_long() {
     let bench = Bench::with(|options| options.meminfo.clone_from(&meminfo));
     let grows = "select undef, undef, undef, 0.02 until -e $ARGV[0]; $x = 'x' x 100_000_000; sleep 1000";
     let handle = bench.start(json!({"argv": ["perl", "-e", grows, go], "max_ram_mb": 50}));
-    // A measurement reads this file, and waits until it is closed.
+    // A measurement reads this FIFO and blocks until the writer closes it.
     let stall = tokio::task::spawn_blocking(move || {
         let pipe = fs::OpenOptions::new().write(true).open(&meminfo).unwrap();
         fs::write(&plain, "").and_then(|()| fs::rename(&plain, &meminfo)).unwrap();

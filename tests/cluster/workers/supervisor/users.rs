@@ -1,4 +1,4 @@
-//! Commands under another user: what they can't read, what they leave, and how they end. Needs root.
+//! Tests of the isolation, files and termination of commands that run as another user. The tests need root.
 
 use std::{
     fs::{self, Permissions},
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{Bench, failed, living, none_lives, report_of, succeeded, unique, until, until_async};
 
-/// A user of every Debian machine.
+/// A user that exists on every Debian system.
 const USER: &str = "daemon";
 
 fn skipped() -> bool {
@@ -36,7 +36,7 @@ fn bench_as(user: &str) -> Bench {
     bench
 }
 
-/// A file that only root can read.
+/// Creates a file that only root can read.
 fn key(directory: &Path) -> String {
     let key = directory.join("key");
     fs::write(&key, "\"secret\"").unwrap();
@@ -57,7 +57,7 @@ async fn command_of_another_user_has_his_rights_and_no_more() {
     let said: Vec<&str> = report.stdout.text.split_whitespace().collect();
     assert_eq!(said[..5], ["daemon", "daemon", "/usr/sbin", "daemon", "daemon"], "{said:?}");
     assert_eq!(said[6..10], ["CapEff:", "0000000000000000", "NoNewPrivs:", "1"], "{said:?}");
-    // The three streams, and that of `ls` itself.
+    // The four descriptors are the standard streams and the directory that `ls` reads.
     assert_eq!(said[10], "4", "{said:?}");
     for path in [&key, &format!("/proc/{node}/environ"), &format!("/proc/{supervisor}/environ")] {
         let report = bench.shell(&format!("cat {path}")).await;
@@ -149,7 +149,7 @@ async fn what_cannot_start_says_why() {
     bench.end().await;
 }
 
-/// The processes have left their group and session, and their environment says nothing.
+/// Returns a command whose children leave their process group and session and clear their environment.
 fn tree(token: &str) -> String {
     format!(
         "(setsid env -i sleep {token} &) ; env -i setsid sleep {token} & trap '' TERM; sleep {token}; sleep {token}"
@@ -169,7 +169,7 @@ async fn trees_of_another_user_end_as_a_whole() {
     failed(&report_of(&handle).await, FailureReason::Killed);
     none_lives(&token, "canceled");
 
-    // What a command leaves in the background ends with it.
+    // Background processes are terminated when their command exits.
     let report = bench.shell(&format!("(setsid env -i sleep {token} &) ; sleep 0.2")).await;
     succeeded(&report);
     none_lives(&token, "left behind");
