@@ -216,6 +216,9 @@ fn stop_of_all_nodes_waits_for_running_jobs_and_costs_none_a_loss() {
             scope.spawn(|| assert!(node.terminate(SOON).success(), "{}", node.log()));
         }
     });
+    for node in &cluster.nodes {
+        assert!(!node.log().contains("without the leader's permission"), "{}", node.log());
+    }
     cluster.heal();
     let job = world.job(id);
     assert_eq!((&job["status"], &job["attempts"], &job["lost"]), (&json!("success"), &json!(1), &json!(0)), "{job}");

@@ -257,6 +257,7 @@ fn worker_that_is_told_twice_to_end_kills_what_runs() {
     let said = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
     eventually("it has heard", Duration::from_secs(20), || said().contains("again to kill them").then_some(()));
     assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(20)), Some(0), "{}", said());
+    assert!(said().contains("killing running jobs"), "{}", said());
     world.wait_status(id, "queued");
     assert_eq!(world.job(id)["lost"], json!(0), "it was given back");
 }

@@ -25,7 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub async fn wait_for_permission(node: &Node) {
     let until = Instant::now() + PERMISSION_TIMEOUT;
     let mut is_logged = false;
-    while !node.request_stop_permission().await && Instant::now() < until {
+    while !node.request_stop_permission().await {
+        if Instant::now() >= until {
+            return tracing::warn!("stopping without the leader's permission: the request timed out");
+        }
         if !std::mem::replace(&mut is_logged, true) {
             tracing::info!("staying while jobs run on the leader: without this node it would have no majority");
         }

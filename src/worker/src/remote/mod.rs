@@ -237,6 +237,7 @@ impl<'a> RemoteWorker<'a> {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them at once");
             return self.begin_shutdown();
         }
+        self.context.observer.note("killing running jobs");
         self.hastened_at.get_or_insert_with(Instant::now);
         self.interrupt_all(Duration::ZERO);
     }

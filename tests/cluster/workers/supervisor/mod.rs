@@ -153,7 +153,7 @@ async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// Waits until the supervisor has measured at least `ram_mb` for the command.
-async fn until_measured(handle: &Handle, ram_mb: u64) {
+async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
     let give_up = Instant::now() + PATIENCE;
     while handle.tail().await.is_none_or(|tail| tail.ram_mb < ram_mb) {
         assert!(Instant::now() < give_up, "{ram_mb} MB were not measured in time");

@@ -283,7 +283,7 @@ async fn proof_that_waited_in_the_socket_counts() {
     let pid = nix::unistd::Pid::from_raw(supervisor.pid() as i32);
     let runner = Runner::new(supervisor);
     let runs_out = Boottime::now().after_ms(3000);
-    runner.alive(runs_out);
+    runner.set_leadership_deadline(runs_out);
     // The commands write output, so the supervisor has other events to handle besides the socket when it resumes.
     let line = "trap '' TERM; while :; do echo; read -t 0.05 < <(:) ; done";
     let handles: Vec<TaskHandle> =
