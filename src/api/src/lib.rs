@@ -40,7 +40,11 @@ pub use messages::claim::{
     ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
 };
 pub use messages::cluster::{AddMember, InitCluster, Transfer};
+pub use messages::cluster_status::{
+    ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
+};
 pub use messages::demand::{DemandAnswer, DemandView};
+pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, Field, JobDoc, JobParts, Source, last_line};
 pub use messages::job_actions::{
     ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,

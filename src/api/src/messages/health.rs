@@ -1,0 +1,102 @@
+//! The responses of GET /v1/health, /healthz and /readyz.
+
+use raftq_types::ids::JobId;
+use serde::{Deserialize, Serialize};
+
+use super::cluster_status::MemberView;
+
+/// The response of GET /v1/health.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthResponse {
+    /// The level of the worst problem.
+    pub level: HealthLevel,
+    /// A complete sentence that describes the worst problem or reports that all is well.
+    pub text: String,
+    /// The problems, most severe first.
+    pub problems: Vec<HealthProblemView>,
+    pub members: Vec<MemberView>,
+}
+
+/// The severity of a problem. More severe levels sort first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HealthLevel {
+    /// Jobs are rejected or don't run, or one more failure would cause that.
+    Critical,
+    /// An operator should investigate.
+    Warning,
+    Ok,
+    /// The level is missing or comes from a newer release. Nodes never send this value.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A problem that affects the cluster's health.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthProblemView {
+    pub level: HealthLevel,
+    /// A stable identifier for the kind of problem.
+    pub code: String,
+    /// A complete sentence.
+    pub text: String,
+    /// The affected member. `queue` and `job` likewise identify an affected queue or job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
+}
+
+impl HealthProblemView {
+    /// Returns a problem that refers to no particular member, queue or job.
+    pub fn new(level: HealthLevel, code: &str, text: String) -> Self {
+        Self { level, code: code.to_owned(), text, ..Self::default() }
+    }
+
+    /// Returns a problem of the level [`HealthLevel::Critical`].
+    pub fn critical(code: &str, text: String) -> Self {
+        Self::new(HealthLevel::Critical, code, text)
+    }
+
+    /// Returns a problem of the level [`HealthLevel::Warning`].
+    pub fn warning(code: &str, text: String) -> Self {
+        Self::new(HealthLevel::Warning, code, text)
+    }
+}
+
+/// The response of GET /healthz.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LivenessResponse {
+    pub ok: bool,
+}
+
+/// The response of GET /readyz. If tokens are required, an unauthenticated client learns only `ready`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReadinessResponse {
+    /// The leader's node ID.
+    pub leader: Option<u64>,
+    /// Why the node is not ready.
+    pub problem: Option<String>,
+    pub ready: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn decode_missing_or_new_level_is_unknown() {
+        for body in [json!({}), json!({ "level": "notice", "added_later": 1 })] {
+            let health: HealthResponse = serde_json::from_value(body).unwrap();
+            assert_eq!(health.level, HealthLevel::Unknown);
+        }
+    }
+}
