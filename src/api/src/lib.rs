@@ -35,11 +35,19 @@ pub use json::suggest::near;
 pub use messages::access::{
     AuthRequest, EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, UserView,
 };
+pub use messages::access_responses::{
+    AuthModeResponse, AuthResponse, DeleteTokenResponse, DenialCountView, DenialView, DeniedRequestView, LoginResponse,
+    LogoutResponse, TokenIdResponse, TokenListResponse,
+};
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
 };
 pub use messages::cluster::{AddMember, InitCluster, Transfer};
+pub use messages::cluster_changes::{
+    AddMemberResponse, BackupView, ConfirmBackupResponse, FormerMemberView, InitClusterResponse, PromoteMemberResponse,
+    RecoverResponse, RemoveMemberResponse, RestoreResponse, SnapshotResponse, TransferResponse,
+};
 pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };

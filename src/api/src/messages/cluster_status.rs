@@ -169,3 +169,23 @@ pub struct TlsPortView {
     /// The IP addresses that recently connected without TLS.
     pub plain_from: Vec<String>,
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn decode_status_of_other_release_uses_defaults() {
+        let body = json!({ "id": 2, "role": "witness", "members": [{ "id": 2 }], "added_later": true });
+        let members = vec![MemberView { id: 2, ..MemberView::default() }];
+        let expected = ClusterStatus { id: 2, role: "witness".to_owned(), members, ..ClusterStatus::default() };
+        assert_eq!(serde_json::from_value::<ClusterStatus>(body).unwrap(), expected);
+    }
+
+    #[test]
+    fn encode_redacted_hash_has_invalid_index_and_no_slice() {
+        assert_eq!(json!(StateHashView::redacted()), json!({ "index": -1, "value": "" }));
+    }
+}

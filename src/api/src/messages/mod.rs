@@ -1,9 +1,11 @@
 //! The request and response bodies of each route.
 
 pub mod access;
+pub mod access_responses;
 pub mod bulk;
 pub mod claim;
 pub mod cluster;
+pub mod cluster_changes;
 pub mod cluster_status;
 pub mod demand;
 pub mod health;
