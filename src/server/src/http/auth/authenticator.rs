@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, RwLock},
 };
 
-use raftq_api::ErrorBody;
+use raftq_api::{DenialView, ErrorBody};
 use raftq_common::{clock::Clock, tls::format_date, token::Secret};
 use raftq_core::{AccessState, State};
 use raftq_raft::{Consistency, Node};
@@ -23,7 +23,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     Credentials, Permission, Principal, VerifiedToken,
-    denials::{DenialCount, DenialKey, DenialLog},
+    denials::{DenialKey, DenialLog},
 };
 use crate::http::error::ApiError;
 
@@ -227,7 +227,7 @@ impl Authenticator {
         self.access().tokens.get(id).map(|token| token.user.to_string())
     }
 
-    pub fn denials(&self) -> Vec<(DenialKey, DenialCount)> {
+    pub fn denials(&self) -> Vec<DenialView> {
         self.report.entries()
     }
 

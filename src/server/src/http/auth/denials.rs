@@ -3,18 +3,17 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
+use raftq_api::{DenialCountView, DenialView, DeniedRequestView};
 use raftq_types::{access::TokenId, ids::WallMs};
-use serde::Serialize;
 
 /// Bounds memory use, because clients control the user names and paths.
 const ENTRIES_MAX: usize = 1_000;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DenialKey {
     /// The token's user, or else the name that the client reports.
     pub user: String,
     /// The presented token, if the token belongs to this cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
     pub method: String,
     /// The path without ids, names and parameters.
@@ -22,14 +21,14 @@ pub struct DenialKey {
     pub reason: &'static str,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct DenialCount {
-    pub count: u64,
-    pub last_at: WallMs,
+impl From<DenialKey> for DeniedRequestView {
+    fn from(DenialKey { user, token, method, path, reason }: DenialKey) -> Self {
+        Self { user, token, method, path, reason: reason.to_owned() }
+    }
 }
 
 #[derive(Debug, Default)]
-pub struct DenialLog(Mutex<BTreeMap<DenialKey, DenialCount>>);
+pub struct DenialLog(Mutex<BTreeMap<DenialKey, DenialCountView>>);
 
 impl DenialLog {
     pub fn record(&self, refused: DenialKey, now: WallMs) {
@@ -37,13 +36,13 @@ impl DenialLog {
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(&refused) {
             return;
         }
-        let times = entries.entry(refused).or_insert(DenialCount { count: 0, last_at: now });
-        *times = DenialCount { count: times.count + 1, last_at: now };
+        let times = entries.entry(refused).or_insert(DenialCountView { count: 0, last_at: now });
+        *times = DenialCountView { count: times.count + 1, last_at: now };
     }
 
-    pub fn entries(&self) -> Vec<(DenialKey, DenialCount)> {
+    pub fn entries(&self) -> Vec<DenialView> {
         let entries = self.0.lock().expect("nothing panics under this lock");
-        entries.iter().map(|(refused, times)| (refused.clone(), *times)).collect()
+        entries.iter().map(|(refused, times)| DenialView { request: refused.clone().into(), times: *times }).collect()
     }
 
     pub fn clear(&self) {

@@ -4,47 +4,48 @@ pub mod clock_skew;
 pub mod public_status;
 pub mod tls;
 
-use raftq_api::PoolView;
+use raftq_api::{ClusterStatus, LeaderView, LevelPinView, MemberView, PoolView, StateHashView, VoterChangeView};
 use raftq_common::tls::TlsPorts;
 use raftq_raft::{DiskState, JointConfig, LevelPin, MemberStatus, RaftRole, RaftStatus, RangeHashStatus};
 use raftq_types::access::AuthMode;
-use serde_json::{Value, json};
 
 /// Returns everything that a node knows about the cluster and itself.
-pub fn cluster_status(status: &RaftStatus, auth: AuthMode, ports: &TlsPorts, pool: &PoolView) -> Value {
-    let members: Vec<Value> = status.members.iter().map(member_json).collect();
-    let hash = |(index, hash): (u64, u128)| json!({ "index": index, "value": format!("{hash:032x}") });
-    json!({
-        "cluster": status.cluster.map(|cluster| cluster.to_string()),
-        "id": status.id,
-        "role": role_name(status),
-        "term": status.term,
-        "leader": status.leader.as_ref().map(|leader| json!({ "id": leader.id, "api": leader.api })),
-        "problem": leadership_problem(status),
-        "remarks": status.remarks,
-        "insecure": status.open_address,
-        "tls": tls::tls_status(ports),
-        "auth": auth.name(),
-        "open": exposed_address(status, auth),
-        "applied": status.applied,
-        "committed": status.committed,
-        "hash": hash(status.hash),
-        "mark": status.mark.map(hash),
-        "rows": status.rows.map(range_hash_json),
-        "feature_level": status.feature_level,
-        "feature_level_known": status.knows,
-        "feature_level_hold": status.level_hold.as_ref().map(level_pin_json),
-        "space": status.space.map(disk_state_name),
-        "members": members,
-        "clock_problem": clock_skew::skew_warning(status),
-        "change": status.voter_change.as_ref().map(voter_change_json),
-        "pool": pool,
-        "version": env!("CARGO_PKG_VERSION"),
-    })
+pub fn cluster_status(status: &RaftStatus, auth: AuthMode, ports: &TlsPorts, pool: PoolView) -> ClusterStatus {
+    ClusterStatus {
+        cluster: status.cluster.map(|cluster| cluster.to_string()),
+        id: status.id,
+        role: role_name(status).to_owned(),
+        term: status.term,
+        leader: status.leader.as_ref().map(|leader| LeaderView { id: leader.id, api: leader.api.clone() }),
+        problem: leadership_problem(status),
+        remarks: status.remarks.clone(),
+        insecure: status.open_address.clone(),
+        tls: tls::tls_status(ports),
+        auth: Some(auth.name().to_owned()),
+        open: exposed_address(status, auth).map(str::to_owned),
+        applied: status.applied,
+        committed: status.committed,
+        hash: Some(state_hash_view(status.hash)),
+        mark: status.mark.map(state_hash_view),
+        rows: status.rows.map(range_hash_view),
+        feature_level: Some(status.feature_level.0),
+        feature_level_known: Some(status.knows.0),
+        feature_level_hold: status.level_hold.as_ref().map(level_pin_view),
+        space: status.space.map(|space| disk_state_name(space).to_owned()),
+        members: status.members.iter().map(member_view).collect(),
+        clock_problem: clock_skew::skew_warning(status),
+        change: status.voter_change.as_ref().map(voter_change_view),
+        pool,
+        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+    }
 }
 
-fn range_hash_json(RangeHashStatus { index, slice, hash }: RangeHashStatus) -> Value {
-    json!({ "index": index, "slice": format!("{slice:016x}"), "value": format!("{hash:032x}") })
+fn state_hash_view((index, hash): (u64, u128)) -> StateHashView {
+    StateHashView { index: index as i64, slice: None, value: format!("{hash:032x}") }
+}
+
+fn range_hash_view(RangeHashStatus { index, slice, hash }: RangeHashStatus) -> StateHashView {
+    StateHashView { slice: Some(format!("{slice:016x}")), ..state_hash_view((index, hash)) }
 }
 
 /// Why there is no leader, or what the leader waits for.
@@ -63,12 +64,16 @@ pub fn is_insecure(status: &RaftStatus, auth: AuthMode) -> bool {
     status.open_address.is_some() || exposed_address(status, auth).is_some()
 }
 
-fn level_pin_json(hold: &LevelPin) -> Value {
-    json!({ "max": hold.max, "nodes": hold.nodes, "possible": hold.possible })
+fn level_pin_view(pin: &LevelPin) -> LevelPinView {
+    LevelPinView { max: pin.max.0, nodes: pin.nodes.clone(), possible: pin.possible.map(|level| level.0) }
 }
 
-fn voter_change_json(change: &JointConfig) -> Value {
-    json!({ "from": change.from, "to": change.to, "waits_for": change.waits_for })
+fn voter_change_view(change: &JointConfig) -> VoterChangeView {
+    VoterChangeView {
+        from: change.from.iter().copied().collect(),
+        to: change.to.iter().copied().collect(),
+        waits_for: change.waits_for.iter().copied().collect(),
+    }
 }
 
 fn role_name(status: &RaftStatus) -> &'static str {
@@ -90,17 +95,18 @@ fn disk_state_name(space: DiskState) -> &'static str {
     }
 }
 
-pub fn member_json(member: &MemberStatus) -> Value {
-    json!({
-        "id": member.id,
-        "api": member.api,
-        "peer": member.peer,
-        "role": if member.voter { "voter" } else { "learner" },
-        "reachable": member.reachable,
-        "applied": member.applied,
-        "lag": member.lag,
-        "disk_free_mb": member.disk.map(|disk| disk.free >> 20),
-        "disk_low_mb": member.disk.map(|disk| disk.low >> 20),
-        "clock_ahead_ms": member.clock_ahead_ms,
-    })
+pub fn member_view(member: &MemberStatus) -> MemberView {
+    let role = if member.voter { "voter" } else { "learner" };
+    MemberView {
+        id: member.id,
+        api: member.api.clone(),
+        peer: member.peer.clone(),
+        role: role.to_owned(),
+        reachable: member.reachable,
+        applied: member.applied,
+        lag: member.lag,
+        disk_free_mb: member.disk.map(|disk| disk.free >> 20),
+        disk_low_mb: member.disk.map(|disk| disk.low >> 20),
+        clock_ahead_ms: member.clock_ahead_ms,
+    }
 }

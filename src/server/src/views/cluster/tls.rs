@@ -2,36 +2,38 @@
 
 use std::{net::IpAddr, time::Duration};
 
+use raftq_api::{TlsPortView, TlsView};
 use raftq_common::{
     clock::Clock,
-    tls::{ActiveCertificate, PortTlsMode, TlsPort, TlsPorts},
+    tls::{PortTlsMode, TlsPort, TlsPorts},
 };
-use serde_json::{Map, Value, json};
 
 /// Nodes that use plaintext are contacted again every ten seconds, so this long without one means that none remain.
 const PEER_PLAINTEXT_WINDOW: Duration = Duration::from_secs(20);
 /// Scripts that run every hour should be noticed.
 const CLIENT_PLAINTEXT_WINDOW: Duration = Duration::from_secs(3_660);
 
-/// Returns `null` if both ports use plaintext.
-pub fn tls_status(ports: &TlsPorts) -> Value {
+/// Returns `None` if both ports use plaintext.
+pub fn tls_status(ports: &TlsPorts) -> Option<TlsView> {
     if ports.api.mode() == PortTlsMode::Off && ports.peer.mode() == PortTlsMode::Off {
-        return Value::Null;
+        return None;
     }
-    let port = |port: &TlsPort, recent| {
-        let plain: Vec<String> = port.recent_plaintext_addresses(recent).iter().map(IpAddr::to_string).collect();
-        json!({ "mode": port.mode().name(), "plain_from": plain })
-    };
     let certificates = ports.certificates();
-    let ends = |certificate: &ActiveCertificate| (certificate.of.to_owned(), json!(certificate.ends * 1_000));
     let now = Clock::system().wall_ms() / 1_000;
-    let soon: Vec<&str> = certificates.iter().filter(|each| each.expires_soon(now)).map(|each| each.of).collect();
-    json!({
-        "api": port(&ports.api, CLIENT_PLAINTEXT_WINDOW),
-        "peer": port(&ports.peer, PEER_PLAINTEXT_WINDOW),
-        "certificates_end_at": certificates.iter().map(ends).collect::<Map<_, _>>(),
-        "certificates_end_soon": soon,
-        "host_without_certificate": ports.host_without_certificate(),
-        "reload_failed": ports.has_reload_failed(),
+    let expiring = certificates.iter().filter(|each| each.expires_soon(now));
+    Some(TlsView {
+        api: port_view(&ports.api, CLIENT_PLAINTEXT_WINDOW),
+        peer: port_view(&ports.peer, PEER_PLAINTEXT_WINDOW),
+        certificates_end_at: certificates.iter().map(|each| (each.of.to_owned(), each.ends * 1_000)).collect(),
+        certificates_end_soon: Some(expiring.map(|each| each.of.to_owned()).collect()),
+        host_without_certificate: ports.host_without_certificate(),
+        reload_failed: ports.has_reload_failed(),
     })
+}
+
+fn port_view(port: &TlsPort, window: Duration) -> TlsPortView {
+    TlsPortView {
+        mode: port.mode().name().to_owned(),
+        plain_from: port.recent_plaintext_addresses(window).iter().map(IpAddr::to_string).collect(),
+    }
 }

@@ -7,7 +7,7 @@ pub mod stalled_queue;
 
 use std::{cmp::Reverse, sync::Arc};
 
-use raftq_api::{PoolView, near};
+use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, PoolView, near};
 use raftq_core::{
     State,
     query::jobs::{LiveJobFilter, WaitReason},
@@ -21,8 +21,6 @@ use raftq_types::{
     limits::TOKENS_MAX,
     settings::Drain,
 };
-use serde::Serialize;
-use serde_json::Value;
 
 use super::{
     cluster::{self, clock_skew},
@@ -50,55 +48,6 @@ const QUEUES_CHECKED_MAX: usize = 500;
 /// How many queues are listed for each kind of problem. The rest are only counted.
 const QUEUES_LISTED_MAX: usize = 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// Jobs are rejected or don't run, or one more failure would cause that.
-    Critical,
-    /// An operator should investigate.
-    Warning,
-    Ok,
-}
-
-#[derive(Debug, Serialize)]
-pub struct HealthReport {
-    pub level: Severity,
-    /// A complete sentence that describes the worst problem or reports that all is well.
-    pub text: String,
-    pub problems: Vec<HealthProblem>,
-    /// The members, as in the leader's [`cluster::status`].
-    pub members: Vec<Value>,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct HealthProblem {
-    pub level: Severity,
-    pub code: &'static str,
-    /// A whole sentence.
-    pub text: String,
-    /// The affected member. `queue` and `job` likewise identify an affected queue or job.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub queue: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job: Option<JobId>,
-}
-
-impl HealthProblem {
-    fn new(level: Severity, code: &'static str, text: String) -> Self {
-        Self { level, code, text, node: None, queue: None, job: None }
-    }
-
-    fn critical(code: &'static str, text: String) -> Self {
-        Self::new(Severity::Critical, code, text)
-    }
-
-    fn warning(code: &'static str, text: String) -> Self {
-        Self::new(Severity::Warning, code, text)
-    }
-}
-
 /// The inputs to the health check other than the state.
 #[derive(Debug, Default)]
 pub struct HealthInputs<'a> {
@@ -108,28 +57,28 @@ pub struct HealthInputs<'a> {
     /// Why this node cannot store command output, if it can't.
     pub no_outputs: Option<String>,
     /// Set if another node is the leader and did not report its status.
-    pub unasked: Option<HealthProblem>,
+    pub unasked: Option<HealthProblemView>,
 }
 
-pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthReport {
+pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthResponse {
     let HealthInputs { now, sight, .. } = around;
-    let mut problems: Vec<HealthProblem> = around.unasked.into_iter().collect();
+    let mut problems: Vec<HealthProblemView> = around.unasked.into_iter().collect();
     problems.extend(cluster_problems(status));
     problems.extend(around.no_outputs.map(|why| output_problem(status.id, &why)));
     problems.extend(queue_problems(state, now, sight));
     problems.sort_by_key(|problem| problem.level);
-    let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
+    let level = problems.first().map_or(HealthLevel::Ok, |worst| worst.level);
     let well = || {
         healthy_summary(status, &pool_view(state, None)) + &stalled_queue_problem(state, now, sight).unwrap_or_default()
     };
     let text = problems.first().map_or_else(well, |worst| worst.text.clone());
-    HealthReport { level, text, problems, members: status.members.iter().map(cluster::member_json).collect() }
+    HealthResponse { level, text, problems, members: status.members.iter().map(cluster::member_view).collect() }
 }
 
 /// Returns the problem to report when member reachability cannot be obtained from the leader.
-pub fn reachability_unknown(leader: &LeaderInfo, why: &str) -> HealthProblem {
+pub fn reachability_unknown(leader: &LeaderInfo, why: &str) -> HealthProblemView {
     let text = format!("Which members answer is not known: node {} leads, and {why}.", leader.id);
-    HealthProblem { node: Some(leader.id), ..HealthProblem::warning("unknown", text) }
+    HealthProblemView { node: Some(leader.id), ..HealthProblemView::warning("unknown", text) }
 }
 
 fn healthy_summary(status: &RaftStatus, pool: &PoolView) -> String {
@@ -158,45 +107,45 @@ fn pinned_level_problem(status: &RaftStatus) -> Option<String> {
     Some(format!(" Feature level {level} is possible, and held back by {nodes}."))
 }
 
-fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblem> {
+fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     let explained = cluster::leadership_problem(status);
     if status.leader.is_none() {
         let why = explained.unwrap_or_else(|| "more than half of the members must be up".to_owned());
-        return vec![HealthProblem::critical(
+        return vec![HealthProblemView::critical(
             "no_leader",
             format!("No node leads, so no job is accepted or started: {why}."),
         )];
     }
-    let mut problems: Vec<HealthProblem> = disk_problem(status).into_iter().collect();
+    let mut problems: Vec<HealthProblemView> = disk_problem(status).into_iter().collect();
     problems.extend(member_problems(&status.members));
     match (explained, &status.voter_change) {
-        (Some(why), _) => problems.push(HealthProblem::critical("cluster", to_sentence(&why))),
+        (Some(why), _) => problems.push(HealthProblemView::critical("cluster", to_sentence(&why))),
         (None, Some(change)) => {
-            problems.push(HealthProblem::warning("members_change", to_sentence(&change.to_string())))
+            problems.push(HealthProblemView::warning("members_change", to_sentence(&change.to_string())))
         }
         (None, None) => {}
     }
-    problems.extend(status.remarks.iter().map(|remark| HealthProblem::warning("setup", to_sentence(remark))));
+    problems.extend(status.remarks.iter().map(|remark| HealthProblemView::warning("setup", to_sentence(remark))));
     let clocks = clock_skew::skew_warning(status);
-    problems.extend(clocks.map(|what| HealthProblem::critical("clocks", format!("Clocks differ: {what}."))));
+    problems.extend(clocks.map(|what| HealthProblemView::critical("clocks", format!("Clocks differ: {what}."))));
     problems
 }
 
-fn output_problem(node: u64, why: &str) -> HealthProblem {
+fn output_problem(node: u64, why: &str) -> HealthProblemView {
     let text = format!("Node {node} keeps only the ends of what commands write: {why}.");
-    HealthProblem { node: Some(node), ..HealthProblem::warning("output", text) }
+    HealthProblemView { node: Some(node), ..HealthProblemView::warning("output", text) }
 }
 
-fn disk_problem(status: &RaftStatus) -> Option<HealthProblem> {
+fn disk_problem(status: &RaftStatus) -> Option<HealthProblemView> {
     let (code, what) = match status.space? {
         DiskState::Sufficient => return None,
         DiskState::Low => ("disks_low", "nearly full, so new jobs are refused"),
         DiskState::Full => ("disks_full", "full, so jobs can't even be finished"),
     };
-    Some(HealthProblem::critical(code, format!("The disks of a majority are {what}.")))
+    Some(HealthProblemView::critical(code, format!("The disks of a majority are {what}.")))
 }
 
-fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblem> {
+fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
     let voters = members.iter().filter(|member| member.voter);
     let up = voters.clone().filter(|member| member.reachable != Some(false)).count();
     let is_last = up <= voters.count() / 2 + 1;
@@ -204,28 +153,29 @@ fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblem> {
         let name = format!("Node {} at {}", member.id, member.api);
         let problem = if member.reachable == Some(false) {
             match is_last && member.voter {
-                true => HealthProblem::critical(
+                true => HealthProblemView::critical(
                     "member_silent",
                     format!("{name} does not answer. If another member fails, no job is accepted or started."),
                 ),
-                false => HealthProblem::warning("member_silent", format!("{name} does not answer.")),
+                false => HealthProblemView::warning("member_silent", format!("{name} does not answer.")),
             }
         } else {
             let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
-            HealthProblem::warning("member_behind", format!("{name} is {lag} entries behind."))
+            HealthProblemView::warning("member_behind", format!("{name} is {lag} entries behind."))
         };
-        Some(HealthProblem { node: Some(member.id), ..problem })
+        Some(HealthProblemView { node: Some(member.id), ..problem })
     };
     members.iter().filter_map(problem).collect()
 }
 
 /// Returns problems with the queues, without revealing queues that the token cannot access.
-fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<HealthProblem> {
+fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<HealthProblemView> {
     let is_seen = |queue: &str| sight.is_none_or(|sight| sight.includes_queue(queue));
     let full = job_limit_problem(state.live_count() as u64, state.settings().live_jobs_max);
-    let mut problems: Vec<HealthProblem> = drain_problem(state.drain()).into_iter().chain(full).collect();
+    let mut problems: Vec<HealthProblemView> = drain_problem(state.drain()).into_iter().chain(full).collect();
     if state.is_paused_all() {
-        problems.push(HealthProblem::critical("all_paused", "All queues are paused, so no job is started.".to_owned()));
+        problems
+            .push(HealthProblemView::critical("all_paused", "All queues are paused, so no job is started.".to_owned()));
     } else {
         problems.extend(unserved_queue_problems(state, now, is_seen));
         problems.extend(paused_queue_problems(state, is_seen));
@@ -233,32 +183,33 @@ fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<
     let pool = state.pool();
     // A cluster that has only remote workers has a pool of size 0.
     if !pool.active && pool.size > 0 {
-        problems.push(HealthProblem::warning("pool_off", "The built-in workers are switched off.".to_owned()));
+        problems.push(HealthProblemView::warning("pool_off", "The built-in workers are switched off.".to_owned()));
     }
     let tokens = state.access().tokens.len();
     if tokens * 100 >= TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
         let text =
             format!("There are {tokens} tokens, and {TOKENS_MAX} are allowed: delete some with `raftq token delete`.");
-        problems.push(HealthProblem::warning("tokens", text));
+        problems.push(HealthProblemView::warning("tokens", text));
     }
     problems.extend(panic_problem(state.faults(), sight));
     if sight.is_none() {
         problems.extend(unhealthy_worker_problem(state));
     }
-    problems.extend(exec_disabled::pool_warning(state).map(|text| HealthProblem::warning("commands", text.to_owned())));
+    problems
+        .extend(exec_disabled::pool_warning(state).map(|text| HealthProblemView::warning("commands", text.to_owned())));
     let failed = state.failed_count();
     if failed > 0 {
         let text = match failed {
             1 => "1 job failed. Run it again, or discard it.".to_owned(),
             _ => format!("{failed} jobs failed. Run them again, or discard them."),
         };
-        problems.push(HealthProblem::warning("buried", text));
+        problems.push(HealthProblemView::warning("buried", text));
     }
     problems
 }
 
 /// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.
-fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<HealthProblem> {
+fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<HealthProblemView> {
     let put_off = faults.suspended();
     let named: Vec<String> = match sight {
         None => put_off.iter().take(QUEUES_LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
@@ -273,38 +224,39 @@ fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<Heal
     let text = format!(
         "raftq itself fails on this, and tries again later: {what}. The log of each node says more; report it."
     );
-    Some(HealthProblem::warning("fault", text))
+    Some(HealthProblemView::warning("fault", text))
 }
 
 /// Reports unhealthy workers.
-fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblem> {
+fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblemView> {
     let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, unhealthy_reason(state, id, worker)?)));
     let problem = |(id, trouble): (&Arc<str>, &StartFailureStreak)| {
         let text = format!("Worker {id} is in trouble: {}.", format_unhealthy_reason(trouble));
-        HealthProblem::warning("worker_trouble", text)
+        HealthProblemView::warning("worker_trouble", text)
     };
     troubles.take(QUEUES_LISTED_MAX).map(problem).collect()
 }
 
-fn drain_problem(drain: &Drain) -> Option<HealthProblem> {
+fn drain_problem(drain: &Drain) -> Option<HealthProblemView> {
     let reason = drain.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let text = || format!("New jobs are refused, because {} has closed the queue{reason}.", drain.by);
-    drain.drained.then(|| HealthProblem::critical("closed", text()))
+    drain.drained.then(|| HealthProblemView::critical("closed", text()))
 }
 
 /// Reports that the live job limit is reached or nearly reached. New jobs are rejected at the limit.
-fn job_limit_problem(live: u64, max: u64) -> Option<HealthProblem> {
+fn job_limit_problem(live: u64, max: u64) -> Option<HealthProblemView> {
     let how = "`raftq policy --live-jobs-max` allows";
     if live >= max {
         let text = format!("New jobs are refused, because {live} have not ended yet, and {how} no more.");
-        return Some(HealthProblem::critical("full", text));
+        return Some(HealthProblemView::critical("full", text));
     }
     let is_near = live.saturating_mul(100) >= max.saturating_mul(NEARLY_FULL_PERCENT);
-    is_near.then(|| HealthProblem::warning("nearly_full", format!("{live} jobs have not ended yet, and {how} {max}.")))
+    is_near
+        .then(|| HealthProblemView::warning("nearly_full", format!("{live} jobs have not ended yet, and {how} {max}.")))
 }
 
 /// Reports queues whose jobs are waiting for a worker that does not exist.
-fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblem> {
+fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
     let open = state.queues().filter(|(name, _)| !state.is_paused(name) && is_seen(name));
     let waiting = open.filter_map(|(name, counts)| {
         let id =
@@ -344,7 +296,7 @@ fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) ->
     odd.extend(buried.map(|(id, name)| oversized_job_problem(state, id, name)));
     odd.truncate(QUEUES_LISTED_MAX);
     let mut problems =
-        problems_per_queue(Severity::Critical, "no_worker", still, "queues have jobs that no worker serves");
+        problems_per_queue(HealthLevel::Critical, "no_worker", still, "queues have jobs that no worker serves");
     problems.extend(odd);
     problems
 }
@@ -367,41 +319,43 @@ fn worker_hint(state: &State, queue: &str, is_seen: impl Fn(&str) -> bool) -> St
     format!("Start one: `raftq worker --queue {queue}`{meant}")
 }
 
-fn job_problem(id: JobId, queue: &str, code: &'static str, text: String) -> HealthProblem {
-    HealthProblem { queue: Some(queue.to_owned()), job: Some(id), ..HealthProblem::warning(code, text) }
+fn job_problem(id: JobId, queue: &str, code: &'static str, text: String) -> HealthProblemView {
+    HealthProblemView { queue: Some(queue.to_owned()), job: Some(id), ..HealthProblemView::warning(code, text) }
 }
 
 /// Reports a single oversized job in a queue that otherwise keeps running.
-fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblem {
+fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblemView {
     let lacks = state.shortfalls(id).first().map(ToString::to_string);
     let lacks = lacks.as_deref().and_then(|text| text.strip_prefix("it ")).unwrap_or("needs more than any worker has");
     let text = format!("Job {id} {lacks}. Lower its needs, cancel it, or start a larger worker.");
     job_problem(id, queue, "job_too_large", text)
 }
 
-fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblem> {
+fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
     let found = state.paused_queues().filter(|name| is_seen(name)).map(|name| match state.ready_count(name) {
         0 => (&**name, 0, format!("Queue {name} is paused.")),
         jobs => (&**name, jobs, format!("Queue {name} is paused, and {} in it.", format_waiting_count(jobs))),
     });
-    problems_per_queue(Severity::Warning, "queue_paused", found.collect(), "queues are paused")
+    problems_per_queue(HealthLevel::Warning, "queue_paused", found.collect(), "queues are paused")
 }
 
 /// Returns one problem per queue, with the most waiting jobs first. Queues beyond the limit are only counted.
 fn problems_per_queue(
-    level: Severity,
+    level: HealthLevel,
     code: &'static str,
     mut queues: Vec<(&str, usize, String)>,
     what: &str,
-) -> Vec<HealthProblem> {
+) -> Vec<HealthProblemView> {
     queues.sort_by_key(|(_, jobs, _)| Reverse(*jobs));
     // List a single extra queue too, because that takes no more space than counting it.
     let count = if queues.len() == QUEUES_LISTED_MAX + 1 { queues.len() } else { QUEUES_LISTED_MAX };
     let others = queues.len().saturating_sub(count);
     let each = queues.into_iter().take(count);
-    let each = each
-        .map(|(name, _, text)| HealthProblem { queue: Some(name.to_owned()), ..HealthProblem::new(level, code, text) });
-    let rest = (others > 0).then(|| HealthProblem::new(level, code, format!("{others} more {what}.")));
+    let each = each.map(|(name, _, text)| HealthProblemView {
+        queue: Some(name.to_owned()),
+        ..HealthProblemView::new(level, code, text)
+    });
+    let rest = (others > 0).then(|| HealthProblemView::new(level, code, format!("{others} more {what}.")));
     each.chain(rest).collect()
 }
 
@@ -439,19 +393,19 @@ mod tests {
         }
     }
 
-    fn health(queue: &TestQueue) -> HealthReport {
+    fn health(queue: &TestQueue) -> HealthResponse {
         check_health(queue.state(), &alone(), HealthInputs::default())
     }
 
-    fn codes(verdict: &HealthReport) -> Vec<&'static str> {
-        verdict.problems.iter().map(|problem| problem.code).collect()
+    fn codes(verdict: &HealthResponse) -> Vec<&str> {
+        verdict.problems.iter().map(|problem| problem.code.as_str()).collect()
     }
 
     #[test]
     fn worst_comes_first_and_says_where_it_is() {
         let mut queue = TestQueue::default();
         let well = health(&queue);
-        assert_eq!((well.level, &*well.problems), (Severity::Ok, &[][..]));
+        assert_eq!((well.level, &*well.problems), (HealthLevel::Ok, &[][..]));
         assert_eq!(well.text, "All is well. Node 1 leads, it is the only member.");
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let aside = queue.submit(json!({ "kind": "x" }));
@@ -465,9 +419,9 @@ mod tests {
         let ill = health(&queue);
         assert_eq!(codes(&ill), ["closed", "queue_paused", "buried"]);
         assert_eq!(ill.problems[2].text, "1 job failed. Run it again, or discard it.");
-        assert_eq!(ill.level, Severity::Critical);
+        assert_eq!(ill.level, HealthLevel::Critical);
         assert_eq!(ill.text, "New jobs are refused, because test has closed the queue: the disks move.");
-        assert_eq!((ill.problems[1].queue.as_deref(), ill.problems[1].level), (Some("mail"), Severity::Warning));
+        assert_eq!((ill.problems[1].queue.as_deref(), ill.problems[1].level), (Some("mail"), HealthLevel::Warning));
     }
 
     #[test]

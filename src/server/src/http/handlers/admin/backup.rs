@@ -10,11 +10,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::TryStreamExt;
-use raftq_api::Nothing;
+use raftq_api::{BackupView, ConfirmBackupResponse, Nothing, RestoreResponse};
 use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
-use raftq_types::{access::permissions::AccessAction, ids::JobId};
+use raftq_types::{
+    access::permissions::AccessAction,
+    ids::{JobId, WallMs},
+};
 use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster::membership_error;
@@ -53,7 +55,8 @@ pub async fn backup(call: ApiRequest) -> Result<Response, ApiError> {
 /// Records on this node that the client has a complete backup.
 pub async fn confirm(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    Ok(JsonResponse::json(&json!({ "confirmed_at": call.http.node.confirm_backup().await })))
+    let confirmed_at = WallMs(call.http.node.confirm_backup().await);
+    Ok(JsonResponse::json(&ConfirmBackupResponse { confirmed_at }))
 }
 
 fn backup_error(call: &ApiRequest, error: BackupError) -> ApiError {
@@ -102,7 +105,7 @@ pub async fn restore(
     };
     let restored = http.node.restore(incoming, options).await.map_err(restore_error)?;
     http.refresh_cluster_id();
-    Ok(JsonResponse::json(&restored_json(&restored)).at_index(restored.index))
+    Ok(JsonResponse::json(&restore_response(&restored)).at_index(restored.index))
 }
 
 fn check_media_type(headers: &HeaderMap) -> Result<(), ApiError> {
@@ -127,29 +130,29 @@ pub(crate) fn restore_error(error: RestoreError) -> ApiError {
     }
 }
 
-fn restored_json(restored: &RestoreOutcome) -> Value {
-    json!({
-        "cluster": restored.cluster.to_string(),
-        "index": restored.index,
-        "last_job": restored.last_job,
-        "last_lease": restored.last_lease,
-        "leases_ended": restored.leases_ended,
-        "paused": restored.paused,
-        "led": restored.led,
-        "backup": summary_json(&restored.backup),
-    })
+fn restore_response(restored: &RestoreOutcome) -> RestoreResponse {
+    RestoreResponse {
+        cluster: restored.cluster.to_string(),
+        index: restored.index,
+        last_job: restored.last_job,
+        last_lease: restored.last_lease,
+        leases_ended: restored.leases_ended,
+        paused: restored.paused,
+        led: Some(restored.led),
+        backup: backup_view(&restored.backup),
+    }
 }
 
-fn summary_json(backup: &BackupSummary) -> Value {
-    json!({
-        "cluster": backup.cluster.to_string(),
-        "index": backup.index,
-        "taken_at": backup.taken,
-        "live_jobs": backup.live_jobs,
-        "ended_jobs": backup.ended_jobs,
-        "archived_jobs": backup.archived_jobs,
-        "last_job": backup.last_job,
-        "drained": backup.drained,
-        "bytes": backup.bytes,
-    })
+fn backup_view(backup: &BackupSummary) -> BackupView {
+    BackupView {
+        cluster: backup.cluster.to_string(),
+        index: backup.index,
+        taken_at: backup.taken,
+        live_jobs: backup.live_jobs,
+        ended_jobs: backup.ended_jobs,
+        archived_jobs: backup.archived_jobs,
+        last_job: backup.last_job,
+        drained: backup.drained,
+        bytes: backup.bytes,
+    }
 }

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use raftq_api::{AddMember, ErrorBody, InitCluster, Nothing, Transfer};
+use raftq_api::{
+    AddMember, AddMemberResponse, ErrorBody, InitCluster, InitClusterResponse, Nothing, PromoteMemberResponse,
+    RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
+};
 use raftq_raft::{Consistency, InsecurePolicy, MembershipError};
 use raftq_types::access::Role;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::{
@@ -30,7 +32,7 @@ pub async fn status(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let seen = query_state(&view, |state| (pool_view(state, sight.as_ref()), state.access().mode));
     let (pool, auth) = seen.value;
     let status = call.http.node.status();
-    let whole = cluster::cluster_status(&status, auth, &call.http.tls, &pool);
+    let whole = cluster::cluster_status(&status, auth, &call.http.tls, pool);
     let shown = if call.who.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
     Ok(JsonResponse::json(&shown).at_index(status.applied))
 }
@@ -46,7 +48,7 @@ pub async fn init(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     while !call.http.has_settings() && Instant::now() + SETTINGS_POLL < until {
         tokio::time::sleep(SETTINGS_POLL).await;
     }
-    Ok(JsonResponse::json(&json!({ "cluster": cluster.to_string() })))
+    Ok(JsonResponse::json(&InitClusterResponse { cluster: cluster.to_string() }))
 }
 
 /// Adds the pristine node at `peer`, and optionally promotes the node or replaces another member with it.
@@ -54,7 +56,7 @@ pub async fn add(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: AddMember = call.decode().await?;
     request.check()?;
     let (node, deadline) = (&call.http.node, call.context.deadline);
-    let (id, left_behind) = match request.replaces {
+    let (id, output_left) = match request.replaces {
         Some(old) => {
             check_membership_result(&call, node.replace_member(old, request.id, &request.peer, deadline).await).await?
         }
@@ -63,21 +65,13 @@ pub async fn add(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     if request.promote && request.replaces.is_none() {
         check_membership_result(&call, node.promote_learner(id, deadline).await).await?;
     }
-    Ok(removal_response(json!({ "id": id }), left_behind))
-}
-
-/// Builds the response to a member's removal, noting any output that only that member had.
-fn removal_response(mut answer: Value, left_behind: Option<String>) -> JsonResponse {
-    if let Some(why) = left_behind {
-        answer["output_left"] = why.into();
-    }
-    JsonResponse::json(&answer)
+    Ok(JsonResponse::json(&AddMemberResponse { id, output_left }))
 }
 
 pub async fn promote(MemberPath(id): MemberPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     check_membership_result(&call, call.http.node.promote_learner(id, call.context.deadline).await).await?;
-    Ok(JsonResponse::json(&json!({ "id": id, "role": "voter" })))
+    Ok(JsonResponse::json(&PromoteMemberResponse { id, role: "voter".to_owned() }))
 }
 
 /// Removes a member. If the member is the leader, it first transfers leadership, and running jobs get time to finish as
@@ -94,8 +88,8 @@ pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> Result<Json
     if goes {
         pool.resume();
     }
-    let left_behind = check_membership_result(&call, removed).await?;
-    Ok(removal_response(json!({ "id": id, "removed": true }), left_behind))
+    let output_left = check_membership_result(&call, removed).await?;
+    Ok(JsonResponse::json(&RemoveMemberResponse { id, output_left, removed: true }))
 }
 
 /// Transfers leadership. Running jobs can finish first, within the request's remaining time.
@@ -109,7 +103,7 @@ pub async fn transfer(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let transferred = node.transfer_leadership(request.to, call.context.deadline).await;
     pool.resume();
     let leader = check_membership_result(&call, transferred).await?;
-    Ok(JsonResponse::json(&json!({ "leader": leader, "interrupted": interrupted })))
+    Ok(JsonResponse::json(&TransferResponse { interrupted, leader }))
 }
 
 fn job_drain_timeout(call: &ApiRequest, now: bool) -> Duration {
@@ -121,7 +115,7 @@ fn job_drain_timeout(call: &ApiRequest, now: bool) -> Duration {
 pub async fn snapshot(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let index = check_membership_result(&call, call.http.node.snapshot_now(call.context.deadline).await).await?;
-    Ok(JsonResponse::json(&json!({ "index": index })))
+    Ok(JsonResponse::json(&SnapshotResponse { index }))
 }
 
 async fn check_membership_result<T>(call: &ApiRequest, outcome: Result<T, MembershipError>) -> Result<T, ApiError> {

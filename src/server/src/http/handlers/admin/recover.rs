@@ -1,10 +1,9 @@
 //! POST /v1/cluster/recover: makes the node that receives it the only member of a new cluster.
 
-use raftq_api::ErrorBody;
+use raftq_api::{ErrorBody, FormerMemberView, RecoverResponse};
 use raftq_raft::{RecoverError, RecoverOptions, RecoveryOutcome};
 use raftq_types::ids::JobId;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::backup;
 use crate::http::{
@@ -24,7 +23,7 @@ pub async fn recover(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let options = RecoverOptions { accept_data_loss, after_job: after_job.map(JobId) };
     let recovered = call.http.node.recover(options).await.map_err(recover_error)?;
     call.http.refresh_cluster_id();
-    Ok(JsonResponse::json(&recovered_json(call.http.node.id(), &recovered)).at_index(recovered.restoration.index.0))
+    Ok(JsonResponse::json(&recover_response(call.http.node.id(), &recovered)).at_index(recovered.restoration.index.0))
 }
 
 fn recover_error(error: RecoverError) -> ApiError {
@@ -43,22 +42,22 @@ fn recover_error(error: RecoverError) -> ApiError {
     }
 }
 
-fn recovered_json(node: u64, recovered: &RecoveryOutcome) -> Value {
-    let former_members: Vec<Value> = recovered
+fn recover_response(node: u64, recovered: &RecoveryOutcome) -> RecoverResponse {
+    let former_members = recovered
         .former_members
         .iter()
-        .map(|(id, member)| json!({ "id": id, "api": member.api, "peer": member.peer }))
+        .map(|(id, member)| FormerMemberView { id: *id, api: member.api.clone(), peer: member.peer.clone() })
         .collect();
-    json!({
-        "cluster": recovered.cluster.to_string(),
-        "node": node,
-        "index": recovered.restoration.index.0,
-        "last_job": recovered.restoration.last_job,
-        "last_lease": recovered.restoration.last_lease,
-        "leases_ended": recovered.leases_ended,
-        "paused": recovered.restoration.paused,
-        "led": recovered.led,
-        "last_write_at": recovered.last_write_at,
-        "former_members": former_members,
-    })
+    RecoverResponse {
+        cluster: recovered.cluster.to_string(),
+        node,
+        index: recovered.restoration.index.0,
+        last_job: recovered.restoration.last_job,
+        last_lease: recovered.restoration.last_lease,
+        leases_ended: recovered.leases_ended,
+        paused: recovered.restoration.paused,
+        led: Some(recovered.led),
+        last_write_at: recovered.last_write_at,
+        former_members,
+    }
 }

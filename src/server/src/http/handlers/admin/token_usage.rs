@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_api::TokenView;
+use raftq_api::TokenListResponse;
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::{Consistency, ReadGuard};
 use raftq_types::{
@@ -11,17 +11,11 @@ use raftq_types::{
     ids::{JobId, WallMs},
     job::Job,
 };
-use serde::Deserialize;
 
 use crate::http::{error::ApiError, peers::fan_out::query_other_members, request::ApiRequest};
 
 /// The maximum number of leases released per log entry. Larger entries would delay subsequent entries.
 const RELEASES_PER_ENTRY_MAX: usize = 1_000;
-
-#[derive(Deserialize)]
-struct TokenList {
-    tokens: Vec<TokenView>,
-}
 
 /// Returns when the other members last saw each token. Each member tracks this locally, because otherwise every read
 /// would become a write. The members require an administrator's token, so a client of the admin socket gets only this
@@ -31,7 +25,7 @@ pub async fn last_used_on_peers(call: &ApiRequest) -> BTreeMap<TokenId, WallMs> 
     if call.who.verified_token().is_none() {
         return seen;
     }
-    for view in query_other_members::<TokenList>(call).await.into_iter().flat_map(|answer| answer.tokens) {
+    for view in query_other_members::<TokenListResponse>(call).await.into_iter().flat_map(|answer| answer.tokens) {
         if let Some(at) = view.last_used_at {
             seen.entry(view.id).and_modify(|known: &mut WallMs| *known = at.max(*known)).or_insert(at);
         }

@@ -7,7 +7,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use raftq_api::{
-    AuthRequest, EditTokenRequest, LoginRequest, Nothing, RevokeRequest, TokenRequest, TokenView, UserView,
+    AuthModeResponse, AuthRequest, AuthResponse, DeleteTokenResponse, EditTokenRequest, LoginRequest, LoginResponse,
+    LogoutResponse, Nothing, RevokeRequest, TokenIdResponse, TokenListResponse, TokenRequest, TokenView, UserView,
 };
 use raftq_core::State;
 use raftq_raft::CommittedResponse;
@@ -17,7 +18,6 @@ use raftq_types::{
     limits::TOKENS_MAX,
     spec::validate::{check_token_edits, check_tokens},
 };
-use serde_json::json;
 
 use super::token_usage;
 use crate::{
@@ -44,13 +44,9 @@ pub async fn get_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         who => who.is_administrator(),
     };
     let refused = is_administrator.then(|| call.http.door.denials());
-    let refused = refused.map(|entries| {
-        let entry = |(refused, times)| json!({ "request": refused, "times": times });
-        entries.into_iter().map(entry).collect::<Vec<_>>()
-    });
     let reachable = call.http.node.status().reachable_address.filter(|_| is_administrator);
-    let answer = json!({ "mode": mode.value.name(), "you": you, "refused": refused, "reachable": reachable });
-    Ok(JsonResponse::json(&answer).at_index(mode.index))
+    let response = AuthResponse { mode: mode.value.name().to_owned(), you, refused, reachable };
+    Ok(JsonResponse::json(&response).at_index(mode.index))
 }
 
 pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
@@ -66,7 +62,7 @@ pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     // Refresh before responding, so that the client's next request to this node is authorized under the new mode.
     call.http.node.with_state(|reading| call.http.door.refresh(reading.state()));
     call.http.door.clear_denials();
-    Ok(JsonResponse::json(&json!({ "mode": mode.name() })).at_index(committed.index))
+    Ok(JsonResponse::json(&AuthModeResponse { mode: mode.name().to_owned() }).at_index(committed.index))
 }
 
 /// Prevents the client from being locked out, and from relying on isolation that does not exist.
@@ -94,7 +90,7 @@ pub async fn list_tokens(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         let tokens = state.access().tokens.iter();
         tokens.map(|(id, token)| TokenView::new(id, token, last_used(id))).collect::<Vec<_>>()
     });
-    Ok(JsonResponse::json(&json!({ "tokens": seen.value })).at_index(seen.index))
+    Ok(JsonResponse::json(&TokenListResponse { tokens: seen.value }).at_index(seen.index))
 }
 
 pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
@@ -113,7 +109,7 @@ pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         return Err(ApiError::invalid("tokens", &message));
     }
     let committed = propose_change(&call, request.try_into()?).await?;
-    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
+    Ok(JsonResponse::json(&TokenIdResponse { id: id.to_string() }).at_index(committed.index))
 }
 
 /// Changes a token's permissions. The token's waiting requests and streams are terminated, and are authorized again on
@@ -123,7 +119,7 @@ pub async fn edit(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonRespon
     check_token_edits(call.http.node.feature_level())?;
     let edit = TokenChange::Edit { id: id.as_str().into(), edit: Box::new(request.try_into()?) };
     let committed = propose_change(&call, edit).await?;
-    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
+    Ok(JsonResponse::json(&TokenIdResponse { id }).at_index(committed.index))
 }
 
 pub async fn revoke(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
@@ -140,13 +136,13 @@ pub async fn revoke(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResp
     if release {
         token_usage::release_jobs(&call, &id, committed.index).await?;
     }
-    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
+    Ok(JsonResponse::json(&TokenIdResponse { id: id.to_string() }).at_index(committed.index))
 }
 
 pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = propose_change(&call, TokenChange::Forget { id: id.as_str().into() }).await?;
-    Ok(JsonResponse::json(&json!({ "id": id, "forgotten": true })).at_index(committed.index))
+    Ok(JsonResponse::json(&DeleteTokenResponse { forgotten: true, id }).at_index(committed.index))
 }
 
 /// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token
@@ -173,12 +169,12 @@ pub async fn log_in(mut call: ApiRequest) -> Result<Response, ApiError> {
         return Err(ApiError::new("unauthorized", "this token is not valid"));
     };
     let value = format!("{}; Max-Age={SESSION_LIFETIME_S}", secret.reveal());
-    Ok(with_cookie(&call, &value, JsonResponse::json(&json!({ "you": you }))))
+    Ok(with_cookie(&call, &value, JsonResponse::json(&LoginResponse { you })))
 }
 
 pub async fn log_out(call: ApiRequest) -> Result<Response, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    Ok(with_cookie(&call, "; Max-Age=0", JsonResponse::json(&json!({}))))
+    Ok(with_cookie(&call, "; Max-Age=0", JsonResponse::json(&LogoutResponse {})))
 }
 
 fn with_cookie(call: &ApiRequest, value: &str, reply: JsonResponse) -> Response {

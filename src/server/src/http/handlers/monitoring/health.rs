@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use raftq_api::HealthProblemView;
 use raftq_raft::{Consistency, LeaderInfo};
 use raftq_types::ids::WallMs;
 
@@ -15,7 +16,7 @@ use crate::{
         request::{ApiRequest, headers::FollowerPolicy, response::JsonResponse},
     },
     views::{
-        health::{self, HealthInputs, HealthProblem, reachability_unknown},
+        health::{self, HealthInputs, reachability_unknown},
         jobs::read::query_state,
     },
 };
@@ -41,7 +42,7 @@ pub async fn health_report(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 }
 
 /// Relays the leader's response as `ApiError::Forwarded`. Returns a problem if the leader gives no usable response.
-async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthProblem, ApiError> {
+async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthProblemView, ApiError> {
     let asked = tokio::time::timeout(LEADER_TIMEOUT, call.http.forwarder.forward(call, leader)).await;
     match asked {
         Ok(Ok(answer)) if answer.status() == StatusCode::OK => Err(ApiError::Forwarded(Box::new(answer))),

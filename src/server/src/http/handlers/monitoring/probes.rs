@@ -7,9 +7,9 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use raftq_api::{LivenessResponse, ReadinessResponse};
 use raftq_raft::{Consistency, ReadError};
 use raftq_types::access::AuthMode;
-use serde_json::json;
 use tokio::time::Instant;
 
 use crate::{
@@ -31,7 +31,7 @@ const UNCONFIRMED: &str = "cannot serve reads: the leader did not confirm its le
 
 /// Succeeds whenever the process is running.
 pub async fn liveness() -> JsonResponse {
-    JsonResponse::json(&json!({ "ok": true }))
+    JsonResponse::json(&LivenessResponse { ok: true })
 }
 
 /// Reports whether reads and writes sent to this node can succeed. The node must belong to a cluster that has a leader
@@ -47,12 +47,12 @@ pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> 
         trouble => trouble,
     };
     let status = if missing.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let is_ready = missing.is_none();
+    let ready = missing.is_none();
     if is_stranger {
-        return JsonResponse::json(&json!({ "ready": is_ready, "leader": null, "problem": null })).with_status(status);
+        return JsonResponse::json(&ReadinessResponse { leader: None, problem: None, ready }).with_status(status);
     }
     let problem = missing.map(|what| http.node.problem().unwrap_or(what));
-    JsonResponse::json(&json!({ "ready": is_ready, "leader": leader, "problem": problem })).with_status(status)
+    JsonResponse::json(&ReadinessResponse { leader, problem, ready }).with_status(status)
 }
 
 /// Returns whether tokens are required and the request has no valid token. Load balancer probes need only the status
