@@ -59,15 +59,28 @@ pub use messages::job_actions::{
     JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
     RerunRequest, StatusName, parse_status, statuses_meant,
 };
+pub use messages::job_view::{
+    AttemptView, BlockerView, EffectiveNeedsView, FailureGroupView, FailuresResponse, JobActionResponse, JobView,
+    OpView, OutputView, WhyResponse,
+};
 pub use messages::leases::{
     LeaseCalls, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail, decode_leases,
 };
 pub use messages::log::LogDoc;
 pub use messages::op::result_value;
 pub use messages::output::Written;
+pub use messages::queue_admin::{
+    LimitListResponse, NoticeView, PauseResponse, PolicyResponse, ResetResponse, ScheduleDueView, ScheduleListResponse,
+    ScheduleRemovedResponse,
+};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
+pub use messages::stats::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 pub use messages::submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission};
+pub use messages::workers::{
+    UploadResponse, WorkerListResponse, WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView,
+    WorkerView,
+};
 pub use raftq_types::applied::KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;

@@ -1,0 +1,202 @@
+//! Jobs as clients decode them. Nodes serialize jobs with [`JobDoc`](crate::JobDoc).
+//!
+//! A response contains only the requested fields, and nodes of other releases have other fields. Every field therefore
+//! has a default, and statuses are strings, so that an unknown status still decodes.
+
+use raftq_types::job::PRECEDING_OP;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+/// The commonly used fields of a job (docs/http.md). Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct JobView {
+    pub id: u64,
+    /// Whether a list entry stands for a requested ID that does not exist.
+    pub missing: bool,
+    pub status: Option<String>,
+    pub queue: Option<String>,
+    pub name: Option<String>,
+    #[serde(deserialize_with = "null_as_default")]
+    pub groups: Vec<String>,
+    pub effective_needs: Option<EffectiveNeedsView>,
+    pub rerun_on_loss: Option<bool>,
+    #[serde(deserialize_with = "null_as_default")]
+    pub ops: Vec<OpView>,
+    pub exit_code: Option<i64>,
+    pub fail_reason: Option<String>,
+    pub received_at: Option<u64>,
+    pub started_at: Option<u64>,
+    pub ended_at: Option<u64>,
+    pub changed_at: Option<u64>,
+    /// When a delayed job is due.
+    pub ready_at: Option<u64>,
+    pub archived: bool,
+    pub version: u64,
+    #[serde(deserialize_with = "null_as_default")]
+    pub blocked_by: Vec<BlockerView>,
+    /// Human-readable reasons why the job is waiting.
+    #[serde(deserialize_with = "null_as_default")]
+    pub held_by: Vec<String>,
+    /// The number of similar jobs that this job represents in a list.
+    pub similar: Option<u64>,
+}
+
+/// The resources that the scheduler assumes for a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct EffectiveNeedsView {
+    pub ram_mb: Option<u64>,
+    pub disk_mb: Option<u64>,
+    pub time_s: Option<u64>,
+}
+
+/// One op of a job. `args`, `body` and `result` are the user's JSON, and are null if absent.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct OpView {
+    pub kind: Option<String>,
+    pub args: Value,
+    pub body: Value,
+    pub status: Option<String>,
+    pub result: Value,
+    pub attempts: Option<u64>,
+    pub retries_left: Option<u64>,
+    pub lost: Option<u64>,
+    /// When the current attempt's command started.
+    pub exec_at: Option<u64>,
+    /// Present while a worker holds the op, like `worker`, `host` and `heard_at`.
+    pub lease: Option<u64>,
+    pub worker: Option<String>,
+    pub host: Option<String>,
+    /// When the worker claimed the op or last renewed the lease.
+    pub heard_at: Option<u64>,
+    /// The retained attempts, oldest first.
+    #[serde(deserialize_with = "null_as_default")]
+    pub history: Vec<AttemptView>,
+}
+
+/// A finished attempt of an op.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct AttemptView {
+    pub attempt: u64,
+    pub lease: Option<u64>,
+    pub worker: Option<String>,
+    pub host: Option<String>,
+    pub pid: Option<u64>,
+    pub started_at: Option<u64>,
+    pub ended_at: Option<u64>,
+    pub exit_code: Option<i64>,
+    pub fail_reason: Option<String>,
+    pub error: Option<String>,
+    pub wall_ms: Option<u64>,
+    pub cpu_ms: Option<u64>,
+    pub peak_ram_mb: Option<u64>,
+    pub stdout: Option<String>,
+    pub stderr: Option<String>,
+}
+
+/// A job that another job waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BlockerView {
+    pub id: u64,
+    /// Null if the job finished while the node built the response.
+    pub status: Option<String>,
+}
+
+/// The response of `GET /v1/jobs/{id}/why`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WhyResponse {
+    pub blocked_by: Vec<BlockerView>,
+    pub id: u64,
+    /// When a delayed job is due.
+    pub ready_at: Option<u64>,
+    pub status: String,
+    pub version: u64,
+    /// Human-readable reasons, most important first.
+    pub why: Vec<String>,
+}
+
+/// The text and attempt number in the response of `GET /v1/jobs/{id}/output`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct OutputView {
+    /// Zero if the job has not run yet.
+    pub attempt: Option<u64>,
+    pub stdout: Option<String>,
+    pub stderr: Option<String>,
+}
+
+/// The response of an action on one job. Some actions omit the job.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct JobActionResponse {
+    pub job: Option<JobView>,
+    pub changed: Option<bool>,
+}
+
+/// The groups in the response of `GET /v1/failures`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct FailuresResponse {
+    pub groups: Vec<FailureGroupView>,
+}
+
+/// Jobs that failed in the same way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct FailureGroupView {
+    pub count: u64,
+    /// The ID of one job in the group.
+    pub example: u64,
+}
+
+impl JobView {
+    /// Returns the last attempt that actually ran.
+    pub fn last_attempt(&self) -> Option<&AttemptView> {
+        self.ops.iter().rev().find_map(|op| op.history.iter().rfind(|attempt| attempt.has_run()))
+    }
+}
+
+impl AttemptView {
+    /// Returns false for the attempt of an op after a failed op, which only copies the failure.
+    pub fn has_run(&self) -> bool {
+        self.fail_reason.as_deref() != Some(PRECEDING_OP)
+    }
+}
+
+impl JobActionResponse {
+    /// Returns the job's status after the action.
+    pub fn status(&self) -> Option<&str> {
+        self.job.as_ref()?.status.as_deref()
+    }
+}
+
+/// Nodes send null for fields of a spec that is no longer stored or that the caller cannot read.
+fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn decode_with_nulls_and_unknown_fields_uses_defaults() {
+        let job = json!({ "id": 7, "status": "future", "groups": null, "ops": null, "added_later": 1 });
+        let expected = JobView { id: 7, status: Some("future".into()), ..JobView::default() };
+        assert_eq!(JobView::deserialize(job).unwrap(), expected);
+    }
+
+    #[test]
+    fn last_attempt_after_failed_op_skips_copied_failure() {
+        let ops = json!([{ "history": [{ "exit_code": 3 }] }, { "history": [{ "fail_reason": PRECEDING_OP }] }]);
+        let job = JobView::deserialize(json!({ "ops": ops })).unwrap();
+        assert_eq!(job.last_attempt().unwrap().exit_code, Some(3));
+    }
+}
