@@ -1,10 +1,10 @@
 //! Totals, rates, the estimated time until the queue is empty, and the measured resource usage of resource groups.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
+use raftq_api::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 use raftq_core::State;
 use raftq_types::job::Status;
-use serde_json::{Map, Value, json};
 
 use crate::waiters::EventLog;
 
@@ -12,43 +12,43 @@ use crate::waiters::EventLog;
 const MEASUREMENT_TIME_MIN: Duration = Duration::from_secs(120);
 
 /// Builds the statistics. The rates come from the `events` that this node has counted.
-pub fn stats(state: &State, events: &EventLog) -> Value {
+pub fn stats(state: &State, events: &EventLog) -> StatsResponse {
     let rates = events.rates();
     let is_measured = events.measured_duration() >= MEASUREMENT_TIME_MIN;
-    json!({
-        "live": live_counts(state),
-        "live_jobs": state.live_count(),
-        "aside": state.status_counts()[Status::Buried as usize] - state.failed_count(),
-        "ended": state.ended_count(),
-        "totals": totals(state),
-        "rates": { "submitted_per_s": round(rates.posted), "ended_per_s": round(rates.ended) },
-        "etc_ms": is_measured.then(|| time_to_empty_ms(state, rates.ended)).flatten(),
-        "learned": learned_needs(state),
-        "workers": state.workers().len(),
-        "pool_running": state.pool_slots_taken(),
-    })
+    StatsResponse {
+        live: live_counts(state),
+        live_jobs: state.live_count() as u64,
+        aside: (state.status_counts()[Status::Buried as usize] - state.failed_count()) as u64,
+        ended: state.ended_count(),
+        totals: totals(state),
+        rates: RatesView { submitted_per_s: round(rates.posted), ended_per_s: round(rates.ended) },
+        etc_ms: is_measured.then(|| time_to_empty_ms(state, rates.ended)).flatten(),
+        learned: learned_needs(state),
+        workers: state.workers().len() as u64,
+        pool_running: state.pool_slots_taken() as u64,
+    }
 }
 
 /// Live jobs by status.
-fn live_counts(state: &State) -> Map<String, Value> {
+fn live_counts(state: &State) -> BTreeMap<String, u64> {
     let counts = Status::ALL.into_iter().zip(state.status_counts());
     counts
         .filter(|(status, _)| !status.is_final())
-        .map(|(status, count)| (status.name().into(), count.into()))
+        .map(|(status, count)| (status.name().to_owned(), count as u64))
         .collect()
 }
 
 /// Totals since the cluster was initialized.
-fn totals(state: &State) -> Value {
+fn totals(state: &State) -> TotalsView {
     let counters = state.counters();
-    json!({
-        "submitted": counters.last_job,
-        "success": counters.ends.success,
-        "error": counters.ends.error,
-        "canceled": counters.ends.canceled,
-        "archived": counters.archived,
-        "leases": counters.last_lease,
-    })
+    TotalsView {
+        submitted: counters.last_job.0,
+        success: counters.ends.success,
+        error: counters.ends.error,
+        canceled: counters.ends.canceled,
+        archived: counters.archived,
+        leases: counters.last_lease.0,
+    }
 }
 
 /// Returns `None` while no jobs are finishing. Buried jobs are excluded because they don't finish without intervention.
@@ -58,10 +58,10 @@ fn time_to_empty_ms(state: &State, ended_per_s: f64) -> Option<u64> {
     (ended_per_s > 0.0).then(|| (ahead as f64 / ended_per_s * 1000.0) as u64)
 }
 
-fn learned_needs(state: &State) -> Map<String, Value> {
+fn learned_needs(state: &State) -> BTreeMap<String, LearnedNeedsView> {
     let of = state.learned().iter().filter(|(_, learned)| learned.runs() > 0);
     of.map(|(group, learned)| {
-        let needs = json!({ "ram_mb": learned.ram_mb(), "time_s": learned.time_s(), "runs": learned.runs() });
+        let needs = LearnedNeedsView { ram_mb: learned.ram_mb(), time_s: learned.time_s(), runs: learned.runs() };
         (group.to_string(), needs)
     })
     .collect()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Cores, json::big_numbers};
+use raftq_api::{Cores, WorkerResourcesView, json::big_numbers};
 use raftq_core::{
     State,
     rows::{EXPOSES_THE_NODE, StartFailureStreak, WorkerRecord},
@@ -56,12 +56,12 @@ fn describe_worker(state: &State, id: &str, worker: &WorkerRecord, now: ClusterM
         serde_json::from_str(&big_numbers::escape_numbers(&worker.info.0)).unwrap_or_default();
     let resources = worker.resources.map(|free| {
         let cores = free.cores_milli.map(|milli| Cores { milli });
-        json!({ "cores": cores, "ram_mb": free.ram_mb, "disk_mb": free.disk_mb, "time_s": free.time_s })
+        WorkerResourcesView { cores, ram_mb: free.ram_mb, disk_mb: free.disk_mb, time_s: free.time_s }
     });
     // The health and `why` responses report the consequences of this flag.
     fields.remove(EXPOSES_THE_NODE);
     fields.insert("id".to_owned(), id.into());
-    fields.insert("resources".to_owned(), resources.into());
+    fields.insert("resources".to_owned(), json!(resources));
     fields.insert("last_seen_at".to_owned(), worker.seen_at.0.into());
     let expires_in_ms = (!worker.is_pool()).then(|| worker.expires.0.saturating_sub(now.0));
     fields.insert("expires_in_ms".to_owned(), expires_in_ms.into());

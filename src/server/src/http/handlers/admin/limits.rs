@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use raftq_api::{LimitRequest, LimitView};
+use raftq_api::{LimitListResponse, LimitRequest, LimitView};
 use raftq_core::State;
 use raftq_raft::Consistency;
 use raftq_types::command::Command;
-use serde_json::json;
 
 use crate::{
     http::{
@@ -22,7 +21,7 @@ pub async fn limits(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         let limits = state.limits().into_iter();
         limits.map(|(name, (max, running))| LimitView { name: Arc::clone(name), max, running }).collect::<Vec<_>>()
     });
-    Ok(JsonResponse::json(&json!({ "limits": seen.value })).at_index(seen.index))
+    Ok(JsonResponse::json(&LimitListResponse { limits: seen.value }).at_index(seen.index))
 }
 
 /// An unknown group is unlimited and has nothing running.

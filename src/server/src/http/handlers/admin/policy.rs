@@ -1,13 +1,12 @@
 //! The cluster's policy: /v1/policy
 
-use raftq_api::{PolicyRequest, PolicyView};
+use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView};
 use raftq_raft::Consistency;
 use raftq_types::{
     command::Command,
     limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
     spec::validate::check_failure_commands,
 };
-use serde::Serialize;
 
 use crate::{
     http::{
@@ -27,16 +26,7 @@ const DELETION_DELAYED: Notice = Notice {
               lower the archive age",
 };
 
-#[derive(Serialize)]
-struct PolicyResponse {
-    #[serde(flatten)]
-    policy: PolicyView,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    notice: Option<Notice>,
-}
-
 /// Reports an effect of a change that the client did not ask for.
-#[derive(Serialize)]
 struct Notice {
     code: &'static str,
     message: &'static str,
@@ -69,6 +59,7 @@ pub async fn set_policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let is_delayed =
         policy.delete_after_ms.is_some_and(|delete_ms| delays_deletion(policy.archive_after_ms, delete_ms));
     let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
+    let notice = notice.map(|Notice { code, message }| NoticeView { code: code.into(), message: message.into() });
     Ok(JsonResponse::json(&PolicyResponse { policy, notice }).at_index(seen.index))
 }
 

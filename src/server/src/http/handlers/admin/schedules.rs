@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Nothing, RunAnswer, ScheduleDefinition, ScheduleRequest, write_environment};
+use raftq_api::{
+    Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleRequest,
+    write_environment,
+};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::CommandResponse,
@@ -12,7 +15,6 @@ use raftq_types::{
     schedule::Timing,
 };
 use serde::Deserialize;
-use serde_json::json;
 
 use crate::{
     calendar::{Calendar, definition},
@@ -35,7 +37,7 @@ use crate::{
 pub async fn schedules(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let seen = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
-    Ok(JsonResponse::json(&json!({ "schedules": seen.value })).at_index(seen.index))
+    Ok(JsonResponse::json(&ScheduleListResponse { schedules: seen.value }).at_index(seen.index))
 }
 
 #[derive(Deserialize)]
@@ -112,7 +114,7 @@ async fn propose_change(call: &ApiRequest, change: ScheduleChange, name: &str) -
 pub async fn remove(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Schedule(ScheduleChange::Remove { name: name.as_str().into() })).await?;
-    Ok(JsonResponse::json(&json!({ "name": name, "removed": true })).at_index(committed.index))
+    Ok(JsonResponse::json(&ScheduleRemovedResponse { name, removed: true }).at_index(committed.index))
 }
 
 pub async fn run(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{DrainRequest, DrainView, Nothing, PauseRequest, PoolRequest, PoolView};
+use raftq_api::{DrainRequest, DrainView, Nothing, PauseRequest, PauseResponse, PoolRequest, PoolView, ResetResponse};
 use raftq_raft::Consistency;
 use raftq_types::{
     applied::CommandResponse,
@@ -67,11 +67,10 @@ pub async fn set_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<Jso
     let command = request.into_queue(queue.clone())?;
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
-    let mut answer = serde_json::json!({ "name": name, "paused": request.paused.unwrap_or(true) });
+    let mut answer = PauseResponse { name, paused: request.paused.unwrap_or(true), until: None };
     if request.for_ms.is_some() {
         let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-        answer["until"] =
-            serde_json::json!(query_state(&view, |state| state.pause_end(queue.as_deref().unwrap_or(""))).value);
+        answer.until = Some(query_state(&view, |state| state.pause_end(queue.as_deref().unwrap_or(""))).value);
     }
     Ok(JsonResponse::json(&answer).at_index(committed.index))
 }
@@ -80,5 +79,5 @@ pub async fn set_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<Jso
 pub async fn reset_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::ForgetQueue { queue: name.as_str().into() }).await?;
-    Ok(JsonResponse::json(&serde_json::json!({ "name": name, "forgotten": true })).at_index(committed.index))
+    Ok(JsonResponse::json(&ResetResponse { name, forgotten: true }).at_index(committed.index))
 }

@@ -1,7 +1,7 @@
 //! PUT /v1/jobs/{id}/output/stdout and /stderr: uploads a worker's output that does not fit in the job's record. The
 //! node that receives the request stores the output, whether or not that node is the leader.
 
-use raftq_api::{ErrorBody, Field};
+use raftq_api::{ErrorBody, Field, UploadResponse};
 use raftq_common::output_store::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::{Consistency, StateView};
@@ -10,7 +10,6 @@ use raftq_types::{
     ids::{JobId, LeaseId},
 };
 use serde::Deserialize;
-use serde_json::json;
 
 use crate::{
     http::{
@@ -84,7 +83,7 @@ async fn store_chunk(
             // The worker then tries another node, which may have space.
             ApiError::new("busy", format!("this node keeps no output for now: {error}"))
         })?;
-    Ok(JsonResponse::json(&json!({ "next": next })))
+    Ok(JsonResponse::json(&UploadResponse { next }))
 }
 
 /// Checks that the client is the lease holder, since only the holder can upload output. This node may not have applied

@@ -2,10 +2,9 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
-use raftq_api::Nothing;
+use raftq_api::{Nothing, ResetResponse};
 use raftq_types::command::Command;
 use serde::Deserialize;
-use serde_json::json;
 
 use crate::{
     history::{HistoryRange, HistoryResponse},
@@ -56,5 +55,5 @@ pub async fn history(
 pub async fn reset_resource_group(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Forget { resource_group: name.as_str().into() }).await?;
-    Ok(JsonResponse::json(&json!({ "name": name, "forgotten": true })).at_index(committed.index))
+    Ok(JsonResponse::json(&ResetResponse { name, forgotten: true }).at_index(committed.index))
 }

@@ -4,12 +4,15 @@ pub mod claim;
 pub mod demand;
 pub mod leases;
 
-use raftq_api::{Nothing, WorkerRequest, decode, json::big_numbers};
+use raftq_api::{
+    Nothing, WorkerListResponse, WorkerRegisteredResponse, WorkerRemovedResponse, WorkerRequest, decode,
+    json::big_numbers,
+};
 use raftq_types::{
     command::{Command, WorkerChange},
     refusal::Refusal,
 };
-use serde_json::{json, value::RawValue};
+use serde_json::value::RawValue;
 
 use crate::{
     http::{
@@ -28,7 +31,8 @@ pub async fn workers(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let (now, sight) = (call.http.node.clock().wall_ms(), call.read_scope());
     let asked = ViewerContext { leading: leading.as_deref(), now, sight: sight.as_ref() };
     let seen = query_state(&view, |state| list_workers(state, &asked));
-    let answer = big_numbers::restore_numbers(json!({ "workers": seen.value }).to_string());
+    let answer = serde_json::to_string(&WorkerListResponse { workers: seen.value }).expect("JSON values serialize");
+    let answer = big_numbers::restore_numbers(answer);
     let answer = RawValue::from_string(answer).expect("it was JSON, and is again");
     Ok(JsonResponse::json(&answer).at_index(seen.index))
 }
@@ -45,7 +49,7 @@ pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonRespons
     let request = call.decode_with(|body| Ok(decode_request(body)?)).await?;
     let committed =
         call.propose(Command::Worker(request.into_queue(id.as_str().into(), call.http.node.feature_level())?)).await?;
-    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
+    Ok(JsonResponse::json(&WorkerRegisteredResponse { id }).at_index(committed.index))
 }
 
 /// Removes a worker from the registry. A live worker registers again. A remote worker does so with the next heartbeat,
@@ -53,5 +57,5 @@ pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonRespons
 pub async fn remove(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Worker(WorkerChange::Remove { id: id.as_str().into() })).await?;
-    Ok(JsonResponse::json(&json!({ "id": id, "removed": true })).at_index(committed.index))
+    Ok(JsonResponse::json(&WorkerRemovedResponse { id, removed: true }).at_index(committed.index))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Blocker, Field, JobParts, StatusName, last_line, spec::exec_args::output_files};
+use raftq_api::{Blocker, BlockerView, Field, JobParts, WhyResponse, last_line, spec::exec_args::output_files};
 use raftq_core::{State, query::resubmitted_list, rows::RowReader};
 use raftq_types::{
     fail_reason::INTERRUPTED,
@@ -10,7 +10,7 @@ use raftq_types::{
     job::{Attempt, Hold, Job, Payload, RESOURCES_IMPOSSIBLE, Status, is_command},
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::read;
 use crate::views::{health::exec_disabled, redaction::Redaction};
@@ -36,7 +36,7 @@ impl WhyContext {
 }
 
 /// Builds the explanation for a job that was read with [`Field::HeldBy`].
-pub fn explain_job(rows: &dyn RowReader, parts: &mut JobParts, around: WhyContext, veil: &Redaction) -> Value {
+pub fn explain_job(rows: &dyn RowReader, parts: &mut JobParts, around: WhyContext, veil: &Redaction) -> WhyResponse {
     parts.blocked_by.extend(around.buried);
     veil.redact_blockers(rows, parts);
     let status = parts.job.status();
@@ -62,14 +62,18 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobParts, around: WhyContex
         Status::Blocked | Status::Reserved | Status::Running | Status::Canceling => parts.held_by.clone(),
     };
     let why = if why.is_empty() { vec![explain_status(status).to_owned()] } else { why };
-    json!({
-        "id": parts.job.id,
-        "status": StatusName(status),
-        "why": why,
-        "ready_at": parts.ready_at,
-        "blocked_by": parts.blocked_by,
-        "version": parts.job.version,
-    })
+    WhyResponse {
+        id: parts.job.id.0,
+        status: status.name().to_owned(),
+        why,
+        ready_at: parts.ready_at.map(|at| at.0),
+        blocked_by: parts.blocked_by.iter().map(blocker_view).collect(),
+        version: parts.job.version.0,
+    }
+}
+
+fn blocker_view(blocker: &Blocker) -> BlockerView {
+    BlockerView { id: blocker.id.0, status: blocker.status.map(|status| status.0.name().to_owned()) }
 }
 
 /// The explanation by status, for a job that nothing in particular holds back.

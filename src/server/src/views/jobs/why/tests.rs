@@ -1,5 +1,6 @@
 use raftq_core::query::jobs::WaitReason;
 use raftq_types::command::{CancelHow, Claim, ClaimTarget, Command, PoolChange};
+use serde_json::json;
 
 use super::*;
 use crate::views::testing::TestQueue;
@@ -8,8 +9,7 @@ use crate::views::testing::TestQueue;
 fn told(queue: &TestQueue, id: JobId) -> Vec<String> {
     let mut parts = queue.job(id, &[Field::HeldBy]);
     let around = WhyContext::collect(queue.state(), &parts.job);
-    let answer = explain_job(queue.rows(), &mut parts, around, &Redaction::default());
-    serde_json::from_value(answer["why"].clone()).expect("a list of texts")
+    explain_job(queue.rows(), &mut parts, around, &Redaction::default()).why
 }
 
 fn claim(queue: &mut TestQueue) -> Option<raftq_types::applied::ClaimGrant> {
