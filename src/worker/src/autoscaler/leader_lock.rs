@@ -6,11 +6,12 @@
 use std::{cell::Cell, time::Duration};
 
 use raftq_api::{
-    ClaimAnswer, ClaimRequest, JobId, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest, SubmitAnswer, WorkerRef,
+    ClaimAnswer, ClaimRequest, ClusterStatus, DrainView, JobId, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest,
+    SubmitAnswer, WorkerRef,
 };
 use raftq_client::{Call, Client, ClientError, Method};
 use raftq_common::clock::boottime::Boottime;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 /// The queue for lock jobs. Workers that run commands do not claim these job kinds.
@@ -118,7 +119,7 @@ impl LeaderLock {
 
     async fn is_drained(&self) -> bool {
         let answer = self.client.call(Call::read("/v1/drain", Instant::now() + TIMEOUT)).await;
-        answer.ok().and_then(|answer| answer.json::<Value>().ok()).is_some_and(|drain| drain["drained"] == true)
+        answer.ok().and_then(|answer| answer.json::<DrainView>().ok()).is_some_and(|drain| drain.drained)
     }
 
     /// Performs a lease operation and returns whether to continue. Returns `Some(Err(()))` if this process does not
@@ -143,6 +144,6 @@ fn lease_deadline(sent: Boottime) -> Boottime {
 /// Returns the cluster ID. A restored cluster has a new ID.
 pub async fn cluster_id(client: &Client) -> Result<String, ClientError> {
     let call = Call::read("/v1/cluster", client.deadline());
-    let cluster: Value = client.call(call).await?.json()?;
-    Ok(cluster["cluster"].as_str().unwrap_or_default().to_owned())
+    let status: ClusterStatus = client.call(call).await?.json()?;
+    Ok(status.cluster.unwrap_or_default())
 }

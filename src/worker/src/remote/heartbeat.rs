@@ -3,10 +3,10 @@
 use std::{cell::Cell, sync::Arc, time::Duration};
 
 use super::config::WorkerContext;
-use raftq_api::{FreeSpec, LOSES_OUTPUT};
+use raftq_api::{FreeSpec, LOSES_OUTPUT, WorkerListResponse};
 use raftq_client::{Call, ClientError, Method, path_segment};
 use raftq_common::output_store::OutputStore;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::Capacity;
@@ -134,9 +134,9 @@ impl Registration<'_> {
         let call = Call::read("/v1/workers", Instant::now() + patience);
         // A work-only token cannot list workers. In that case, remove the entry anyway: a new process soon registers
         // again.
-        let known = self.context.client.call(call).await.and_then(|answer| answer.json()).unwrap_or(Value::Null);
-        let mut entries = known["workers"].as_array().into_iter().flatten();
-        if entries.any(|entry| entry["id"] == *self.name && entry["pid"] != std::process::id()) {
+        let known: WorkerListResponse =
+            self.context.client.call(call).await.and_then(|answer| answer.json()).unwrap_or_default();
+        if known.workers.iter().any(|entry| entry.id == self.name && entry.pid != Some(std::process::id())) {
             return Ok(());
         }
         let call = Call::write(Method::DELETE, self.path(), &json!({}), Instant::now() + patience)?;

@@ -5,13 +5,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::config::WorkerContext;
-use raftq_api::ErrorBody;
+use raftq_api::{ErrorBody, UploadResponse};
 use raftq_client::{Call, Client, ClientError, path_with_query};
 use raftq_common::{
     clock::Clock,
     output_store::{AttemptId, EvictionStats, IoClass, OutputStore, UploadChunk},
 };
-use serde::Deserialize;
 use tokio::time::Instant;
 
 /// How often to look for new output.
@@ -35,11 +34,6 @@ pub struct OutputUploader<'a> {
     last_tried: Option<AttemptId>,
     /// The last problem that was printed, until it is resolved.
     problem: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct UploadResponse {
-    next: u64,
 }
 
 impl<'a> OutputUploader<'a> {
