@@ -8,7 +8,9 @@
 use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
-use raftq_api::{ErrorBody, JobId, LeaseItem, LeasesAnswer, LeasesRequest};
+use raftq_api::{
+    ErrorBody, JobId, JobView, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest, WorkerListResponse, WorkerView,
+};
 use raftq_client::{Method, path_segment};
 use raftq_common::clock::Clock;
 use raftq_worker::FailureReason;
@@ -27,7 +29,7 @@ const JOBS_PER_CALL: usize = 500;
 pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> CliResult {
     let entry = registry_entry(context, worker).await?;
     // Never revoke the leases of a node's pool, because the node knows whether it is the leader.
-    let is_pool = entry.as_ref().is_some_and(|entry| entry["expires_in_ms"].is_null());
+    let is_pool = entry.as_ref().is_some_and(|entry| entry.expires_in_ms.is_none());
     let WorkerLeases { items: held, heard_at } =
         if is_pool { WorkerLeases::default() } else { fetch_worker_leases(context, worker).await? };
     if !held.is_empty()
@@ -50,10 +52,9 @@ pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> Cl
 }
 
 /// The worker's entry in the registry, if there is one.
-async fn registry_entry(context: &CliContext, worker: &str) -> Result<Option<Value>, CliError> {
-    let mut answer: Value = context.read("/v1/workers", &[]).await?;
-    let workers = answer["workers"].as_array_mut().map(std::mem::take).unwrap_or_default();
-    Ok(workers.into_iter().find(|entry| entry["id"] == worker))
+async fn registry_entry(context: &CliContext, worker: &str) -> Result<Option<WorkerView>, CliError> {
+    let answer: WorkerListResponse = context.read("/v1/workers", &[]).await?;
+    Ok(answer.workers.into_iter().find(|entry| entry.id == worker))
 }
 
 /// A worker's leases.
@@ -66,8 +67,8 @@ struct WorkerLeases {
 }
 
 /// Returns how much longer the worker is presumed alive, or `None` if the worker is presumed dead.
-fn remaining_liveness_ms(entry: Option<&Value>, heard_at: Option<u64>, now: u64) -> Option<u64> {
-    let by_entry = entry.map(|entry| entry["expires_in_ms"].as_u64().unwrap_or(0));
+fn remaining_liveness_ms(entry: Option<&WorkerView>, heard_at: Option<u64>, now: u64) -> Option<u64> {
+    let by_entry = entry.map(|entry| entry.expires_in_ms.unwrap_or(0));
     let by_lease = heard_at.map(|at| TTL_MS.saturating_sub(now.saturating_sub(at))).filter(|wait| *wait > 0);
     by_entry.max(by_lease)
 }
@@ -76,21 +77,21 @@ async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<Worke
     let mut held = WorkerLeases::default();
     // Ops can contain output, so use small pages.
     let query = vec![("worker", worker.to_owned()), ("fields", "id,ops".to_owned()), ("limit", "100".to_owned())];
-    let mut pages = pin!(context.list_jobs::<Value>(query));
+    let mut pages = pin!(context.list_jobs::<JobView>(query));
     while let Some(jobs) = pages.try_next().await? {
         held.items.extend(jobs.iter().filter_map(|job| lost_lease_item(worker, job)));
-        let ops = jobs.iter().filter_map(|job| job["ops"].as_array()).flatten().filter(|op| op["worker"] == worker);
-        held.heard_at = held.heard_at.max(ops.filter_map(|op| op["heard_at"].as_u64()).max());
+        let ops = jobs.iter().flat_map(|job| &job.ops).filter(|op| op.worker.as_deref() == Some(worker));
+        held.heard_at = held.heard_at.max(ops.filter_map(|op| op.heard_at).max());
     }
     Ok(held)
 }
 
 /// Builds the call that revokes one lease. A reserved job has not run, so its release is not a lost attempt.
-fn lost_lease_item(worker: &str, job: &Value) -> Option<LeaseItem> {
-    let op = job["ops"].as_array()?.iter().find(|op| op["worker"] == worker)?;
-    let (job, lease) = (JobId(job["id"].as_u64()?), serde_json::from_value(op["lease"].clone()).ok()?);
+fn lost_lease_item(worker: &str, job: &JobView) -> Option<LeaseItem> {
+    let op = job.ops.iter().find(|op| op.worker.as_deref() == Some(worker))?;
+    let (job, lease) = (JobId(job.id), LeaseId(op.lease?));
     let error = format!("worker {worker} has gone for good, as an operator says");
-    Some(match op["status"].as_str()? {
+    Some(match op.status.as_deref()? {
         "reserved" => {
             LeaseItem { job, lease, verb: "release".into(), reason: Some(error.into()), ..LeaseItem::default() }
         }
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn worker_may_live_as_long_as_its_entry_or_its_leases_tell_of_it() {
         let now = 1_000_000;
-        let entry = |expires_ms: u64| json!({ "expires_in_ms": expires_ms });
+        let entry = |expires_ms: u64| WorkerView { expires_in_ms: Some(expires_ms), ..WorkerView::default() };
         let silent_for = |ms: u64| Some(now - ms);
         for (entry, heard_at, wait_ms) in [
             (None, None, None),

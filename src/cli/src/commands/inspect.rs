@@ -1,15 +1,15 @@
 //! Read-only commands: `why`, `events` and `workers`.
 
-use raftq_api::json::big_numbers;
+use raftq_api::{JobView, WhyResponse, WorkerListResponse, json::big_numbers};
 use serde_json::{Value, json};
 
 use super::{evict_worker, wait::blockers};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{self, format::relative_time},
+    output::format::relative_time,
     parse::units::{self, IdRange},
-    requests::job_json::{self, JobJson},
+    requests::{decoded::Decoded, job_json},
 };
 
 #[derive(Debug, clap::Args)]
@@ -61,46 +61,45 @@ pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
 
 /// Prints the reasons for one job, with `name` as the prefix of each line.
 async fn why_one(context: &CliContext, id: u64, name: &str) -> Result<(), CliError> {
-    let answer: Value = context.read(&format!("/v1/jobs/{id}/why"), &[]).await?;
+    let answer: Decoded<WhyResponse> = context.read(&format!("/v1/jobs/{id}/why"), &[]).await?;
     if context.output.is_json() {
-        return Ok(context.output.json(&answer)?);
+        return Ok(context.output.json(&answer.raw)?);
     }
-    let reasons = answer["why"].as_array().map_or(&[][..], Vec::as_slice);
-    let status = output::format_cell("status", &answer["status"]);
-    let mut due = match answer["ready_at"].as_u64() {
+    let mut due = match answer.ready_at {
         Some(at) => format!("; due {}", units::format_time(at)),
         None => String::new(),
     };
     // The due time belongs to the first reason, which is what the job waits for.
-    let plain = |reason| format!("{status}: {}{}", output::format_cell("why", reason), std::mem::take(&mut due));
+    let plain = |reason: &String| format!("{}: {reason}{}", answer.status, std::mem::take(&mut due));
     let lines: Vec<String> = match context.output.is_terminal() {
         true => {
             terminal_explanation(&answer, &status_label(context, &answer).await, context.output.render_context().now)
         }
-        false => reasons.iter().map(plain).collect(),
+        false => answer.why.iter().map(plain).collect(),
     };
     lines.iter().try_for_each(|line| context.output.line(&format!("{name}{line}")))?;
     // Use a note, because standard output must stay compatible with the first release.
-    for blocker in JobJson(answer).blocked_by_buried() {
+    for blocker in job_json::buried_blockers(&answer.blocked_by) {
         context.output.note(&blockers::buried_blocker_message(id, blocker));
     }
     Ok(())
 }
 
 /// Returns the state as `raftq list` shows it. The response does not distinguish failed jobs from jobs on hold.
-async fn status_label(context: &CliContext, answer: &Value) -> String {
-    let read = match answer["status"] == "buried" {
-        true => context.read(&format!("/v1/jobs/{}", answer["id"]), &[("fields", "status,held_by".to_owned())]).await,
-        false => Ok(Value::Null),
-    };
-    let job = read.ok().filter(|job: &Value| job["status"] == answer["status"]);
-    job_json::display_status(job.as_ref().unwrap_or(answer)).to_owned()
+async fn status_label(context: &CliContext, answer: &WhyResponse) -> String {
+    let fields = [("fields", "status,held_by".to_owned())];
+    if answer.status == "buried"
+        && let Ok(job) = context.read::<JobView>(&format!("/v1/jobs/{}", answer.id), &fields).await
+        && job.status.as_ref() == Some(&answer.status)
+    {
+        return job_json::display_status(&job).to_owned();
+    }
+    job_json::status_name(&answer.status, "").to_owned()
 }
 
 /// Formats the reasons for a terminal. Piped output stays compatible with the first release.
-fn terminal_explanation(answer: &Value, state: &str, now: u64) -> Vec<String> {
-    let reasons = answer["why"].as_array().map_or(&[][..], Vec::as_slice).iter().filter_map(Value::as_str);
-    let due = answer["ready_at"].as_u64();
+fn terminal_explanation(answer: &WhyResponse, state: &str, now: u64) -> Vec<String> {
+    let (reasons, due) = (answer.why.iter(), answer.ready_at);
     let start = due.map(|at| format!("starts at {}, {}", units::format_time(at), relative_time(at, now)));
     // The due time replaces the first reason, which is less specific.
     let others =
@@ -121,11 +120,11 @@ pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
     if let Some(id) = &args.forget {
         return evict_worker::evict_worker(context, id, args.force).await;
     }
-    let answer: Value = context.read("/v1/workers", &[]).await?;
-    context.output.listing(&WORKER_FIELDS, &answer, "workers")?;
-    for worker in answer["workers"].as_array().into_iter().flatten() {
-        if let (Some(id), Some(trouble)) = (worker["id"].as_str(), worker["trouble"].as_str()) {
-            context.output.note(&format!("{id} is in trouble: {trouble}"));
+    let answer: Decoded<WorkerListResponse> = context.read("/v1/workers", &[]).await?;
+    context.output.listing(&WORKER_FIELDS, &answer.raw, "workers")?;
+    for worker in &answer.workers {
+        if let Some(trouble) = &worker.trouble {
+            context.output.note(&format!("{} is in trouble: {trouble}", worker.id));
         }
     }
     Ok(ExitKind::Ok)
@@ -165,7 +164,8 @@ mod tests {
     #[test]
     fn reasons_are_told_in_usual_words() {
         let told = |state: &str, why: &[&str], ready_at: Option<u64>| {
-            terminal_explanation(&json!({ "why": why, "ready_at": ready_at }), state, 1_000).join("\n")
+            let why = why.iter().map(ToString::to_string).collect();
+            terminal_explanation(&WhyResponse { why, ready_at, ..WhyResponse::default() }, state, 1_000).join("\n")
         };
         let failed = [
             "its last attempt failed: exit code 3 (exit_nonzero)",

@@ -130,8 +130,8 @@ async fn print(context: &CliContext, id: u64, selection: &OutputFilter, head: Op
         output_reader::warn_unreachable_members(context, id, &members);
     }
     if is_silent {
-        let job = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
-        wait::report_output_files(context, &JobJson(job));
+        let job: JobJson = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
+        wait::report_output_files(context, &job);
     }
     Ok(())
 }

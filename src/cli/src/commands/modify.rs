@@ -14,11 +14,11 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use raftq_api::{
     ArchiveAge, ArchiveAnswer, ArchiveRequest, BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, BuryRequest,
-    CancelRequest, ErrorBody, JobId, NamedAnswer,
+    CancelRequest, ErrorBody, JobActionResponse, JobId, NamedAnswer,
 };
 use raftq_client::{Call, Method};
 use raftq_common::clock::Clock;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -156,8 +156,8 @@ impl JobAction {
     }
 
     /// Returns the job's status if the job had already finished, in which case `says` does not apply.
-    fn finished_status<'a>(&self, answer: &'a Value) -> Option<&'a str> {
-        let status = answer["job"]["status"].as_str().filter(|_| self.says.is_some())?;
+    fn finished_status<'a>(&self, answer: &'a JobActionResponse) -> Option<&'a str> {
+        let status = answer.status().filter(|_| self.says.is_some())?;
         matches!(status, "success" | "error" | "canceled").then_some(status)
     }
 }
@@ -416,20 +416,21 @@ async fn call(context: &CliContext, id: u64, verb: &JobAction) -> Result<Value, 
 }
 
 /// Prints the new status of one job, and returns its result for `--json`.
-fn report_result(context: &CliContext, id: u64, verb: &JobAction, answer: &Value) -> Result<Value, CliError> {
-    let changed = answer["changed"].as_bool().unwrap_or(true);
-    if let Some(status) = verb.finished_status(answer) {
+fn report_result(context: &CliContext, id: u64, verb: &JobAction, raw: &Value) -> Result<Value, CliError> {
+    let answer = JobActionResponse::deserialize(raw).map_err(anyhow::Error::from)?;
+    let changed = answer.changed.unwrap_or(true);
+    if let Some(status) = verb.finished_status(&answer) {
         verb.found_ended.store(true, Ordering::Relaxed);
         context.output.note(&format!("job {id} has already ended ({status}) and was not changed"));
     }
-    if verb.name == "kick" && answer["job"]["status"] == "success" {
+    if verb.name == "kick" && answer.status() == Some("success") {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
     if !context.output.is_json() {
         let unsaid = if verb.name == "delete" { "deleted" } else { "changed" };
-        let status = answer["job"]["status"].as_str().filter(|_| verb.name != "delete").unwrap_or(unsaid);
+        let status = answer.status().filter(|_| verb.name != "delete").unwrap_or(unsaid);
         let remark = if changed { status.to_owned() } else { format!("{status} (unchanged)") };
-        match verb.says.as_ref().filter(|_| context.output.is_terminal() && verb.finished_status(answer).is_none()) {
+        match verb.says.as_ref().filter(|_| context.output.is_terminal() && verb.finished_status(&answer).is_none()) {
             Some(says) => context.output.line(&format!("job {id} {says}: {remark}"))?,
             None => context.output.rows(&[], &[vec![id.to_string(), remark]])?,
         }
@@ -438,7 +439,7 @@ fn report_result(context: &CliContext, id: u64, verb: &JobAction, answer: &Value
     result.insert("id".into(), id.into());
     result.insert("ok".into(), true.into());
     result.insert("changed".into(), changed.into());
-    result.extend(answer.get("job").map(|job| ("job".to_owned(), job.clone())));
+    result.extend(raw.get("job").map(|job| ("job".to_owned(), job.clone())));
     Ok(result.into())
 }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use raftq_api::{PauseRequest, PoolView, QueueList, QueueRequest, QueueTotals, QueueView};
+use raftq_api::{JobView, PauseRequest, PolicyResponse, PoolView, QueueList, QueueRequest, QueueTotals, QueueView};
 use raftq_client::{Method, path_segment};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -193,10 +194,10 @@ async fn estimated_end(context: &CliContext, which: &QueueSelector) -> Result<Op
         ("limit", "1000".to_owned()),
     ];
     query.extend(which.queue.iter().map(|queue| ("queue", queue.clone())));
-    let page: JobPage = context.read("/v1/jobs", &query).await?;
-    let end = |job: &Value| {
-        let time_s = job["effective_needs"]["time_s"].as_u64().filter(|time| *time > 0)?;
-        Some(job["started_at"].as_u64()? + time_s * 1000)
+    let page: JobPage<JobView> = context.read("/v1/jobs", &query).await?;
+    let end = |job: &JobView| {
+        let time_s = job.effective_needs?.time_s.filter(|time| *time > 0)?;
+        Some(job.started_at? + time_s * 1000)
     };
     Ok(page.jobs.iter().filter_map(end).max())
 }
@@ -284,11 +285,13 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
         context.write(Method::PUT, "/v1/policy", &change).await.map_err(CliError::with_flag_names)?
     };
     // The notice goes to standard error, so that standard output contains only the policy.
-    let notice = answer.as_object_mut().and_then(|fields| fields.remove("notice"));
-    if let Some(message) = notice.as_ref().and_then(|notice| notice["message"].as_str()) {
-        let age = answer["archive_after_ms"].as_u64().map(Duration::from_millis);
+    if let Ok(PolicyResponse { policy, notice: Some(notice) }) = PolicyResponse::deserialize(&answer) {
+        let age = policy.archive_after_ms.map(Duration::from_millis);
         let age = age.map_or_else(|| "never".to_owned(), units::format_duration);
-        context.output.note(&format!("--archive-after is now {age}: {message}"));
+        context.output.note(&format!("--archive-after is now {age}: {}", notice.message));
+    }
+    if let Some(fields) = answer.as_object_mut() {
+        fields.remove("notice");
     }
     context.output.document(&answer)?;
     Ok(ExitKind::Ok)

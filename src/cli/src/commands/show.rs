@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raftq_api::spec::exec_args::{format_command_line, output_files};
+use raftq_api::{
+    AttemptView, OpView, OutputView,
+    spec::exec_args::{format_command_line, output_files},
+};
 use serde_json::{Value, json};
 
 use super::wait;
@@ -11,7 +14,10 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output,
     parse::units::{self, IdRange},
-    requests::job_json::{self, JobJson},
+    requests::{
+        decoded::Decoded,
+        job_json::{self, JobJson},
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -44,8 +50,10 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     let what = if args.output { "/output" } else { "" };
     for (index, id) in args.ids.iter().flat_map(|ids| ids.iter()).enumerate() {
         match context.read::<Value>(&format!("/v1/jobs/{id}{what}"), &[]).await {
-            Ok(output) if args.output => print_output(context, id, &output).await?,
-            Ok(job) => print(context, &JobJson(job), index > 0, &args)?,
+            Ok(output) if args.output => {
+                print_output(context, id, &Decoded::new(output).map_err(anyhow::Error::from)?).await?
+            }
+            Ok(job) => print(context, &JobJson::new(job).map_err(anyhow::Error::from)?, index > 0, &args)?,
             Err(failure) if failure.rejection().is_some() && args.ids.len() > 1 => {
                 context.output.report_rejection("job", id, &failure.body());
                 missing = true;
@@ -59,7 +67,7 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
 
 fn print(context: &CliContext, job: &JobJson, again: bool, args: &ShowArgs) -> Result<(), CliError> {
     if context.output.is_json() {
-        return Ok(context.output.json(&job.0)?);
+        return Ok(context.output.json(&job.raw)?);
     }
     if again {
         context.output.line("")?;
@@ -73,20 +81,20 @@ fn print(context: &CliContext, job: &JobJson, again: bool, args: &ShowArgs) -> R
 }
 
 /// Prints the output of the running attempt so far, or of the last one.
-async fn print_output(context: &CliContext, id: u64, output: &Value) -> Result<(), CliError> {
+async fn print_output(context: &CliContext, id: u64, output: &Decoded<OutputView>) -> Result<(), CliError> {
     if context.output.is_json() {
-        return Ok(context.output.json(output)?);
+        return Ok(context.output.json(&output.raw)?);
     }
-    if output["attempt"] == 0 {
+    if output.attempt == Some(0) {
         context.output.note(&format!("job {id} has not run yet"));
     }
-    let text = |name: &str| output[name].as_str().unwrap_or("").to_owned();
-    let (stdout, stderr) = (text("stdout"), text("stderr"));
+    let stdout = output.stdout.as_deref().unwrap_or_default();
+    let stderr = output.stderr.as_deref().unwrap_or_default();
     context.output.command_stdout(stdout.as_bytes())?;
-    context.output.raw_stderr(&stderr);
+    context.output.raw_stderr(stderr);
     if stdout.is_empty() || stderr.is_empty() {
-        let job = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
-        wait::report_output_files(context, &JobJson(job));
+        let job: JobJson = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
+        wait::report_output_files(context, &job);
     }
     Ok(())
 }
@@ -125,7 +133,7 @@ fn is_default(name: &str, value: &Value) -> bool {
 }
 
 fn record(job: &JobJson, view: DetailMode) -> Vec<(&str, String)> {
-    let Some(fields) = job.0.as_object() else { return Vec::new() };
+    let Some(fields) = job.raw.as_object() else { return Vec::new() };
     let is_told = |name: &str, value: &Value| {
         let is_repeated = view == DetailMode::Terminal && REDUNDANT_FIELDS.contains(&name);
         let is_set = !value.is_null() && *value != Value::Array(Vec::new());
@@ -140,16 +148,18 @@ fn record(job: &JobJson, view: DetailMode) -> Vec<(&str, String)> {
     };
     let mut record: Vec<(&str, String)> = told.map(|(name, value)| (name.as_str(), cell(name, value))).collect();
     let held = held_op(job).filter(|_| view == DetailMode::Terminal);
-    for (index, op) in job.ops().iter().enumerate() {
+    for (index, op) in job.ops.iter().enumerate() {
         let status = match held == Some(index) {
-            true => job_json::display_status(&job.0),
-            false if view == DetailMode::Terminal => job_json::display_status(op),
-            false => op["status"].as_str().unwrap_or("?"),
+            true => job_json::display_status(job),
+            false if view == DetailMode::Terminal => {
+                job_json::status_name(op.status.as_deref().unwrap_or_default(), "")
+            }
+            false => op.status.as_deref().unwrap_or("?"),
         };
         record.push(("op", headline(index, op, status)));
-        record.extend(output_files(&op["args"], job.id()));
+        record.extend(output_files(&op.args, job.id()));
         record.extend(outcome_fields(op));
-        if let Some((last, earlier)) = job_json::attempts(op).split_last() {
+        if let Some((last, earlier)) = op.history.split_last() {
             record.extend(earlier.iter().map(|attempt| ("attempt", summarize_attempt(attempt))));
             record.extend(attempt_fields(last));
         }
@@ -160,7 +170,7 @@ fn record(job: &JobJson, view: DetailMode) -> Vec<(&str, String)> {
 /// Formats a field with the terms of `raftq list`, which avoids the word "buried".
 fn terminal_field(job: &JobJson, name: &str, value: &Value) -> String {
     match name {
-        "status" => job_json::display_status(&job.0).to_owned(),
+        "status" => job_json::display_status(job).to_owned(),
         "held_by" if job.status() == "buried" => {
             let told = output::format_cell(name, value).replace("buried until", "waits until");
             told.replace("buried; kick it to run it again", &format!("run it again: `raftq retry {}`", job.id()))
@@ -172,91 +182,92 @@ fn terminal_field(job: &JobJson, name: &str, value: &Value) -> String {
 /// Returns the next op of a buried, delayed or blocked job. The API reports this op as queued.
 fn held_op(job: &JobJson) -> Option<usize> {
     let is_held = matches!(job.status(), "buried" | "delayed" | "blocked");
-    job.ops().iter().position(|op| op["status"] == "queued").filter(|_| is_held)
+    job.ops.iter().position(|op| op.status.as_deref() == Some("queued")).filter(|_| is_held)
 }
 
 /// `0: exec ./extract --day 2026-11-20, success`.
-fn headline(index: usize, op: &Value, status: &str) -> String {
-    let kind = op["kind"].as_str().unwrap_or("?");
+fn headline(index: usize, op: &OpView, status: &str) -> String {
+    let kind = op.kind.as_deref().unwrap_or("?");
     format!("{index}: {kind} {}, {status}", describe_op(op))
 }
 
 /// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
 /// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`.
-fn summarize_attempt(attempt: &Value) -> String {
-    let text = |name: &str| attempt[name].as_str().map(str::to_owned);
-    let number = |name: &str| attempt[name].as_u64();
-    let signal = text("error").filter(|error| error.starts_with("ended by signal"));
+fn summarize_attempt(attempt: &AttemptView) -> String {
+    let signal = attempt.error.clone().filter(|error| error.starts_with("ended by signal"));
     let parts = [
-        number("started_at").or(number("ended_at")).map(units::format_time),
-        text("host").or(text("worker")).map(|place| format!("on {place}")),
-        text("fail_reason").or(Some("success".to_owned())),
-        attempt["exit_code"].as_i64().map(|code| format!("exit code {code}")).or(signal),
-        number("wall_ms").map(|ms| format!("after {}", units::format_duration(Duration::from_millis(ms)))),
-        number("peak_ram_mb").map(|megabytes| format!("{megabytes} MB")),
+        attempt.started_at.or(attempt.ended_at).map(units::format_time),
+        attempt.host.as_ref().or(attempt.worker.as_ref()).map(|place| format!("on {place}")),
+        Some(attempt.fail_reason.as_deref().unwrap_or("success").to_owned()),
+        attempt.exit_code.map(|code| format!("exit code {code}")).or(signal),
+        attempt.wall_ms.map(|ms| format!("after {}", format_milliseconds(ms))),
+        attempt.peak_ram_mb.map(|megabytes| format!("{megabytes} MB")),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    format!("{}: {}", number("attempt").unwrap_or(0), parts.join(", "))
+    format!("{}: {}", attempt.attempt, parts.join(", "))
 }
 
 /// Formats an op's work as a user would type it.
-pub fn describe_op(op: &Value) -> String {
-    let args = &op["args"];
+pub fn describe_op(op: &OpView) -> String {
+    let args = &op.args;
     if let Some(argv) = args["argv"].as_array() {
         return format_command_line(argv.iter().filter_map(Value::as_str));
     }
     if let Some(shell) = args["shell"].as_str() {
         return shell.to_owned();
     }
-    match (&op["body"], args) {
+    match (&op.body, args) {
         (Value::Null, Value::Null) => String::new(),
         (Value::Null, args) => args.to_string(),
         (body, _) => output::format_cell("body", body),
     }
 }
 
-fn outcome_fields(op: &Value) -> impl Iterator<Item = (&str, String)> {
-    ["result", "retries_left", "lost"]
-        .into_iter()
-        .filter(|name| !op[*name].is_null() && op[*name] != 0)
-        .map(|name| (name, output::format_cell(name, &op[name])))
+fn outcome_fields(op: &OpView) -> Vec<(&'static str, String)> {
+    let nonzero = |count: Option<u64>| count.filter(|count| *count > 0).map(|count| count.to_string());
+    let has_result = !op.result.is_null() && op.result != 0;
+    present_fields([
+        ("result", has_result.then(|| output::format_cell("result", &op.result))),
+        ("retries_left", nonzero(op.retries_left)),
+        ("lost", nonzero(op.lost)),
+    ])
 }
 
 /// Describes the last attempt's outcome, resource usage and output.
-fn attempt_fields(attempt: &Value) -> Vec<(&str, String)> {
-    let told =
-        |name: &'static str| (!attempt[name].is_null()).then(|| (name, output::format_cell(name, &attempt[name])));
-    let ran =
-        |name: &'static str| attempt[name].as_u64().map(|ms| (name, units::format_duration(Duration::from_millis(ms))));
-    let written = |name: &'static str| {
-        attempt[name]
-            .as_str()
-            .filter(|text| !text.is_empty())
-            .map(|text| (name, text.trim_end_matches('\n').to_owned()))
-    };
-    let fields = [
-        told("exit_code"),
-        told("fail_reason"),
-        told("error"),
-        told("worker"),
-        told("host"),
-        told("pid"),
-        ran("wall_ms"),
-        ran("cpu_ms"),
-        told("peak_ram_mb"),
-        written("stdout"),
-        written("stderr"),
-    ];
-    fields.into_iter().flatten().collect()
+fn attempt_fields(attempt: &AttemptView) -> Vec<(&'static str, String)> {
+    let written =
+        |text: Option<&str>| text.filter(|text| !text.is_empty()).map(|text| text.trim_end_matches('\n').to_owned());
+    present_fields([
+        ("exit_code", attempt.exit_code.map(|code| code.to_string())),
+        ("fail_reason", attempt.fail_reason.clone()),
+        ("error", attempt.error.clone()),
+        ("worker", attempt.worker.clone()),
+        ("host", attempt.host.clone()),
+        ("pid", attempt.pid.map(|pid| pid.to_string())),
+        ("wall_ms", attempt.wall_ms.map(format_milliseconds)),
+        ("cpu_ms", attempt.cpu_ms.map(format_milliseconds)),
+        ("peak_ram_mb", attempt.peak_ram_mb.map(|megabytes| megabytes.to_string())),
+        ("stdout", written(attempt.stdout.as_deref())),
+        ("stderr", written(attempt.stderr.as_deref())),
+    ])
+}
+
+fn present_fields(fields: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Vec<(&'static str, String)> {
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn format_milliseconds(ms: u64) -> String {
+    units::format_duration(Duration::from_millis(ms))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn record_begins_with_what_matters_and_ends_with_the_ops() {
-        let job = JobJson(json!({
+        let job: JobJson = sample(json!({
             "attempts": 1, "id": 17, "lease_ms": 60_000, "lost": 0, "queue": "default", "status": "buried", "name": "nightly", "groups": [], "blocked_by": null,
             "ops": [{ "index": 0, "kind": "exec", "args": { "argv": ["ls", "/my x"], "cwd": "/", "stdout_file": "o-%j" }, "status": "queued", "retries_left": 0,
                       "history": [{ "exit_code": 2, "wall_ms": 1234, "stderr": "no such file\n", "stdout": "" }] }]
@@ -286,7 +297,7 @@ mod tests {
             json!({ "attempt": number, "started_at": 0, "host": "n1", "exit_code": number, "fail_reason": "exit_nonzero",
                     "wall_ms": 1234, "peak_ram_mb": 20 })
         };
-        let job = JobJson(json!({
+        let job: JobJson = sample(json!({
             "id": 17, "status": "buried", "exit_code": 2, "fail_reason": "exit_nonzero",
             "ops": [{ "kind": "exec", "args": { "shell": "make" }, "status": "queued", "history": [attempt(1), attempt(2)] },
                     { "kind": "exec", "args": { "shell": "make install" }, "status": "queued", "history": [] }]

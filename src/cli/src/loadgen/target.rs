@@ -2,10 +2,9 @@
 
 use std::{cell::RefCell, io, time::Duration};
 
+use raftq_api::ClusterStatus;
 use raftq_client::{Call, Client, ClientError};
 use raftq_common::net::NodeConnection;
-use serde::Deserialize;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::error::LoadError;
@@ -20,27 +19,16 @@ pub struct TargetCluster {
 
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
-/// The fields of GET /v1/cluster that the load generator needs.
-#[derive(Deserialize)]
-struct ClusterResponse {
-    leader: Option<Value>,
-    #[serde(default)]
-    members: Vec<Value>,
-    #[serde(default)]
-    version: Value,
-}
-
 impl TargetCluster {
     /// Waits until a node responds and reports a leader, because the cluster may have just started.
     pub async fn discover(client: &Client, deadline: Instant) -> Result<Self, LoadError> {
-        let api = |node: &Value| node["api"].as_str().map(str::to_owned);
         loop {
             let call = Call::read("/v1/cluster", deadline).local();
-            let cluster: ClusterResponse = client.call(call).await?.json()?;
-            if let Some(leader) = cluster.leader.as_ref().and_then(api) {
-                let members = cluster.members.iter().filter_map(api).collect();
-                let version = cluster.version.as_str().unwrap_or("unknown").to_owned();
-                return Ok(Self { client: client.clone(), members, leader: RefCell::new(leader), version });
+            let cluster: ClusterStatus = client.call(call).await?.json()?;
+            if let Some(leader) = cluster.leader {
+                let members = cluster.members.into_iter().map(|member| member.api).collect();
+                let version = cluster.version.unwrap_or_else(|| "unknown".to_owned());
+                return Ok(Self { client: client.clone(), members, leader: RefCell::new(leader.api), version });
             }
             if Instant::now() + LEADER_POLL >= deadline {
                 return Err(ClientError::NoLeader { servers: client.servers(), problem: None }.into());

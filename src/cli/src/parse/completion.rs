@@ -8,9 +8,20 @@ use clap_complete::{
     engine::{ArgValueCandidates, CompletionCandidate},
     env::Shells,
 };
-use serde_json::Value;
+use raftq_api::{QueueList, ScheduleDueView, ScheduleListResponse, WorkerListResponse};
+use serde::de::DeserializeOwned;
 
-use crate::{Cli, commands::list::table, context::CliContext, error::CliError, output::Console, requests::job_json};
+use crate::{
+    Cli,
+    commands::list::table,
+    context::CliContext,
+    error::CliError,
+    output::Console,
+    requests::{
+        job_json::{self, JobJson},
+        pagination::JobPage,
+    },
+};
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
 const NAME: &str = "raftq";
@@ -43,23 +54,32 @@ fn with_completers(command: clap::Command) -> clap::Command {
     let of_schedules = command.get_name() == "schedule";
     let command = command.mut_args(|arg| match arg.get_id().as_str() {
         "ids" => arg.add(ArgValueCandidates::new(job_candidates)),
-        "queue" => arg.add(ArgValueCandidates::new(|| name_candidates("/v1/queues", "queues", "name"))),
-        "worker" => arg.add(ArgValueCandidates::new(|| name_candidates("/v1/workers", "workers", "id"))),
+        "queue" => arg.add(ArgValueCandidates::new(queue_candidates)),
+        "worker" => arg.add(ArgValueCandidates::new(worker_candidates)),
         _ => arg,
     });
     command.mut_subcommands(|command| match of_schedules {
         true => command.mut_args(|arg| match arg.get_id().as_str() {
-            "name" => arg.add(ArgValueCandidates::new(|| name_candidates("/v1/schedules", "schedules", "name"))),
+            "name" => arg.add(ArgValueCandidates::new(schedule_candidates)),
             _ => arg,
         }),
         false => with_completers(command),
     })
 }
 
-fn name_candidates(path: &str, list: &str, field: &str) -> Vec<CompletionCandidate> {
-    let answer = fetch(path, &[]);
-    let all = answer[list].as_array().into_iter().flatten();
-    all.filter_map(|one| one[field].as_str()).map(CompletionCandidate::new).collect()
+fn queue_candidates() -> Vec<CompletionCandidate> {
+    let list: QueueList = fetch("/v1/queues", &[]).unwrap_or_default();
+    list.queues.iter().map(|queue| CompletionCandidate::new(&*queue.name)).collect()
+}
+
+fn worker_candidates() -> Vec<CompletionCandidate> {
+    let list: WorkerListResponse = fetch("/v1/workers", &[]).unwrap_or_default();
+    list.workers.into_iter().map(|worker| CompletionCandidate::new(worker.id)).collect()
+}
+
+fn schedule_candidates() -> Vec<CompletionCandidate> {
+    let list: ScheduleListResponse<ScheduleDueView> = fetch("/v1/schedules", &[]).unwrap_or_default();
+    list.schedules.into_iter().map(|schedule| CompletionCandidate::new(schedule.name)).collect()
 }
 
 /// The newest jobs, each with its state and command.
@@ -69,22 +89,22 @@ fn job_candidates() -> Vec<CompletionCandidate> {
         ("limit", JOB_CANDIDATES_MAX.to_string()),
         ("fields", "id,status,held_by,name,ops".into()),
     ];
-    let answer = fetch("/v1/jobs", &query);
-    let offer = |job: &Value| {
-        let told = format!("{} {}", job_json::display_status(job), table::command(job));
-        CompletionCandidate::new(job["id"].to_string()).help(Some(told.into()))
+    let Some(page) = fetch::<JobPage>("/v1/jobs", &query) else { return Vec::new() };
+    let offer = |job: &JobJson| {
+        let told = format!("{} {}", job_json::display_status(job), table::command(&job.ops));
+        CompletionCandidate::new(job.id().to_string()).help(Some(told.into()))
     };
-    answer["jobs"].as_array().into_iter().flatten().map(offer).collect()
+    page.jobs.iter().map(offer).collect()
 }
 
-/// Queries the cluster. Returns `null`, which yields no candidates, if no node responds in time.
-fn fetch(path: &str, query: &[(&str, String)]) -> Value {
+/// Queries the cluster. Returns `None` if no node responds in time.
+fn fetch<T: DeserializeOwned>(path: &str, query: &[(&str, String)]) -> Option<T> {
     let cli = Cli::try_parse_from([NAME, "list"]).expect("a test parses it");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let context = CliContext::new(&cli.common, Console::detect(true));
-    let (Ok(runtime), Ok(context)) = (runtime, context) else { return Value::Null };
-    let answer = async { tokio::time::timeout(REQUEST_TIMEOUT, context.read::<Value>(path, query)).await };
-    runtime.block_on(answer).ok().and_then(Result::ok).unwrap_or_default()
+    let (Ok(runtime), Ok(context)) = (runtime, context) else { return None };
+    let answer = async { tokio::time::timeout(REQUEST_TIMEOUT, context.read::<T>(path, query)).await };
+    runtime.block_on(answer).ok().and_then(Result::ok)
 }
 
 #[cfg(test)]

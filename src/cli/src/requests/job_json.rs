@@ -1,25 +1,23 @@
-//! A job as the API returns it, with the fields that commands use.
-//!
-//! The job is kept as JSON, because a newer node may send fields that this client does not know, and `--json` prints
-//! all of them.
+//! A job as the API returns it, with the facts that commands derive from its fields.
 
-use raftq_api::{PRECEDING_OP, last_line, spec::exec_args::output_files};
-use serde_json::Value;
+use raftq_api::{AttemptView, BlockerView, JobView, OpView, last_line, spec::exec_args::output_files};
 
-#[derive(Clone, Debug)]
-pub struct JobJson(pub Value);
+use super::decoded::Decoded;
+
+/// A job's typed fields, together with the JSON that `--json` and `--fields` print.
+pub type JobJson = Decoded<JobView>;
 
 impl JobJson {
     pub fn id(&self) -> u64 {
-        self.0["id"].as_u64().unwrap_or(0)
+        self.typed.id
     }
 
     pub fn status(&self) -> &str {
-        self.0["status"].as_str().unwrap_or("unknown")
+        self.typed.status.as_deref().unwrap_or("unknown")
     }
 
     pub fn version(&self) -> u64 {
-        self.0["version"].as_u64().unwrap_or(0)
+        self.typed.version
     }
 
     /// Returns whether the job has finished as success, error or canceled.
@@ -36,72 +34,80 @@ impl JobJson {
         self.status() == "success"
     }
 
-    pub fn ops(&self) -> &[Value] {
-        self.0["ops"].as_array().map_or(&[], Vec::as_slice)
-    }
-
-    pub fn last_attempt(&self) -> Option<&Value> {
-        last_attempt(&self.0)
-    }
-
     /// Returns the command's exit code, or `None` if the command did not exit normally.
     pub fn exit_code(&self) -> Option<i64> {
-        self.last_attempt().and_then(|attempt| attempt["exit_code"].as_i64())
+        self.last_attempt().and_then(|attempt| attempt.exit_code)
     }
 
     /// Returns the failure reason, such as `exit_nonzero` or `canceled`.
     pub fn fail_reason(&self) -> Option<&str> {
-        self.last_attempt().and_then(|attempt| attempt["fail_reason"].as_str())
+        self.last_attempt().and_then(|attempt| attempt.fail_reason.as_deref())
     }
 
     /// Returns the signal that terminated the command, if known.
     pub fn signal(&self) -> Option<u8> {
-        let attempt = self.last_attempt().filter(|attempt| attempt["exit_code"].is_null())?;
-        let told = attempt["error"].as_str().and_then(parse_signal);
+        let attempt = self.last_attempt().filter(|attempt| attempt.exit_code.is_none())?;
+        let told = attempt.error.as_deref().and_then(parse_signal);
         // If the command exceeded its memory limit, the text may omit the signal, which is always SIGKILL.
-        told.or_else(|| (attempt["fail_reason"] == "ram").then_some(SIGKILL))
+        told.or_else(|| (attempt.fail_reason.as_deref() == Some("ram")).then_some(SIGKILL))
     }
 
     /// Returns the worker's description of the last failure: why the command did not start, or why its result is
     /// invalid. Returns `None` if the text only reports the signal, which [`Self::signal`] returns.
     pub fn error(&self) -> Option<&str> {
-        let attempt = self.last_attempt().filter(|attempt| !attempt["fail_reason"].is_null())?;
-        last_line(attempt["error"].as_str()?).filter(|error| parse_signal(error).is_none())
+        let attempt = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
+        last_line(attempt.error.as_deref()?).filter(|error| parse_signal(error).is_none())
     }
 
     /// Describes the location of the command's output if the output is redirected to files.
     pub fn output_files(&self) -> Option<String> {
-        let has_begun = |op: &&Value| op["worker"].is_string() || attempts(op).iter().any(is_own);
-        let op = self.ops().iter().rev().find(has_begun)?;
-        let files = output_files(&op["args"], self.id());
+        let has_begun = |op: &&OpView| op.worker.is_some() || op.history.iter().any(AttemptView::has_run);
+        let op = self.ops.iter().rfind(has_begun)?;
+        let files = output_files(&op.args, self.id());
         let written = |(field, file): &(&str, String)| format!("{} to {file}", field.trim_end_matches("_file"));
         let written = files.iter().map(written).collect::<Vec<_>>().join(" and ");
-        let place = if op["worker"].is_string() { op } else { attempts(op).last()? };
-        let host = place["host"].as_str().or_else(|| place["worker"].as_str()).unwrap_or("its machine");
+        let (host, worker) = match op.worker {
+            Some(_) => (&op.host, &op.worker),
+            None => op.history.last().map(|attempt| (&attempt.host, &attempt.worker))?,
+        };
+        let host = host.as_deref().or(worker.as_deref()).unwrap_or("its machine");
         (!written.is_empty()).then(|| format!("job {} writes {written}, on {host}", self.id()))
     }
 
     /// Why the job is not running.
     pub fn wait_reason(&self) -> Vec<&str> {
-        let reasons = self.0["held_by"].as_array().map_or(&[][..], Vec::as_slice);
-        reasons.iter().filter_map(Value::as_str).collect()
+        self.held_by.iter().map(String::as_str).collect()
     }
 
-    /// Returns the job's dependencies that are buried and need a kick.
-    pub fn blocked_by_buried(&self) -> Vec<u64> {
-        let blockers = self.0["blocked_by"].as_array().map_or(&[][..], Vec::as_slice);
-        let buried = blockers.iter().filter(|blocker| blocker["status"] == "buried");
-        buried.filter_map(|blocker| blocker["id"].as_u64()).collect()
+    /// Replaces the wait reasons with `reason`.
+    pub fn set_wait_reason(&mut self, reason: String) {
+        self.raw["held_by"] = vec![reason.clone()].into();
+        self.typed.held_by = vec![reason];
     }
+
+    /// Sets the number of similar jobs that this job represents.
+    pub fn set_similar(&mut self, count: Option<u64>) {
+        self.raw["similar"] = count.into();
+        self.typed.similar = count;
+    }
+}
+
+/// Returns the IDs of the dependencies that are buried and need a kick.
+pub fn buried_blockers(blockers: &[BlockerView]) -> impl Iterator<Item = u64> {
+    blockers.iter().filter(|blocker| blocker.status.as_deref() == Some("buried")).map(|blocker| blocker.id)
 }
 
 /// The wait reason of a job that the policy buried.
 pub const UNSERVED: &str = "buried until a worker has what it needs";
 
 /// Returns the user-facing status. A buried job has failed, is on hold, or is waiting for a larger worker.
-pub fn display_status(job: &Value) -> &str {
-    let reason = job["held_by"][0].as_str().unwrap_or_default();
-    match job["status"].as_str().unwrap_or_default() {
+pub fn display_status(job: &JobView) -> &str {
+    status_name(job.status.as_deref().unwrap_or_default(), job.held_by.first().map_or("", String::as_str))
+}
+
+/// Returns the user-facing name of `status`. `reason` is the first wait reason, or empty if there is none.
+pub fn status_name<'a>(status: &'a str, reason: &str) -> &'a str {
+    match status {
         "buried" if reason == UNSERVED || reason.starts_with("put aside") => "aside",
         "buried" | "error" => "failed",
         status => status,
@@ -116,25 +122,13 @@ fn parse_signal(text: &str) -> Option<u8> {
     number.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// Returns the retained attempts of an op, oldest first.
-pub fn attempts(op: &Value) -> &[Value] {
-    op["history"].as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Returns the last attempt that actually ran. Ops after a failed op only copy its failure.
-pub fn last_attempt(job: &Value) -> Option<&Value> {
-    job["ops"].as_array()?.iter().rev().find_map(|op| attempts(op).iter().rev().find(|attempt| is_own(attempt)))
-}
-
-fn is_own(attempt: &Value) -> bool {
-    attempt["fail_reason"] != PRECEDING_OP
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use raftq_api::PRECEDING_OP;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn files_of_the_command_that_ran_last_are_named() {
@@ -143,9 +137,9 @@ mod tests {
         let ran = json!([{ "fail_reason": "exit_nonzero", "host": "n1" }]);
         let ops =
             json!([op("first", json!([])), op("e-%j", ran), op("last", json!([{ "fail_reason": PRECEDING_OP }]))]);
-        let files = JobJson(json!({ "id": 17, "ops": ops })).output_files();
+        let files = sample::<JobView>(json!({ "id": 17, "ops": ops })).output_files();
         assert_eq!(files.as_deref(), Some("job 17 writes stderr to /srv/e-17, on n1"));
         let none = json!([{ "args": { "argv": ["ls"] }, "history": [{ "host": "n1" }] }]);
-        assert_eq!(JobJson(json!({ "id": 17, "ops": none })).output_files(), None);
+        assert_eq!(sample::<JobView>(json!({ "id": 17, "ops": none })).output_files(), None);
     }
 }

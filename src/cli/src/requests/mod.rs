@@ -1,6 +1,7 @@
 //! API requests that several commands share.
 
 pub mod cluster_id_check;
+pub mod decoded;
 pub mod job_json;
 pub mod output_reader;
 pub mod pagination;

@@ -9,6 +9,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::job_json::JobJson;
 use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of jobs per page and of IDs per request (docs/http.md, Listings).
@@ -19,7 +20,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 pub type Query = Vec<(&'static str, String)>;
 
 #[derive(Deserialize)]
-pub struct JobPage<J = Value> {
+pub struct JobPage<J = JobJson> {
     pub jobs: Vec<J>,
     #[serde(default)]
     next: Option<Value>,

@@ -81,7 +81,7 @@ pub async fn has_archived_failure(context: &CliContext, selection: &SelectorArgs
         [("archived", "true"), ("fields", "archived"), ("limit", "1")].map(|(name, value)| (name, value.to_owned())),
     );
     let page: Result<JobPage, _> = context.read("/v1/jobs", &query).await;
-    page.is_ok_and(|page| page.jobs.iter().any(|job| job["archived"] == true))
+    page.is_ok_and(|page| page.jobs.iter().any(|job| job.archived))
 }
 
 #[cfg(test)]

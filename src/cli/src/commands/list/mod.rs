@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use raftq_api::{ErrorBody, Field};
 use raftq_client::{Call, ClientError, path_with_query};
-use serde_json::Value;
 use tokio::time::Instant;
 
 use self::limit::LimitArg;
@@ -18,7 +17,7 @@ use crate::{
     output,
     parse::{selector::SelectorArgs, units},
     requests::{
-        job_json,
+        job_json::JobJson,
         pagination::{JobPage, PAGE_MAX},
     },
 };
@@ -214,11 +213,6 @@ async fn fetch_page(
     context.send_json(context.apply_consistency(call)).await
 }
 
-/// Returns whether the entry represents a requested ID that does not exist.
-fn is_missing(job: &Value) -> bool {
-    job["missing"] == true
-}
-
 /// Adds the CLI's own columns to an error that lists the valid job fields.
 fn with_cli_columns(failure: CliError) -> CliError {
     match failure {
@@ -248,15 +242,14 @@ fn api_fields(fields: &[String]) -> Vec<&str> {
     asked
 }
 
-fn column(field: &str, job: &Value) -> String {
+fn column(field: &str, job: &JobJson) -> String {
     if field == COMMAND {
-        return table::command(job);
+        return table::command(&job.ops);
     }
     if field == LAST_ATTEMPT_COLUMN {
-        let attempt = job_json::last_attempt(job);
-        return output::format_cell(field, attempt.map_or(&Value::Null, |attempt| &attempt[field]));
+        return job.last_attempt().and_then(|attempt| attempt.error.clone()).unwrap_or_else(|| "-".to_owned());
     }
-    output::format_cell(field, &job[field])
+    output::format_cell(field, &job.raw[field])
 }
 
 fn heading(field: &str) -> &str {
@@ -326,6 +319,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn fields_are_replaced_or_added() {
@@ -338,8 +332,9 @@ mod tests {
     fn error_of_the_last_attempt_is_a_column() {
         let fields = ["id", "exit_code", "error"].map(str::to_owned);
         assert_eq!(api_fields(&fields), ["id", "exit_code", "ops"]);
-        let job =
-            json!({ "id": 17, "exit_code": 3, "ops": [{ "history": [{ "error": "first" }, { "error": "last" }] }] });
+        let job: JobJson = sample(
+            json!({ "id": 17, "exit_code": 3, "ops": [{ "history": [{ "error": "first" }, { "error": "last" }] }] }),
+        );
         assert_eq!(fields.each_ref().map(|field| column(field, &job)), ["17", "3", "last"]);
     }
 
@@ -363,7 +358,7 @@ mod tests {
     #[test]
     fn command_is_a_column() {
         assert_eq!(api_fields(&["command", "error", "ops"].map(str::to_owned)), ["ops"]);
-        let job = json!({ "id": 17, "ops": [{ "kind": "exec", "args": { "argv": ["sort", "a"] } }] });
+        let job: JobJson = sample(json!({ "id": 17, "ops": [{ "kind": "exec", "args": { "argv": ["sort", "a"] } }] }));
         assert_eq!(column("command", &job), "sort a");
     }
 }

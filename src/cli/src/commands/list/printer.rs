@@ -1,12 +1,13 @@
 //! Prints list results. Terminal output is buffered to size the columns, and piped output is streamed page by page.
 
 use raftq_api::{ErrorBody, json::big_numbers};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{column, heading, is_missing, table};
+use super::{column, heading, table};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    requests::job_json::JobJson,
 };
 
 pub struct ListPrinter<'a> {
@@ -14,7 +15,7 @@ pub struct ListPrinter<'a> {
     fields: Vec<String>,
     for_people: bool,
     /// The buffered jobs for terminal output.
-    kept: Vec<Value>,
+    kept: Vec<JobJson>,
     count: usize,
     /// The requested IDs that do not exist.
     missing: Vec<u64>,
@@ -30,13 +31,13 @@ impl<'a> ListPrinter<'a> {
     }
 
     /// Prints or buffers the next page.
-    pub fn push_page(&mut self, mut jobs: Vec<Value>) -> Result<(), CliError> {
+    pub fn push_page(&mut self, mut jobs: Vec<JobJson>) -> Result<(), CliError> {
         let output = &self.context.output;
         let before = self.count;
         self.count += jobs.len();
-        self.missing.extend(jobs.iter().filter(|job| is_missing(job)).filter_map(|job| job["id"].as_u64()));
+        self.missing.extend(jobs.iter().filter(|job| job.missing).map(JobJson::id));
         if output.is_json() {
-            let text: Vec<String> = jobs.iter().map(|job| big_numbers::restore_numbers(job.to_string())).collect();
+            let text: Vec<String> = jobs.iter().map(|job| big_numbers::restore_numbers(job.raw.to_string())).collect();
             let begin = if before == 0 { JSON_PREFIX } else { "," };
             return if text.is_empty() {
                 Ok(())
@@ -44,7 +45,7 @@ impl<'a> ListPrinter<'a> {
                 Ok(output.raw((begin.to_owned() + &text.join(",")).as_bytes())?)
             };
         }
-        jobs.retain(|job| !is_missing(job));
+        jobs.retain(|job| !job.missing);
         match output.is_terminal() {
             true => self.kept.append(&mut jobs),
             false => self.print_rows(&jobs)?,
@@ -77,9 +78,9 @@ impl<'a> ListPrinter<'a> {
         Ok(ExitKind::ok_if(self.missing.is_empty()))
     }
 
-    fn print_rows(&self, jobs: &[Value]) -> Result<(), CliError> {
+    fn print_rows(&self, jobs: &[JobJson]) -> Result<(), CliError> {
         let headings: Vec<&str> = self.fields.iter().map(|field| heading(field)).collect();
-        let row = |job: &Value| self.fields.iter().map(|field| column(field, job)).collect();
+        let row = |job: &JobJson| self.fields.iter().map(|field| column(field, job)).collect();
         Ok(self.context.output.rows(&headings, &jobs.iter().map(row).collect::<Vec<_>>())?)
     }
 }
@@ -87,7 +88,7 @@ impl<'a> ListPrinter<'a> {
 /// The start of the API response. `--json` prints all pages as one object.
 const JSON_PREFIX: &str = r#"{"jobs":["#;
 
-pub fn print_table(context: &CliContext, jobs: &[Value]) -> Result<(), CliError> {
+pub fn print_table(context: &CliContext, jobs: &[JobJson]) -> Result<(), CliError> {
     match jobs {
         [] => Ok(context.output.line("no jobs")?),
         jobs => Ok(context.output.raw(table::render_table(jobs, context.output.render_context()).as_bytes())?),

@@ -3,7 +3,7 @@
 use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
-use raftq_api::json::big_numbers;
+use raftq_api::{JobView, OpView, StatsResponse, json::big_numbers};
 use serde_json::Value;
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
     parse::units::format_duration,
     requests::{
-        job_json::{self, JobJson, UNSERVED, display_status},
+        job_json::{JobJson, UNSERVED, display_status},
         pagination::{PAGE_MAX, Query},
     },
 };
@@ -38,7 +38,11 @@ const WIDE_LAYOUT_WIDTH: usize = 100;
 const JOBS_PER_REQUEST: usize = 200;
 
 /// Returns the newest `limit` matching jobs, oldest first, and whether older jobs match.
-pub async fn fetch_newest(context: &CliContext, mut query: Query, limit: u64) -> Result<(Vec<Value>, bool), CliError> {
+pub async fn fetch_newest(
+    context: &CliContext,
+    mut query: Query,
+    limit: u64,
+) -> Result<(Vec<JobJson>, bool), CliError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let at_once = limit.saturating_add(1).min(JOBS_PER_REQUEST);
     query.extend([("fields", FIELDS.join(",")), ("limit", at_once.to_string())]);
@@ -69,19 +73,19 @@ async fn fetch_newest_legacy(
     context: &CliContext,
     mut query: Query,
     limit: usize,
-) -> Result<(Vec<Value>, bool), CliError> {
-    let stats: Value = context.read("/v1/stats", &[]).await?;
-    let first = stats["totals"]["submitted"].as_u64().unwrap_or(0).saturating_sub(PAGE_MAX as u64);
+) -> Result<(Vec<JobJson>, bool), CliError> {
+    let stats: StatsResponse = context.read("/v1/stats", &[]).await?;
+    let first = stats.totals.submitted.saturating_sub(PAGE_MAX as u64);
     query.push(("after", first.to_string()));
-    let mut jobs: Vec<Value> = context.list_jobs(query).try_concat().await?;
+    let mut jobs: Vec<JobJson> = context.list_jobs(query).try_concat().await?;
     let older = jobs.len().saturating_sub(limit);
     jobs.drain(..older);
     Ok((jobs, first > 0 || older > 0))
 }
 
 /// Renders the table. The name column appears only if a job has a name.
-pub fn render_table(jobs: &[Value], look: RenderContext) -> String {
-    let has_names = jobs.iter().any(|job| job["name"].is_string());
+pub fn render_table(jobs: &[JobJson], look: RenderContext) -> String {
+    let has_names = jobs.iter().any(|job| job.name.is_some());
     let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
     let has_memory = is_wide && jobs.iter().any(|job| memory(job).is_some());
     let mut headings = vec![("ID", ColumnWidth::Content), ("STATE", ColumnWidth::Content)];
@@ -89,14 +93,13 @@ pub fn render_table(jobs: &[Value], look: RenderContext) -> String {
     headings.extend([("COMMAND", ColumnWidth::Fill), ("QUEUE", ColumnWidth::Capped), ("TIME", ColumnWidth::Content)]);
     headings.extend(has_memory.then_some(("MEMORY", ColumnWidth::Content)));
     headings.push(("WHEN", ColumnWidth::Content));
-    let row = |job: &Value| {
-        let text = |name: &str| job[name].as_str().unwrap_or_default();
+    let row = |job: &JobJson| {
         let mut row =
-            vec![job["id"].to_string().into(), Cell::new(display_status(job), Style::for_status(text("status")))];
-        row.extend(has_names.then(|| text("name").into()));
+            vec![job.id().to_string().into(), Cell::new(display_status(job), Style::for_status(job.status()))];
+        row.extend(has_names.then(|| job.name.as_deref().unwrap_or_default().into()));
         row.extend([
-            command(job).into(),
-            text("queue").into(),
+            command(&job.ops).into(),
+            job.queue.as_deref().unwrap_or_default().into(),
             run_time(job, look.now, is_wide).unwrap_or_default().into(),
         ]);
         row.extend(has_memory.then(|| memory(job).unwrap_or_default().into()));
@@ -107,13 +110,12 @@ pub fn render_table(jobs: &[Value], look: RenderContext) -> String {
 }
 
 /// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
-fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
+fn run_time(job: &JobView, now: u64, with_limit: bool) -> Option<String> {
     let ms = if is_running(job) {
-        let ops = job["ops"].as_array().map_or(&[][..], Vec::as_slice);
-        let since = ops.iter().rev().find_map(|op| op["exec_at"].as_u64()).or_else(|| job["started_at"].as_u64())?;
+        let since = job.ops.iter().rev().find_map(|op| op.exec_at).or(job.started_at)?;
         now.saturating_sub(since)
     } else {
-        job_json::last_attempt(job)?["wall_ms"].as_u64()?
+        job.last_attempt()?.wall_ms?
     };
     let most = limit(job, "timeout_s").and_then(Value::as_f64).filter(|_| with_limit);
     let most = most.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
@@ -122,8 +124,8 @@ fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
 }
 
 /// Formats the last attempt's peak memory and the limit. For a running command, only the limit is available.
-fn memory(job: &Value) -> Option<String> {
-    let taken = job_json::last_attempt(job).and_then(|attempt| attempt["peak_ram_mb"].as_u64());
+fn memory(job: &JobView) -> Option<String> {
+    let taken = job.last_attempt().and_then(|attempt| attempt.peak_ram_mb);
     let most = limit(job, "max_ram_mb").and_then(Value::as_u64).map(megabytes);
     match (taken.filter(|mb| *mb > 0 && !is_running(job)).map(megabytes), most) {
         (Some(taken), Some(most)) => Some(format!("{taken} of {most}")),
@@ -132,15 +134,14 @@ fn memory(job: &Value) -> Option<String> {
     }
 }
 
-fn is_running(job: &Value) -> bool {
-    matches!(job["status"].as_str(), Some("running" | "canceling"))
+fn is_running(job: &JobView) -> bool {
+    matches!(job.status.as_deref(), Some("running" | "canceling"))
 }
 
 /// Returns the limit that all of the job's ops share, or `None` if their limits differ.
-fn limit<'j>(job: &'j Value, name: &str) -> Option<&'j Value> {
-    let ops = job["ops"].as_array()?;
-    let first = &ops.first()?["args"][name];
-    ops.iter().all(|op| op["args"][name] == *first).then_some(first)
+fn limit<'j>(job: &'j JobView, name: &str) -> Option<&'j Value> {
+    let first = &job.ops.first()?.args[name];
+    job.ops.iter().all(|op| op.args[name] == *first).then_some(first)
 }
 
 fn megabytes(mb: u64) -> String {
@@ -148,9 +149,9 @@ fn megabytes(mb: u64) -> String {
 }
 
 /// Returns the wait reason of a waiting job, or else the time of the last state change.
-fn time_or_wait_reason(job: &Value, now: u64) -> Cell {
+fn time_or_wait_reason(job: &JobView, now: u64) -> Cell {
     let waits = |reason: &&str| *reason == UNSERVED || matches!(display_status(job), "queued" | "blocked");
-    let reason = job["held_by"][0].as_str().filter(waits);
+    let reason = job.held_by.first().map(String::as_str).filter(waits);
     match reason.map(short_wait_reason) {
         Some(reason) => Cell::new(reason, Style::Held),
         None => Cell::new(status_time(job).map(|at| relative_time(at, now)).unwrap_or_default(), Style::Dim),
@@ -171,34 +172,32 @@ fn short_wait_reason(reason: &str) -> &str {
     }
 }
 
-/// The command line of the job's first op, or its kind and the start of its body.
-pub fn command(job: &Value) -> String {
-    let job = JobJson(job.clone());
-    let Some(op) = job.ops().first() else { return String::new() };
+/// The command line of a job's first op, or its kind and the start of its body.
+pub fn command(ops: &[OpView]) -> String {
+    let Some(op) = ops.first() else { return String::new() };
     let work = big_numbers::restore_numbers(show::describe_op(op));
-    let first = match op["kind"].as_str() {
+    let first = match op.kind.as_deref() {
         Some("exec" | "exec_to_files" | "exec_as") | None => work,
-        Some("sleep") if op["args"]["seconds"].is_number() => {
-            format!("sleep {}", big_numbers::restore_numbers(op["args"]["seconds"].to_string()))
+        Some("sleep") if op.args["seconds"].is_number() => {
+            format!("sleep {}", big_numbers::restore_numbers(op.args["seconds"].to_string()))
         }
         Some(kind) => format!("{kind} {work}").trim_end().to_owned(),
     };
-    match job.ops().len() - 1 {
+    match ops.len() - 1 {
         0 => first,
         more => format!("{first} (+{more})"),
     }
 }
 
 /// Returns when the job entered its state, or when a delayed job is due.
-fn status_time(job: &Value) -> Option<u64> {
-    let names: &[&str] = match job["status"].as_str()? {
-        "success" | "error" | "canceled" => &["ended_at", "changed_at"],
-        "running" | "canceling" => &["started_at", "changed_at"],
-        "buried" | "reserved" => &["changed_at"],
-        "delayed" => &["ready_at", "received_at"],
-        _ => &["received_at"],
-    };
-    names.iter().find_map(|name| job[*name].as_u64())
+fn status_time(job: &JobView) -> Option<u64> {
+    match job.status.as_deref()? {
+        "success" | "error" | "canceled" => job.ended_at.or(job.changed_at),
+        "running" | "canceling" => job.started_at.or(job.changed_at),
+        "buried" | "reserved" => job.changed_at,
+        "delayed" => job.ready_at.or(job.received_at),
+        _ => job.received_at,
+    }
 }
 
 #[cfg(test)]
@@ -206,13 +205,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     const NOW: u64 = 1_797_710_728_000;
 
-    fn jobs() -> Vec<Value> {
+    fn jobs() -> Vec<JobJson> {
         let exec = |argv: &[&str]| json!([{ "kind": "exec", "args": { "argv": argv } }]);
         let shell = |line: &str| json!([{ "kind": "exec", "args": { "shell": line } }]);
-        vec![
+        let jobs = [
             json!({ "id": 998, "status": "success", "queue": "default", "name": "nightly", "ended_at": NOW - 7_200_000,
                     "ops": [{ "kind": "exec", "args": { "argv": ["./extract", "--day", "2026-11-20", "--into", "/srv/warehouse/incoming/2026-11-20"],
                                                      "timeout_s": 7200, "max_ram_mb": 2048 },
@@ -227,7 +227,8 @@ mod tests {
                     "ops": [{ "kind": "resize", "args": { "width": 80 } }] }),
             json!({ "id": 1003, "status": "blocked", "queue": "mail", "received_at": NOW - 86_400_000, "held_by": ["waits for job 999"],
                     "ops": [{ "kind": "sleep", "args": { "seconds": 600 } }] }),
-        ]
+        ];
+        jobs.into_iter().map(sample).collect()
     }
 
     #[test]
@@ -242,7 +243,7 @@ mod tests {
     #[test]
     fn buried_job_is_told_by_why_it_is_there() {
         let told = |reason: &str| {
-            let job = json!({ "status": "buried", "changed_at": NOW, "held_by": [reason] });
+            let job: JobJson = sample(json!({ "status": "buried", "changed_at": NOW, "held_by": [reason] }));
             (display_status(&job).to_owned(), time_or_wait_reason(&job, NOW).text)
         };
         assert_eq!(told("buried; kick it to run it again"), ("failed".to_owned(), "now".to_owned()));

@@ -9,13 +9,21 @@ mod view;
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
+use raftq_api::{
+    ClusterStatus, DrainView, FailuresResponse, HealthLevel, HealthResponse, PoolView, QueueList, QueueView,
+    ScheduleDueView, ScheduleListResponse, StatsResponse, WhyResponse, WorkerListResponse,
+};
 use serde_json::{Value, json};
 
 use super::cluster::status::collect_statuses;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    requests::pagination::{JobPage, Query},
+    requests::{
+        decoded::Decoded,
+        job_json::JobJson,
+        pagination::{JobPage, Query},
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -40,21 +48,19 @@ const OLDEST_PAGES_MAX: usize = 5;
 struct StatusSnapshot {
     /// The collection time, in milliseconds since the Unix epoch.
     at: u64,
-    /// `{"level": "ok" | "warning" | "critical", "text": "...", "problems": [...]}`
-    health: Value,
-    cluster: Value,
+    health: Decoded<HealthResponse>,
+    cluster: Decoded<ClusterStatus>,
     remarks: Vec<String>,
-    drain: Value,
-    pool: Value,
-    stats: Value,
-    workers: Value,
-    /// `{"paused": bool, "queues": [...]}`
-    queues: Value,
+    drain: Decoded<DrainView>,
+    pool: Decoded<PoolView>,
+    stats: Decoded<StatsResponse>,
+    workers: Decoded<WorkerListResponse>,
+    queues: Decoded<QueueList>,
     /// The oldest waiting job in each of the queues with the largest backlog.
-    oldest: BTreeMap<String, Value>,
+    oldest: BTreeMap<String, JobJson>,
     /// One job per kind of failure, most frequent first. `similar` holds the count.
-    failures: Vec<Value>,
-    schedules: Value,
+    failures: Vec<JobJson>,
+    schedules: Decoded<ScheduleListResponse<ScheduleDueView>>,
 }
 
 pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
@@ -103,7 +109,9 @@ impl StatusSnapshot {
         let survey = collect_statuses(context).await?;
         let at = context.output.render_context().now;
         let health = health::fetch_health(context, &survey.status).await?;
-        let facts = Self { at, health, cluster: survey.status, remarks: survey.remarks, ..Self::default() };
+        let health = Decoded::new(health).map_err(anyhow::Error::from)?;
+        let cluster = Decoded { raw: survey.raw, typed: survey.status };
+        let facts = Self { at, health, cluster, remarks: survey.remarks, ..Self::default() };
         if !facts.has_leader() {
             return Ok(facts);
         }
@@ -112,7 +120,7 @@ impl StatusSnapshot {
             context.read("/v1/pool", &[]),
             context.read("/v1/stats", &[]),
             context.read("/v1/workers", &[]),
-            context.read("/v1/queues", &[]),
+            context.read::<Decoded<QueueList>>("/v1/queues", &[]),
             context.read("/v1/schedules", &[]),
             fetch_failures(context),
         )?;
@@ -121,49 +129,45 @@ impl StatusSnapshot {
     }
 
     fn has_leader(&self) -> bool {
-        !self.cluster["leader"].is_null()
+        self.cluster.leader.is_some()
     }
 
     fn json(&self) -> Value {
         json!({
-            "well": self.health["level"] == "ok",
+            "well": self.health.level == HealthLevel::Ok,
             "problems": health::problem_messages(&self.health),
             "health": self.health,
             "cluster": self.cluster,
             "drain": self.drain,
             "pool": self.pool,
             "stats": self.stats,
-            "workers": self.workers["workers"],
-            "paused": self.queues["paused"],
-            "queues": self.queues["queues"],
+            "workers": self.workers.raw["workers"],
+            "paused": self.queues.raw["paused"],
+            "queues": self.queues.raw["queues"],
             "oldest": self.oldest,
             "failures": self.failures,
-            "schedules": self.schedules["schedules"],
+            "schedules": self.schedules.raw["schedules"],
         })
     }
 }
 
 /// How many jobs of a queue have this status.
-fn count(queue: &Value, status: &str) -> u64 {
-    queue["counts"][status].as_u64().unwrap_or(0)
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+fn count(queue: &QueueView, status: &str) -> u64 {
+    queue.counts.get(status).copied().unwrap_or(0)
 }
 
 /// Returns the queues with live jobs, largest backlog first.
-fn busy_queues(queues: &Value) -> Vec<&Value> {
+fn busy_queues(queues: &QueueList) -> Vec<&QueueView> {
     const LIVE: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
-    let is_busy = |queue: &&Value| LIVE.iter().any(|status| count(queue, status) > 0);
-    let mut queues: Vec<&Value> = items(&queues["queues"]).iter().filter(is_busy).collect();
+    let is_busy = |queue: &&QueueView| LIVE.iter().any(|status| count(queue, status) > 0);
+    let mut queues: Vec<&QueueView> = queues.queues.iter().filter(is_busy).collect();
     queues.sort_by_key(|queue| std::cmp::Reverse((count(queue, "queued"), count(queue, "buried"))));
     queues
 }
 
-async fn fetch_oldest_jobs(context: &CliContext, queues: &Value) -> Result<BTreeMap<String, Value>, CliError> {
+async fn fetch_oldest_jobs(context: &CliContext, queues: &QueueList) -> Result<BTreeMap<String, JobJson>, CliError> {
     let waiting = busy_queues(queues).into_iter().filter(|queue| count(queue, "queued") > 0).take(QUEUES_MAX);
-    let names: Vec<String> = waiting.filter_map(|queue| queue["name"].as_str()).map(str::to_owned).collect();
+    let names: Vec<String> = waiting.map(|queue| queue.name.to_string()).collect();
     let found = stream::iter(names).map(|name| async move {
         let query = vec![
             ("queue", name.clone()),
@@ -172,11 +176,11 @@ async fn fetch_oldest_jobs(context: &CliContext, queues: &Value) -> Result<BTree
             ("limit", "1".to_owned()),
         ];
         let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
-        let mut job = jobs.into_iter().next().unwrap_or_default();
-        if job["held_by"].as_array().is_some_and(Vec::is_empty)
-            && let Some(reason) = busy_slots_message(context, &job["id"]).await
+        let Some(mut job) = jobs.into_iter().next() else { return Ok((name, JobJson::default())) };
+        if job.held_by.is_empty()
+            && let Some(reason) = busy_slots_message(context, job.id()).await
         {
-            job["held_by"] = json!([reason]);
+            job.set_wait_reason(reason);
         }
         Ok::<_, CliError>((name, job))
     });
@@ -185,26 +189,22 @@ async fn fetch_oldest_jobs(context: &CliContext, queues: &Value) -> Result<BTree
 
 /// Returns the "all slots are busy" reason if the job is waiting only for a slot. This reason reveals that all running
 /// jobs may be hanging. Returns `None` if the job has since been claimed.
-async fn busy_slots_message(context: &CliContext, id: &Value) -> Option<String> {
-    let answer: Value = context.read(&format!("/v1/jobs/{id}/why"), &[]).await.ok()?;
-    let mut reasons = items(&answer["why"]).iter().filter_map(Value::as_str);
-    reasons.find(|reason| reason.ends_with("busy")).map(str::to_owned)
+async fn busy_slots_message(context: &CliContext, id: u64) -> Option<String> {
+    let answer: WhyResponse = context.read(&format!("/v1/jobs/{id}/why"), &[]).await.ok()?;
+    answer.why.into_iter().find(|reason| reason.ends_with("busy"))
 }
 
 const FAILURE_FIELDS: &str = "id,status,name,exit_code,fail_reason,ended_at,changed_at,ops";
 
 /// Returns one job per kind of failure, with the count in `similar`. The web UI uses the same grouping.
-async fn fetch_failures(context: &CliContext) -> Result<Vec<Value>, CliError> {
-    let answer: Value = match context.read("/v1/failures", &[]).await {
+async fn fetch_failures(context: &CliContext) -> Result<Vec<JobJson>, CliError> {
+    let answer: FailuresResponse = match context.read("/v1/failures", &[]).await {
         Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
             return fetch_failures_legacy(context).await;
         }
         answer => answer?,
     };
-    let counts: BTreeMap<u64, &Value> = items(&answer["groups"])
-        .iter()
-        .filter_map(|group| Some((group["example"].as_u64()?, &group["count"])))
-        .collect();
+    let counts: BTreeMap<u64, u64> = answer.groups.iter().map(|group| (group.example, group.count)).collect();
     if counts.is_empty() {
         return Ok(Vec::new());
     }
@@ -212,15 +212,15 @@ async fn fetch_failures(context: &CliContext) -> Result<Vec<Value>, CliError> {
     let page: JobPage = context.read("/v1/jobs", &[("ids", ids), ("fields", FAILURE_FIELDS.to_owned())]).await?;
     let mut jobs = page.jobs;
     for job in &mut jobs {
-        job["similar"] =
-            job["id"].as_u64().and_then(|id| counts.get(&id)).map_or(Value::Null, |count| (*count).clone());
+        let count = counts.get(&job.id()).copied();
+        job.set_similar(count);
     }
-    jobs.retain(|job| job["missing"] != true);
-    jobs.sort_by_key(|job| std::cmp::Reverse(job["similar"].as_u64()));
+    jobs.retain(|job| !job.missing);
+    jobs.sort_by_key(|job| std::cmp::Reverse(job.similar));
     Ok(jobs)
 }
 
-async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<Value>, CliError> {
+async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, CliError> {
     // Ops can contain output, so use small pages.
     let query = vec![
         ("status", "error,buried".to_owned()),
@@ -232,23 +232,22 @@ async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<Value>, CliEr
 }
 
 /// Merges the counts for each kind of failure across pages.
-fn most_frequent(jobs: Vec<Value>) -> Vec<Value> {
-    let mut kinds: BTreeMap<String, Value> = BTreeMap::new();
-    for job in jobs {
-        let kind = json!([job["status"], job["exit_code"], job["fail_reason"]]).to_string();
-        let before = kinds.get(&kind).and_then(|job| job["similar"].as_u64()).unwrap_or(0);
-        let similar = before + job["similar"].as_u64().unwrap_or(1);
-        let mut job = job;
-        job["similar"] = similar.into();
+fn most_frequent(jobs: Vec<JobJson>) -> Vec<JobJson> {
+    let mut kinds: BTreeMap<String, JobJson> = BTreeMap::new();
+    for mut job in jobs {
+        let kind = json!([job.status, job.exit_code, job.fail_reason]).to_string();
+        let before = kinds.get(&kind).and_then(|job| job.similar).unwrap_or(0);
+        let similar = before + job.similar.unwrap_or(1);
+        job.set_similar(Some(similar));
         kinds.insert(kind, job);
     }
-    let mut kinds: Vec<Value> = kinds.into_values().collect();
-    kinds.sort_by_key(|job| std::cmp::Reverse(job["similar"].as_u64()));
+    let mut kinds: Vec<JobJson> = kinds.into_values().collect();
+    kinds.sort_by_key(|job| std::cmp::Reverse(job.similar));
     kinds
 }
 
 /// Reads up to `most` pages and stops early after `enough` jobs.
-async fn fetch_pages(context: &CliContext, query: Query, most: usize, enough: usize) -> Result<Vec<Value>, CliError> {
+async fn fetch_pages(context: &CliContext, query: Query, most: usize, enough: usize) -> Result<Vec<JobJson>, CliError> {
     let mut pages = pin!(context.list_jobs(query).take(most));
     let mut jobs = Vec::new();
     while jobs.len() < enough
@@ -262,13 +261,15 @@ async fn fetch_pages(context: &CliContext, query: Query, most: usize, enough: us
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn failures_are_added_up_and_sorted() {
-        let job = |id: u64, code: u64, similar: u64| json!({ "id": id, "status": "buried", "exit_code": code, "similar": similar });
+        let job = |id: u64, code: u64, similar: u64| -> JobJson {
+            sample(json!({ "id": id, "status": "buried", "exit_code": code, "similar": similar }))
+        };
         let kinds = most_frequent(vec![job(1, 3, 2), job(2, 7, 4), job(9, 3, 5)]);
-        let kinds: Vec<(u64, u64)> =
-            kinds.iter().map(|job| (job["id"].as_u64().unwrap(), job["similar"].as_u64().unwrap())).collect();
+        let kinds: Vec<(u64, u64)> = kinds.iter().map(|job| (job.id(), job.similar.unwrap())).collect();
         assert_eq!(kinds, [(9, 7), (2, 4)]);
     }
 }

@@ -1,9 +1,8 @@
 //! Draws the screen of `raftq status`. It fits on 24 lines.
 
-use raftq_api::last_line;
-use serde_json::Value;
+use raftq_api::{HealthLevel, JobView, QueueView, last_line};
 
-use super::{QUEUES_MAX, StatusSnapshot, busy_queues, count, health, items};
+use super::{QUEUES_MAX, StatusSnapshot, busy_queues, count, health};
 use crate::{
     commands::{cluster::security_warnings, list::table::command},
     output::format::{
@@ -20,10 +19,10 @@ const ROWS_MAX: usize = 3;
 /// Renders the screen. `failed` is the label for jobs that are buried after a failure. In a pipe, the label is
 /// [`BURIED`] and also covers jobs on hold.
 pub fn render(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> String {
-    let style = match facts.health["level"].as_str() {
-        Some("ok") => Style::Good,
-        Some("warning") => Style::Held,
-        _ => Style::Bad,
+    let style = match facts.health.level {
+        HealthLevel::Ok => Style::Good,
+        HealthLevel::Warning => Style::Held,
+        HealthLevel::Critical | HealthLevel::Unknown => Style::Bad,
     };
     let mut drawn = wrap_words(&sanitize_line(&health::health_messages(&facts.health)), look.width)
         .iter()
@@ -62,24 +61,24 @@ fn wrap_words(text: &str, width: usize) -> Vec<String> {
 
 fn summary(facts: &StatusSnapshot, failed: &str) -> Vec<(&'static str, String)> {
     let cluster = &facts.cluster;
-    let members = items(&cluster["members"]);
-    let up = members.iter().filter(|member| member["reachable"] != false).count();
+    let members = &cluster.members;
+    let up = members.iter().filter(|member| member.reachable != Some(false)).count();
     let mut summary = Vec::new();
-    match facts.has_leader() {
-        true => {
-            let (id, api) = (&cluster["leader"]["id"], cluster["leader"]["api"].as_str().unwrap_or("?"));
+    match &cluster.leader {
+        Some(leader) => {
+            let (id, api) = (leader.id, &leader.api);
             summary.push(("leader", format!("node {id} at {api}; {up} of {} members answer", members.len())));
         }
-        false => summary.push(("leader", "none".to_owned())),
+        None => summary.push(("leader", "none".to_owned())),
     }
     summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
     summary.extend(security_warnings::insecure_warning(cluster).map(|told| ("insecure", told)));
     if !facts.has_leader() {
         return summary;
     }
-    if facts.drain["drained"] == true {
-        let by = facts.drain["by"].as_str().unwrap_or("somebody");
-        let since = facts.drain["since"].as_u64().map(|at| relative_time(at, facts.at)).unwrap_or_default();
+    if facts.drain.drained {
+        let by = facts.drain.by.as_deref().unwrap_or("somebody");
+        let since = facts.drain.since.map(|at| relative_time(at.0, facts.at)).unwrap_or_default();
         summary.push(("closed", format!("{since} by {by}; `raftq drain off` opens it")));
     }
     summary.push(("pool", pool_summary(facts)));
@@ -90,24 +89,24 @@ fn summary(facts: &StatusSnapshot, failed: &str) -> Vec<(&'static str, String)> 
 /// `2 of 8 slots busy, for queues default; 3 other workers`
 fn pool_summary(facts: &StatusSnapshot) -> String {
     let pool = &facts.pool;
-    let queues: Vec<&str> = items(&pool["queues"]).iter().filter_map(Value::as_str).collect();
-    let off = if pool["active"] == false { "off; " } else { "" };
-    let others = items(&facts.workers["workers"]).iter().filter(|worker| worker["kind"] != "pool").count();
+    let queues: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
+    let off = if pool.active { "" } else { "off; " };
+    let others = facts.workers.workers.iter().filter(|worker| worker.kind.as_deref() != Some("pool")).count();
     let others = match others {
         0 => String::new(),
         others => format!("; {}", format::pluralize(others as u64, "other worker")),
     };
     // The token may have no access to any of the pool's queues.
     let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };
-    format!("{off}{} of {} slots busy{queues}{others}", pool["running"], pool["size"])
+    format!("{off}{} of {} slots busy{queues}{others}", pool.running, pool.size)
 }
 
 /// Summarizes the job counts: `12 waiting, 2 delayed or blocked, 3 running, 5 failed; 1.5 end per second`. There is no
 /// ETA because it would include jobs that no worker can run. `raftq stats` shows an ETA.
 fn job_summary(facts: &StatusSnapshot, failed: &str) -> String {
     let stats = &facts.stats;
-    let sum = |names: &[&str]| names.iter().filter_map(|name| stats["live"][*name].as_u64()).sum::<u64>();
-    let aside = if failed == BURIED { 0 } else { stats["aside"].as_u64().unwrap_or(0) };
+    let sum = |names: &[&str]| names.iter().filter_map(|name| stats.live.get(*name)).sum::<u64>();
+    let aside = if failed == BURIED { 0 } else { stats.aside };
     let failures = sum(&["buried"]).saturating_sub(aside);
     // Jobs with the status `error` are no longer live and are listed below.
     let is_told = failures > 0 || failed == BURIED || facts.failures.is_empty();
@@ -120,27 +119,27 @@ fn job_summary(facts: &StatusSnapshot, failed: &str) -> String {
     ];
     let told = parts.iter().filter(|(always, many, _)| *always || *many > 0);
     let told: Vec<String> = told.map(|(_, many, what)| format!("{many} {what}")).collect();
-    let rate = stats["rates"]["ended_per_s"].as_f64().filter(|rate| *rate >= 0.1);
+    let rate = Some(stats.rates.ended_per_s).filter(|rate| *rate >= 0.1);
     told.join(", ") + &rate.map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default()
 }
 
 fn queue_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Option<String> {
     let busy = busy_queues(&facts.queues);
-    let row = |queue: &&Value| {
-        let name = queue["name"].as_str().unwrap_or_default();
+    let row = |queue: &&QueueView| {
+        let name = &*queue.name;
         let oldest = facts.oldest.get(name);
-        let is_paused = queue["paused"] == true || facts.queues["paused"] == true;
+        let is_paused = queue.paused || facts.queues.paused;
         let remark = match is_paused {
             true => "paused".to_owned(),
             false => oldest.and_then(|job| wait_reason(job, failed)).unwrap_or_default(),
         };
-        let since = oldest.and_then(|job| job["changed_at"].as_u64()).map(|at| relative_time(at, look.now));
+        let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, look.now));
         let cell = |number: u64, style| match number {
             0 => Cell::new("-", Style::Dim),
             number => Cell::new(number.to_string(), style),
         };
         let number = |statuses: &[&str], style| cell(statuses.iter().map(|status| count(queue, status)).sum(), style);
-        let aside = if failed == BURIED { 0 } else { queue["aside"].as_u64().unwrap_or(0) };
+        let aside = if failed == BURIED { 0 } else { queue.aside };
         vec![
             Cell::from(name),
             number(&["queued"], Style::Plain),
@@ -170,11 +169,11 @@ fn queue_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Opt
 }
 
 /// Why a queue's oldest job waits.
-fn wait_reason(job: &Value, failed: &str) -> Option<String> {
-    let reason = job["held_by"][0].as_str()?;
+fn wait_reason(job: &JobView, failed: &str) -> Option<String> {
+    let reason = job.held_by.first()?.as_str();
     Some(match reason {
         // Mention the specific job, because other jobs in the queue may be able to run.
-        "no known worker has what it needs" if failed != BURIED => format!("job {} is too large", job["id"]),
+        "no known worker has what it needs" if failed != BURIED => format!("job {} is too large", job.id),
         // The node's message is too long for a column.
         _ if reason.contains("no worker is known") => "no worker takes it".to_owned(),
         _ => reason.to_owned(),
@@ -182,24 +181,23 @@ fn wait_reason(job: &Value, failed: &str) -> Option<String> {
 }
 
 fn failure_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Option<String> {
-    let row = |job: &Value| {
-        let told = JobJson(job.clone());
-        let reason = match (job["exit_code"].as_i64(), job["fail_reason"].as_str()) {
+    let row = |job: &JobJson| {
+        let reason = match (job.exit_code, job.fail_reason.as_deref()) {
             (Some(code), _) if code != 0 => format!("exit code {code}"),
             (_, Some("signal")) => {
-                told.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
+                job.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
             }
             (_, Some(reason)) if failed == BURIED => reason.to_owned(),
             (_, Some(reason)) => describe_failure_reason(reason),
-            (_, None) => job["status"].as_str().unwrap_or_default().to_owned(),
+            (_, None) => job.status.clone().unwrap_or_default(),
         };
-        let said = told.last_attempt().and_then(|attempt| last_line(attempt["stderr"].as_str()?));
-        let command = command(job) + &said.map(|line| format!(": {line}")).unwrap_or_default();
-        let at = job["ended_at"].as_u64().or(job["changed_at"].as_u64());
+        let said = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
+        let command = command(&job.ops) + &said.map(|line| format!(": {line}")).unwrap_or_default();
+        let at = job.ended_at.or(job.changed_at);
         vec![
-            Cell::new(job["similar"].to_string(), Style::Bad),
+            Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
             reason.into(),
-            job["id"].to_string().into(),
+            job.id().to_string().into(),
             command.into(),
             Cell::new(at.map(|at| relative_time(at, look.now)).unwrap_or_default(), Style::Dim),
         ]
@@ -228,11 +226,8 @@ fn describe_failure_reason(reason: &str) -> String {
 }
 
 fn schedule_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
-    let due = |schedule: &Value| schedule["next_at"].as_u64().filter(|_| schedule["paused"] != true);
-    let mut next: Vec<(u64, &str)> = items(&facts.schedules["schedules"])
-        .iter()
-        .filter_map(|schedule| Some((due(schedule)?, schedule["name"].as_str()?)))
-        .collect();
+    let active = facts.schedules.schedules.iter().filter(|schedule| !schedule.paused);
+    let mut next: Vec<(u64, &str)> = active.filter_map(|schedule| Some((schedule.next_at?, &*schedule.name))).collect();
     next.sort_unstable();
     let row = |(at, name): &(u64, &str)| vec![Cell::from(name), relative_time(*at, look.now).into()];
     let rows: Vec<Vec<Cell>> = next.iter().take(ROWS_MAX).map(row).collect();
@@ -244,9 +239,10 @@ fn schedule_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String>
 mod tests {
     use std::collections::BTreeMap;
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     const NOW: u64 = 1_797_710_728_000;
 
@@ -257,22 +253,26 @@ mod tests {
     fn quiet() -> StatusSnapshot {
         StatusSnapshot {
             at: NOW,
-            health: json!({ "level": "ok", "problems": [], "text": "All is well. Node 1 leads, all 3 members answer, 0 of 8 slots are busy." }),
-            cluster: json!({ "leader": { "id": 1, "api": "10.0.0.1:7401" }, "space": "plenty", "problem": null,
-                             "clock_problem": null, "members": [member(1, true), member(2, true), member(3, true)] }),
-            drain: json!({ "drained": false }),
-            pool: json!({ "active": true, "size": 8, "running": 0, "queues": ["default"] }),
-            stats: json!({ "live": {}, "rates": { "ended_per_s": 0.0 }, "etc_ms": null }),
-            workers: json!({ "workers": [{ "kind": "pool" }] }),
-            queues: json!({ "paused": false, "queues": [{ "name": "default", "paused": false, "counts": {} }] }),
-            schedules: json!({ "schedules": [] }),
+            health: sample(
+                json!({ "level": "ok", "problems": [], "text": "All is well. Node 1 leads, all 3 members answer, 0 of 8 slots are busy." }),
+            ),
+            cluster: sample(json!({ "leader": { "id": 1, "api": "10.0.0.1:7401" }, "space": "plenty", "problem": null,
+                             "clock_problem": null, "members": [member(1, true), member(2, true), member(3, true)] })),
+            drain: sample(json!({ "drained": false })),
+            pool: sample(json!({ "active": true, "timeout_ms": 0, "size": 8, "running": 0, "queues": ["default"] })),
+            stats: sample(json!({ "live": {}, "rates": { "ended_per_s": 0.0 }, "etc_ms": null })),
+            workers: sample(json!({ "workers": [{ "kind": "pool" }] })),
+            queues: sample(
+                json!({ "paused": false, "queues": [{ "name": "default", "paused": false, "counts": {} }] }),
+            ),
+            schedules: sample(json!({ "schedules": [] })),
             ..StatusSnapshot::default()
         }
     }
 
     #[test]
     fn pool_without_queues_in_reach_names_none() {
-        let pool = json!({ "active": true, "size": 2, "running": 0, "queues": [] });
+        let pool = sample(json!({ "active": true, "timeout_ms": 0, "size": 2, "running": 0, "queues": [] }));
         assert_eq!(super::pool_summary(&StatusSnapshot { pool, ..quiet() }), "0 of 2 slots busy");
     }
 
@@ -283,7 +283,7 @@ mod tests {
         let mut default = queue("default", false, 230, 8, 6);
         default["aside"] = 1.into();
         let mut cluster = calm.cluster.clone();
-        cluster["members"][2] = member(3, false);
+        cluster.typed.members[2].reachable = Some(false);
         let problem = |text: &str| json!({ "text": text });
         let problems = [
             problem("New jobs are refused, because ops has closed the queue: move to\u{1b}[2J the new disks."),
@@ -293,39 +293,49 @@ mod tests {
         ];
         let unserved = "the pool takes no jobs of its queue and kind, and no worker is known that may";
         StatusSnapshot {
-            health: json!({ "level": "critical", "problems": problems }),
+            health: sample(json!({ "level": "critical", "problems": problems })),
             cluster,
             remarks: vec!["node 3 at 10.0.0.3:7401 does not answer: Connection refused".to_owned()],
-            drain: json!({ "drained": true, "reason": "move to\u{1b}[2J the new disks", "by": "ops", "since": NOW - 600_000 }),
-            pool: json!({ "active": true, "size": 8, "running": 8, "queues": ["default", "etl"] }),
-            stats: json!({ "live": { "queued": 240, "running": 8, "buried": 6 }, "aside": 1, "rates": { "ended_per_s": 1.5 }, "etc_ms": 160_000 }),
-            queues: json!({ "paused": false, "queues": [default, queue("etl", true, 7, 0, 0), queue("mail", false, 3, 0, 0)] }),
+            drain: sample(
+                json!({ "drained": true, "reason": "move to\u{1b}[2J the new disks", "by": "ops", "since": NOW - 600_000 }),
+            ),
+            pool: sample(
+                json!({ "active": true, "timeout_ms": 0, "size": 8, "running": 8, "queues": ["default", "etl"] }),
+            ),
+            stats: sample(
+                json!({ "live": { "queued": 240, "running": 8, "buried": 6 }, "aside": 1, "rates": { "ended_per_s": 1.5 }, "etc_ms": 160_000 }),
+            ),
+            queues: sample(
+                json!({ "paused": false, "queues": [default, queue("etl", true, 7, 0, 0), queue("mail", false, 3, 0, 0)] }),
+            ),
             oldest: BTreeMap::from([
                 (
                     "default".to_owned(),
-                    json!({ "id": 20, "changed_at": NOW - 150_000, "held_by": ["all 8 slots are busy"] }),
+                    sample(json!({ "id": 20, "changed_at": NOW - 150_000, "held_by": ["all 8 slots are busy"] })),
                 ),
                 (
                     "etl".to_owned(),
-                    json!({ "id": 30, "changed_at": NOW - 7_500_000, "held_by": ["its queue is paused"] }),
+                    sample(json!({ "id": 30, "changed_at": NOW - 7_500_000, "held_by": ["its queue is paused"] })),
                 ),
-                ("mail".to_owned(), json!({ "id": 40, "changed_at": NOW - 300_000, "held_by": [unserved] })),
+                ("mail".to_owned(), sample(json!({ "id": 40, "changed_at": NOW - 300_000, "held_by": [unserved] }))),
             ]),
             failures: vec![
-                json!({ "id": 17, "status": "buried", "exit_code": 3, "similar": 4, "changed_at": NOW - 60_000,
-                        "ops": op("./load --table orders --from /srv/warehouse/incoming/2026-11-20.csv") }),
-                json!({ "id": 9, "status": "error", "fail_reason": "time", "similar": 1, "ended_at": NOW - 7_300_000, "ops": op("./report") }),
+                sample(json!({ "id": 17, "status": "buried", "exit_code": 3, "similar": 4, "changed_at": NOW - 60_000,
+                        "ops": op("./load --table orders --from /srv/warehouse/incoming/2026-11-20.csv") })),
+                sample(
+                    json!({ "id": 9, "status": "error", "fail_reason": "time", "similar": 1, "ended_at": NOW - 7_300_000, "ops": op("./report") }),
+                ),
             ],
-            schedules: json!({ "schedules": [
+            schedules: sample(json!({ "schedules": [
                 { "name": "nightly", "next_at": NOW + 20_000_000 }, { "name": "poll", "next_at": NOW + 240_000 },
-                { "name": "held", "next_at": NOW + 1, "paused": true } ] }),
+                { "name": "held", "next_at": NOW + 1, "paused": true } ] })),
             ..calm
         }
     }
 
     #[test]
     fn odd_job_is_named_and_its_queue_is_not_blamed() {
-        let job = json!({ "id": 20, "held_by": ["no known worker has what it needs"] });
+        let job: JobJson = sample(json!({ "id": 20, "held_by": ["no known worker has what it needs"] }));
         assert_eq!(wait_reason(&job, "failed").as_deref(), Some("job 20 is too large"));
         assert_eq!(wait_reason(&job, BURIED).as_deref(), Some("no known worker has what it needs"));
     }
@@ -334,10 +344,12 @@ mod tests {
     fn screen_is_as_drawn() {
         for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
             let look = RenderContext { width, color: false, now: NOW };
-            let health = json!({ "level": "critical", "text": "No node leads, so no job is accepted or started: more than half of the members must be up." });
+            let health = sample(
+                json!({ "level": "critical", "text": "No node leads, so no job is accepted or started: more than half of the members must be up." }),
+            );
             let leaderless = StatusSnapshot {
                 health,
-                cluster: json!({ "leader": null, "members": [] }),
+                cluster: sample(json!({ "leader": null, "members": [] })),
                 ..StatusSnapshot::default()
             };
             let screens = [quiet(), troubled(), leaderless].map(|facts| render(&facts, look, "failed"));

@@ -14,9 +14,9 @@ mod warnings;
 
 use std::path::PathBuf;
 
-use raftq_api::{Spec, SubmitAnswer, SubmitRequest, SubmitResult};
+use raftq_api::{JobView, Spec, SubmitAnswer, SubmitRequest, SubmitResult};
 use raftq_client::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::{cwd::resolve_working_dir, job_reader::InputFormat, warnings::UnchangedJobs};
 use super::{
@@ -156,9 +156,9 @@ async fn submit_one(context: &CliContext, spec: &Spec, once: bool) -> Result<Sub
 /// Describes how `--once` handled the existing job.
 async fn once_message(context: &CliContext, id: u64) -> String {
     // A submit-only token cannot read jobs.
-    let job: Value =
+    let job: JobView =
         context.read(&format!("/v1/jobs/{id}"), &[("fields", "status".to_owned())]).await.unwrap_or_default();
-    match job["status"].as_str() {
+    match job.status.as_deref() {
         Some("success") => format!("nothing new to run: job {id} is the same and has succeeded"),
         Some("buried" | "error") => format!("job {id} is the same, and does not run for now: see `raftq why {id}`"),
         _ => format!("job {id} is the same, so no other was submitted; if it had failed, it runs again"),
@@ -176,12 +176,12 @@ async fn unique_key_message(
 ) -> Result<String, CliError> {
     let fields = [("fields", "status,rerun_on_loss".to_owned())];
     // A submit-only token cannot read jobs.
-    let job = async || context.read::<Value>(&format!("/v1/jobs/{id}"), &fields).await.unwrap_or_default();
+    let job = async || context.read::<JobView>(&format!("/v1/jobs/{id}"), &fields).await.unwrap_or_default();
     let before = job().await;
-    if before["status"] != "buried" {
+    if before.status.as_deref() != Some("buried") {
         return Ok(format!("job {id} already has this unique key; no other was submitted"));
     }
-    if before["rerun_on_loss"] != false {
+    if before.rerun_on_loss != Some(false) {
         *result = submit_one(context, spec, true).await?;
     }
     if result.id.is_some_and(|now| now.0 != id) {
@@ -193,7 +193,7 @@ async fn unique_key_message(
             "job {id} had this unique key and had failed; a new one takes its place, and waits as you say now"
         ));
     }
-    Ok(match job().await["status"] == "buried" {
+    Ok(match job().await.status.as_deref() == Some("buried") {
         true => format!(
             "job {id} has this unique key and has failed or was set aside, so nothing runs: see `raftq why {id}`"
         ),

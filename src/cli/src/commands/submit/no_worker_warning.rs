@@ -1,7 +1,6 @@
 //! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
-use raftq_api::near;
-use serde_json::Value;
+use raftq_api::{JobView, PoolView, near};
 
 use crate::context::CliContext;
 
@@ -9,18 +8,18 @@ use crate::context::CliContext;
 pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>) {
     let Some(queue) = queue.filter(|_| context.output.is_terminal()) else { return };
     // The job is already submitted, so ignore read errors.
-    let Ok(job) = context.read::<Value>(&format!("/v1/jobs/{id}"), &[("fields", "held_by".to_owned())]).await else {
+    let Ok(job) = context.read::<JobView>(&format!("/v1/jobs/{id}"), &[("fields", "held_by".to_owned())]).await else {
         return;
     };
-    let Ok(pool) = context.read::<Value>("/v1/pool", &[]).await else { return };
+    let Ok(pool) = context.read::<PoolView>("/v1/pool", &[]).await else { return };
     if let Some(remark) = unserved_warning(queue, &job, &pool) {
         context.output.note(&remark);
     }
 }
 
-fn unserved_warning(queue: &str, job: &Value, pool: &Value) -> Option<String> {
-    job["held_by"][0].as_str().filter(|reason| reason.contains("no worker is known"))?;
-    let served: Vec<&str> = pool["queues"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+fn unserved_warning(queue: &str, job: &JobView, pool: &PoolView) -> Option<String> {
+    job.held_by.first().filter(|reason| reason.contains("no worker is known"))?;
+    let served: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
     let then = match near(queue, &served) {
         Some(meant) => format!("is {meant} meant?"),
         None => format!("start one with `raftq worker --queue {queue}`"),
@@ -30,21 +29,19 @@ fn unserved_warning(queue: &str, job: &Value, pool: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn queue_without_workers_is_told_with_the_one_that_may_be_meant() {
-        let pool = json!({ "queues": ["default", "mail"] });
-        let unserved =
-            json!({ "held_by": ["the pool takes no jobs of its queue and kind, and no worker is known that may"] });
+        let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
+        let reason = "the pool takes no jobs of its queue and kind, and no worker is known that may";
+        let unserved = JobView { held_by: vec![reason.to_owned()], ..JobView::default() };
         assert_eq!(
             unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: is `default` meant?")
         );
         let other = unserved_warning("warehouse", &unserved, &pool).expect("a remark");
         assert!(other.ends_with("`raftq worker --queue warehouse`"), "{other}");
-        assert_eq!(unserved_warning("mail", &json!({ "held_by": [] }), &pool), None);
+        assert_eq!(unserved_warning("mail", &JobView::default(), &pool), None);
     }
 }

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::Spec;
-use serde_json::Value;
+use raftq_api::{JobView, Spec};
 
 use super::{batch_deps::depends, warnings::dependency_group};
-use crate::{context::CliContext, requests::job_json};
+use crate::{
+    context::CliContext,
+    requests::{job_json, pagination::JobPage},
+};
 
 /// The groups that the list's jobs belong to or depend on.
 #[derive(Default)]
@@ -32,19 +34,16 @@ impl SubmittedGroups {
         let query = [("status", "buried"), ("order", "newest"), ("fields", "id,status,groups,held_by")];
         let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
         query.push(("limit", BURIED_SCANNED_MAX.to_string()));
-        let listed: Value = context.read("/v1/jobs", &query).await.unwrap_or_default();
-        if let Some(remark) = self.stale_failure_warning(&listed["jobs"], &of_list.iter().copied().collect()) {
+        let Ok(page) = context.read::<JobPage<JobView>>("/v1/jobs", &query).await else { return };
+        if let Some(remark) = self.stale_failure_warning(&page.jobs, &of_list.iter().copied().collect()) {
             context.output.note(&remark);
         }
     }
 
-    fn stale_failure_warning(&self, buried: &Value, of_list: &BTreeSet<u64>) -> Option<String> {
-        let left = |job: &Value| {
-            let id =
-                job["id"].as_u64().filter(|id| job_json::display_status(job) == "failed" && !of_list.contains(id))?;
-            Some((id, job["groups"].as_array()?.iter().find_map(|name| self.0.get(name.as_str()?))?))
-        };
-        let left: BTreeMap<u64, &String> = buried.as_array()?.iter().filter_map(left).collect();
+    fn stale_failure_warning(&self, buried: &[JobView], of_list: &BTreeSet<u64>) -> Option<String> {
+        let stale = buried.iter().filter(|job| job_json::display_status(job) == "failed" && !of_list.contains(&job.id));
+        let left: BTreeMap<u64, &String> =
+            stale.filter_map(|job| Some((job.id, job.groups.iter().find_map(|name| self.0.get(name))?))).collect();
         let (first, group) = left.first_key_value()?;
         let ids = left.keys().take(BURIED_LISTED_MAX).map(u64::to_string).collect::<Vec<_>>().join(" ");
         Some(match left.len() - 1 {
@@ -63,7 +62,7 @@ impl SubmittedGroups {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -71,7 +70,10 @@ mod tests {
     fn failed_jobs_that_a_list_has_left_in_its_groups_are_named() {
         let groups = SubmittedGroups(["parts".to_owned()].into());
         let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
-        let told = |jobs: Vec<Value>| groups.stale_failure_warning(&jobs.into(), &[7].into()).unwrap_or_default();
+        let told = |jobs: Vec<Value>| {
+            let jobs: Vec<JobView> = serde_json::from_value(jobs.into()).expect("a list of jobs");
+            groups.stale_failure_warning(&jobs, &[7].into()).unwrap_or_default()
+        };
         let aside = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
         assert_eq!(told(vec![job(7, "parts"), job(6, "other"), aside]), "");
         let two = told(vec![job(4, "parts"), job(2, "parts")]);

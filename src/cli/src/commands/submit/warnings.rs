@@ -7,12 +7,14 @@ use std::{
 };
 
 use raftq_api::{
-    Depends, FinalStatuses, JobRef, SubmitResult, near,
+    Depends, FinalStatuses, JobRef, LimitListResponse, SubmitResult, near,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };
-use serde_json::Value;
 
-use crate::{context::CliContext, requests::job_json::JobJson};
+use crate::{
+    context::CliContext,
+    requests::{job_json::JobJson, pagination::JobPage},
+};
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];
@@ -75,20 +77,20 @@ impl References {
         let mut remarks = Vec::new();
         let groups: Vec<&str> = self.depends.iter().filter_map(dependency_group).collect();
         if !groups.is_empty()
-            && let Ok(job) = context.read(&format!("/v1/jobs/{id}"), &[("fields", "status,held_by".to_owned())]).await
+            && let Ok(job) =
+                context.read::<JobJson>(&format!("/v1/jobs/{id}"), &[("fields", "status,held_by".to_owned())]).await
         {
-            remarks.extend(group_warnings(&JobJson(job), &groups));
+            remarks.extend(group_warnings(&job, &groups));
         }
         let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(dependency_job).collect();
         if !awaited.is_empty() {
             let ids = awaited.keys().map(u64::to_string).collect::<Vec<_>>().join(",");
             let query = [("ids", ids), ("fields", "id,status".to_owned())];
-            let listed: Value = context.read("/v1/jobs", &query).await.unwrap_or_default();
-            let jobs = listed["jobs"].as_array().into_iter().flatten().cloned().map(JobJson);
-            remarks.extend(jobs.filter_map(|job| dependency_warning(&job, *awaited.get(&job.id())?)));
+            let jobs = context.read::<JobPage>("/v1/jobs", &query).await.map(|page| page.jobs).unwrap_or_default();
+            remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
         if !self.limits.is_empty()
-            && let Ok(known) = context.read::<Value>("/v1/limits", &[]).await
+            && let Ok(known) = context.read::<LimitListResponse>("/v1/limits", &[]).await
         {
             remarks.extend(limit_warnings(&self.limits, &known));
         }
@@ -118,10 +120,8 @@ fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     }
 }
 
-fn limit_warnings(named: &BTreeSet<Box<str>>, known: &Value) -> Vec<String> {
-    let known = known["limits"].as_array().map_or(&[][..], Vec::as_slice);
-    let known: Vec<&str> =
-        known.iter().filter(|limit| limit["max"].is_u64()).filter_map(|limit| limit["name"].as_str()).collect();
+fn limit_warnings(named: &BTreeSet<Box<str>>, known: &LimitListResponse) -> Vec<String> {
+    let known: Vec<&str> = known.limits.iter().filter(|limit| limit.max.is_some()).map(|limit| &*limit.name).collect();
     let unknown = named.iter().filter(|name| !known.contains(&&***name));
     let remark = |name: &str| {
         let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?"));
@@ -181,12 +181,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn groups_without_live_jobs_are_named() {
         let groups = ["night", "nihgt"];
-        let job =
-            |status: &str| JobJson(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }));
+        let job = |status: &str| -> JobJson {
+            sample(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }))
+        };
         assert_eq!(
             group_warnings(&job("blocked"), &groups),
             ["group `nihgt` has no active job, so this does not wait for it"]
@@ -210,7 +212,7 @@ mod tests {
     #[test]
     fn failed_jobs_and_unknown_limits_are_named() {
         let awaited = |status: &str, accept| {
-            dependency_warning(&JobJson(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
+            dependency_warning(&sample(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
         };
         let (ended, errors) = (FinalStatuses::default(), FinalStatuses { error: true, ..FinalStatuses::default() });
         assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
@@ -218,7 +220,8 @@ mod tests {
         assert_eq!([awaited("running", ended), awaited("buried", errors), awaited("error", errors)], ["", "", ""]);
         let mut named = References::default();
         named.add_limits(["db", "dbb", "new:3"]);
-        let known = json!({ "limits": [{ "name": "db", "max": 2 }, { "name": "dbb", "max": null }] });
+        let known = json!({ "limits": [{ "name": "db", "max": 2, "running": 0 }, { "name": "dbb", "max": null, "running": 0 }] });
+        let known: LimitListResponse = serde_json::from_value(known).expect("a list of limits");
         let remarks = limit_warnings(&named.limits, &known);
         assert!(
             matches!(&*remarks, [one] if one.contains("group `dbb` does not exist") && one.ends_with("did you mean `db`?"))

@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-use serde_json::Value;
+use raftq_api::WhyResponse;
 
 use crate::{
     context::CliContext,
     error::CliError,
     requests::{
-        job_json::JobJson,
+        job_json::{JobJson, buried_blockers},
         pagination::{JobPage, PAGE_MAX},
     },
 };
@@ -32,8 +32,7 @@ impl BlockerReporter {
         let fields = "id,status,held_by".to_owned();
         let query = [("status", "queued".to_owned()), ("fields", fields), ("limit", PAGE_MAX.to_string())];
         let page: JobPage = context.read("/v1/jobs", &query).await?;
-        let jobs: Vec<JobJson> = page.jobs.into_iter().map(JobJson).collect();
-        self.report_for_jobs(context, &jobs).await;
+        self.report_for_jobs(context, &page.jobs).await;
         Ok(())
     }
 
@@ -53,14 +52,14 @@ impl BlockerReporter {
 async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64, u64> {
     let (mut failed, mut groups) = (BTreeMap::new(), BTreeMap::new());
     for job in jobs.iter().filter(|job| job.status() == "blocked") {
-        job.blocked_by_buried().into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(job.id()));
+        buried_blockers(&job.blocked_by).for_each(|blocker| _ = failed.entry(blocker).or_insert(job.id()));
         let awaited = job.wait_reason().into_iter().filter(|reason| reason.contains(" of group "));
         awaited.for_each(|reason| _ = groups.entry(reason).or_insert(job.id()));
     }
     for id in groups.into_values() {
         // List results omit blockers within a group. Ignore errors, because the job may have been deleted.
-        let why: Value = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await.unwrap_or_default();
-        JobJson(why).blocked_by_buried().into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
+        let why: WhyResponse = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await.unwrap_or_default();
+        buried_blockers(&why.blocked_by).for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
     }
     failed
 }
@@ -87,10 +86,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn jobs_are_told_together_that_wait_for_the_same() {
-        let held = |id: u64, reasons: &[&str]| JobJson(json!({ "id": id, "status": "queued", "held_by": reasons }));
+        let held = |id: u64, reasons: &[&str]| -> JobJson {
+            sample(json!({ "id": id, "status": "queued", "held_by": reasons }))
+        };
         let jobs = [held(3, &["no worker"]), held(4, &[]), held(5, &["paused", "full"]), held(6, &["no worker"])];
         let told: Vec<String> = wait_reason_messages(&jobs).into_values().collect();
         assert_eq!(told, ["job 3 and 1 more wait: no worker", "job 5 waits: paused; full"]);

@@ -7,7 +7,8 @@ use crate::requests::job_json::JobJson;
 
 /// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
 pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
-    let left: Vec<&Value> = job.ops().iter().filter_map(|op| op["result"]["jobs"].as_array()).flatten().collect();
+    // A result is the user's JSON, so its `jobs` field can have any shape.
+    let left: Vec<&Value> = job.ops.iter().filter_map(|op| op.result["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = left.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
     let refused: Vec<&Value> = left.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
     let (kept, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|why| why["code"] == KEPT);
@@ -47,10 +48,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::requests::decoded::sample;
 
     #[test]
     fn each_way_of_a_job_is_told() {
-        let job = |jobs: Value| JobJson(json!({ "id": 7, "ops": [{ "result": { "jobs": jobs } }] }));
+        let job = |jobs: Value| -> JobJson { sample(json!({ "id": 7, "ops": [{ "result": { "jobs": jobs } }] })) };
         assert_eq!(describe_child_jobs(&job(json!([]))), None);
         assert_eq!(describe_child_jobs(&job(json!([[true, 8]]))).unwrap(), "job 7: it submitted job 8");
         let mixed = job(json!([[true, 8], [true, 9], [false, { "code": "queue_full", "message": "too many" }]]));

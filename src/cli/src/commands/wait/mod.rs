@@ -13,9 +13,10 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::{LogDoc, WhyResponse};
 use raftq_client::{Call, path_with_query};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::wait::{
@@ -28,7 +29,8 @@ use crate::{
     output::format,
     parse::{selector::SelectorArgs, units},
     requests::{
-        job_json::JobJson,
+        decoded::Decoded,
+        job_json::{JobJson, buried_blockers},
         pagination::{JobPage, PAGE_MAX},
         resolve_selector,
     },
@@ -54,9 +56,9 @@ const FINISHED_JOBS_PER_REQUEST: usize = 100;
 #[derive(Deserialize)]
 pub struct PollResponse {
     /// The job, if it has changed.
-    pub job: Option<Value>,
+    pub job: Option<JobJson>,
     #[serde(default)]
-    pub log: Vec<Value>,
+    pub log: Vec<Decoded<LogDoc>>,
 }
 
 /// The job state that the caller has already seen.
@@ -88,7 +90,7 @@ pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
 pub async fn wait_for_job(context: &CliContext, id: u64) -> CliResult {
     let job = PendingJobs::new(&[id]).unless_interrupted(context, wait_until_settled(context, id)).await?;
     if context.output.is_json() {
-        context.output.json(&job.0)?;
+        context.output.json(&job.raw)?;
     }
     report_child_jobs(context, &job);
     if !context.output.is_json() && !job.succeeded() {
@@ -179,7 +181,7 @@ async fn fetch_jobs(context: &CliContext, ids: &[u64], fields: &str) -> Result<H
     let named = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let query = [("ids", named), ("fields", fields.to_owned()), ("limit", PAGE_MAX.to_string())];
     let page: JobPage = context.read_between_polls("/v1/jobs", &query).await?;
-    let found = page.jobs.into_iter().filter(|job| job["missing"] != true).map(JobJson);
+    let found = page.jobs.into_iter().filter(|job| !job.missing);
     Ok(found.map(|job| (job.id(), job)).collect())
 }
 
@@ -206,7 +208,7 @@ pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson
     let mut obstacles = BlockerLookup::default();
     loop {
         let answer = poll_once(context, id, known, LONG_POLL_TIMEOUT).await?;
-        let job = answer.job.map(JobJson);
+        let job = answer.job;
         known.version = job.as_ref().map(JobJson::version).or(known.version);
         match job {
             Some(job) if job.is_settled() => return Ok(job),
@@ -239,9 +241,8 @@ impl BlockerLookup {
     /// Checks the blockers each time, because the job itself does not change when one of them is buried.
     async fn warn_of_buried(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         // This response also lists blockers within a group.
-        let job = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await.map(JobJson)?;
-        job.blocked_by_buried()
-            .into_iter()
+        let why: WhyResponse = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await?;
+        buried_blockers(&why.blocked_by)
             .for_each(|blocker| self.print_once(context, buried_blocker_message(id, blocker)));
         Ok(())
     }
@@ -249,8 +250,8 @@ impl BlockerLookup {
     /// Reports when a delayed job is due, so that a user who follows a failed command sees the pending retry.
     async fn report_retry_time(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         let fields = [("fields", "status,ready_at".to_owned())];
-        let job = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await.map(JobJson)?;
-        if let Some(at) = job.0["ready_at"].as_u64().filter(|_| job.status() == "delayed") {
+        let job: JobJson = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await?;
+        if let Some(at) = job.ready_at.filter(|_| job.status() == "delayed") {
             self.print_once(context, format!("job {id} waits until {}", units::format_time(at)));
         }
         Ok(())
@@ -265,7 +266,7 @@ impl BlockerLookup {
 
     async fn warn_of_reasons(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         let fields = [("fields", "held_by".to_owned())];
-        let job = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await.map(JobJson)?;
+        let job: JobJson = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await?;
         let reasons = job.wait_reason().join("; ");
         if !reasons.is_empty() {
             self.print_once(context, format!("job {id} waits: {reasons}"));
@@ -346,7 +347,7 @@ fn describe_failure(job: &JobJson) -> String {
     if job.error().is_some() {
         return describe_outcome(job);
     }
-    let written = job.last_attempt().and_then(|attempt| attempt["stderr"].as_str()).unwrap_or_default();
+    let written = job.last_attempt().and_then(|attempt| attempt.stderr.as_deref()).unwrap_or_default();
     let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
         return describe_outcome(job);
     };
@@ -374,7 +375,7 @@ const SIGNAL_EXIT_BASE: u8 = 128;
 
 /// The exit code for a job. If the job has a single command, it is that command's exit code, as a shell would give it.
 pub fn command_exit(job: &JobJson) -> ExitKind {
-    match job.ops() {
+    match job.ops.as_slice() {
         _ if job.succeeded() => ExitKind::Ok,
         [_] => command_exit_code(job).map_or(ExitKind::Failed, ExitKind::Command),
         _ => ExitKind::Failed,
@@ -391,10 +392,13 @@ fn command_exit_code(job: &JobJson) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
+    use crate::requests::decoded::sample;
 
     fn job(status: &str, attempts: Value) -> JobJson {
-        JobJson(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
+        sample(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
     }
 
     #[test]
@@ -424,7 +428,7 @@ mod tests {
             { "history": [{ "exit_code": 3, "fail_reason": "exit_nonzero" }] },
             { "history": [{ "exit_code": null, "fail_reason": "preceding_op" }] },
         ]);
-        let job = JobJson(json!({ "id": 17, "status": "error", "ops": ops }));
+        let job: JobJson = sample(json!({ "id": 17, "status": "error", "ops": ops }));
         assert_eq!(describe_outcome(&job), "job 17: error (exit code 3)");
     }
 

@@ -16,20 +16,19 @@ use std::{
 };
 
 use serde::Deserialize;
-use serde_json::Value;
 
 pub use self::filter::{LineMatcher, OutputFilter};
 use self::printer::AttemptPrinter;
-use raftq_api::Written;
+use raftq_api::{AttemptView, LogDoc, OpView, Written};
 
 use super::wait::{self, BlockerLookup, LastSeen};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult},
-    output,
     parse::units,
     requests::{
-        job_json::{self, JobJson},
+        decoded::Decoded,
+        job_json::JobJson,
         output_reader::{self, AttemptRef, ByteRange, StreamChunk, StreamName},
     },
 };
@@ -71,12 +70,12 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
     loop {
         let answer = wait::poll_once(context, id, known, poll).await?;
         for line in &answer.log {
-            known.log_serial = line["serial"].as_u64().or(known.log_serial);
+            known.log_serial = Some(line.serial);
             if selection.is_everything() {
                 print_log(context, line)?;
             }
         }
-        let job = answer.job.map(JobJson);
+        let job = answer.job;
         if let Some(job) = &job {
             shown.print_finished(context, job).await?;
         }
@@ -99,17 +98,16 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
     }
 }
 
-fn print_log(context: &CliContext, line: &Value) -> Result<(), CliError> {
+fn print_log(context: &CliContext, line: &Decoded<LogDoc>) -> Result<(), CliError> {
     if context.output.is_json() {
-        return Ok(context.output.json(line)?);
+        return Ok(context.output.json(&line.raw)?);
     }
-    let (at, text) = (output::format_cell("at", &line["at"]), output::format_cell("text", &line["text"]));
-    Ok(context.output.line(&format!("{at}  {text}"))?)
+    Ok(context.output.line(&format!("{}  {}", units::format_time(line.at.0), line.text))?)
 }
 
 fn report_outcome(context: &CliContext, job: &JobJson) -> CliResult {
     if context.output.is_json() {
-        context.output.json(&job.0)?;
+        context.output.json(&job.raw)?;
     } else {
         wait::report_output_files(context, job);
         context.output.note(&wait::describe_outcome(job));
@@ -154,17 +152,16 @@ struct AttemptOutput {
 
 impl AttemptOutput {
     /// Extracts the output that a finished attempt's report retains.
-    fn from_record(op: u64, report: &Value) -> Self {
-        let text = |name: &str| report[name].as_str().map(str::to_owned);
-        let (stdout, stderr) = (text("stdout"), text("stderr"));
+    fn from_record(op: u64, report: &AttemptView) -> Self {
+        let (stdout, stderr) = (report.stdout.clone(), report.stderr.clone());
         // The byte count is unknown if the worker was lost.
-        let is_seen = report["exit_code"].is_i64();
+        let is_seen = report.exit_code.is_some();
         let total = |text: &Option<String>| match text {
             Some(text) => Written::total_of_kept(text),
             None => is_seen.then_some(0),
         };
         let (stdout_bytes, stderr_bytes) = (total(&stdout), total(&stderr));
-        let (attempt, lease) = (report["attempt"].as_u64().unwrap_or(0), report["lease"].as_u64());
+        let (attempt, lease) = (report.attempt, report.lease);
         Self { op, attempt, lease, complete: true, stdout, stderr, stdout_bytes, stderr_bytes }
     }
 
@@ -253,11 +250,11 @@ impl<'a> OutputFollower<'a> {
     /// Prints the output of finished attempts that was not printed live.
     async fn print_finished(&mut self, context: &CliContext, job: &JobJson) -> Result<(), CliError> {
         self.newest = running_attempt(job);
-        let ops = job.ops().iter().enumerate();
-        let attempts = |(op, value)| {
-            job_json::attempts(value).iter().map(move |report| AttemptOutput::from_record(op as u64, report))
-        };
-        for kept in ops.flat_map(attempts) {
+        let ops = job.ops.iter().enumerate();
+        let attempts = ops.flat_map(|(index, op)| op.history.iter().map(move |report| (index, report)));
+        let outputs: Vec<AttemptOutput> =
+            attempts.map(|(index, report)| AttemptOutput::from_record(index as u64, report)).collect();
+        for kept in outputs {
             let of = kept.attempt_ref();
             if context.output.is_json() || self.ended.contains(&of.lease) {
                 continue;
@@ -330,9 +327,9 @@ impl<'a> OutputFollower<'a> {
 
 /// Returns the job's running attempt.
 fn running_attempt(job: &JobJson) -> Option<AttemptRef> {
-    let runs = |op: &Value| matches!(op["status"].as_str(), Some("running" | "canceling"));
-    let (index, op) = job.ops().iter().enumerate().find(|(_, op)| runs(op))?;
-    Some(AttemptRef { op: Some(index as u64), number: op["attempts"].as_u64(), lease: op["lease"].as_u64() })
+    let runs = |op: &OpView| matches!(op.status.as_deref(), Some("running" | "canceling"));
+    let (index, op) = job.ops.iter().enumerate().find(|(_, op)| runs(op))?;
+    Some(AttemptRef { op: Some(index as u64), number: op.attempts, lease: op.lease })
 }
 
 /// Prints new output from the nodes' files. Returns false if the nodes do not store output files.

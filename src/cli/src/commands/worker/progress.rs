@@ -2,8 +2,7 @@
 
 use std::{cell::RefCell, io::IsTerminal};
 
-use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest};
-use serde_json::json;
+use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, OpView};
 
 use raftq_client::Client;
 use raftq_worker::remote::Observer;
@@ -64,7 +63,8 @@ impl Observer for ProgressPrinter {
 }
 
 fn command(claimed: &ClaimedJob) -> String {
-    table::command(&json!({ "ops": [claimed.op] }))
+    let op: OpView = serde_json::to_value(&claimed.op).and_then(serde_json::from_value).unwrap_or_default();
+    table::command(&[op])
 }
 
 fn outcome(item: &LeaseItem) -> String {
@@ -77,7 +77,7 @@ fn outcome(item: &LeaseItem) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     use super::*;
 
