@@ -3,14 +3,17 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use raftq_api::{AuthResponse, DenialCountView};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{context::CliContext, error::CliError};
 
-/// Returns the `GET /v1/auth` response with the rejections of all known nodes.
+/// Returns the `GET /v1/auth` response with the rejections of all known nodes. The response stays JSON, because
+/// `--json` also prints the fields that newer nodes add.
 pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliError> {
     let mut answer: Value = context.read("/v1/auth", &[]).await?;
-    if answer["refused"].is_null() || context.is_local() {
+    if AuthResponse::deserialize(&answer).map_err(anyhow::Error::from)?.refused.is_none() || context.is_local() {
         return Ok(answer);
     }
     let servers = context.servers();
@@ -27,17 +30,14 @@ pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliErr
 
 /// One entry for each request, with the sum of its counts.
 fn merge_denials(lists: &[Value]) -> Value {
-    let mut requests: BTreeMap<String, Value> = BTreeMap::new();
+    let mut requests: BTreeMap<String, (&Value, DenialCountView)> = BTreeMap::new();
     for entry in lists.iter().filter_map(Value::as_array).flatten() {
-        let known = requests
-            .entry(entry["request"].to_string())
-            .or_insert_with(|| json!({ "request": entry["request"], "times": { "count": 0, "last_at": 0 } }));
-        let number = |of: &Value, name: &str| of["times"][name].as_u64().unwrap_or(0);
-        let count = number(known, "count") + number(entry, "count");
-        let last = number(known, "last_at").max(number(entry, "last_at"));
-        known["times"] = json!({ "count": count, "last_at": last });
+        let (request, times) = (&entry["request"], DenialCountView::deserialize(&entry["times"]).unwrap_or_default());
+        let (_, total) = requests.entry(request.to_string()).or_insert((request, DenialCountView::default()));
+        total.count += times.count;
+        total.last_at = total.last_at.max(times.last_at);
     }
-    requests.into_values().collect()
+    requests.into_values().map(|(request, times)| json!({ "request": request, "times": times })).collect()
 }
 
 #[cfg(test)]

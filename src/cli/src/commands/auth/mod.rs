@@ -2,10 +2,8 @@
 
 mod denials;
 
-use raftq_api::{AuthRequest, UserView};
+use raftq_api::{AuthModeResponse, AuthRequest, AuthResponse, DenialView, DeniedRequestView, UserView};
 use raftq_client::Method;
-use serde::Deserialize;
-use serde_json::Value;
 
 use crate::{
     context::CliContext,
@@ -27,38 +25,10 @@ pub struct AuthArgs {
     yes: bool,
 }
 
-#[derive(Deserialize)]
-struct AuthView {
-    mode: String,
-    /// The user whose token authenticated the request.
-    you: Option<UserView>,
-    refused: Option<Vec<DenialView>>,
-}
-
-#[derive(Deserialize)]
-struct DenialView {
-    request: DeniedRequestView,
-    times: DenialCountView,
-}
-
-#[derive(Deserialize)]
-struct DeniedRequestView {
-    user: String,
-    method: String,
-    path: String,
-    reason: String,
-}
-
-#[derive(Deserialize)]
-struct DenialCountView {
-    count: u64,
-    last_at: u64,
-}
-
 /// Prompts before opening the cluster to unauthenticated clients, if other machines can reach the cluster.
 async fn confirm_open_access(context: &CliContext) -> Result<bool, CliError> {
-    let answer: Value = context.read("/v1/auth", &[]).await?;
-    match answer["reachable"].as_str() {
+    let response: AuthResponse = context.read("/v1/auth", &[]).await?;
+    match response.reachable {
         Some(address) => {
             confirm::confirm_prompt(context, &format!("let anyone who can connect to {address} run commands"))
         }
@@ -72,7 +42,7 @@ pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
         let request = AuthRequest { mode: mode.into(), same_user: args.same_user };
-        context.write::<Value>(Method::PUT, "/v1/auth", &request).await?;
+        context.write::<AuthModeResponse>(Method::PUT, "/v1/auth", &request).await?;
         return Ok(ExitKind::Ok);
     }
     let answer = denials::fetch_cluster_denials(context).await?;
@@ -80,7 +50,7 @@ pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
         context.output.json(&answer)?;
         return Ok(ExitKind::Ok);
     }
-    let view: AuthView = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
+    let view: AuthResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
     let whole =
         [vec![("tokens", view.mode.clone())], view.you.as_ref().map(describe_identity).unwrap_or_default()].concat();
     context.output.record(&whole)?;
@@ -93,8 +63,8 @@ pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
         context.output.note(said);
         let row = |entry: &DenialView| {
             let DenialView { request, times } = entry;
-            let DeniedRequestView { user, method, path, reason } = request;
-            let last = units::format_time(times.last_at);
+            let DeniedRequestView { user, method, path, reason, .. } = request;
+            let last = units::format_time(times.last_at.0);
             vec![user.clone(), format!("{method} {path}"), reason.clone(), times.count.to_string(), last]
         };
         let rows: Vec<Vec<String>> = refused.iter().map(row).collect();

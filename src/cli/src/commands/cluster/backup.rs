@@ -12,7 +12,7 @@ use std::{
 use anyhow::Context as _;
 use futures::TryStreamExt;
 use jiff::Timestamp;
-use raftq_api::ErrorBody;
+use raftq_api::{ClusterStatus, ErrorBody, RestoreResponse};
 use raftq_client::{Call, ClientError, Download, Method, TIMEOUT_DEFAULT, path_with_query};
 use raftq_common::clock::Clock;
 use raftq_server::node::{BackupSummary, examine_backup};
@@ -20,7 +20,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-use super::backup_dir::{BackupDir, PartialBackup, RetentionPolicy};
+use super::{
+    backup_dir::{BackupDir, PartialBackup, RetentionPolicy},
+    fetch_status,
+};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -385,6 +388,7 @@ pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
     bar.finish_and_clear();
     let restored: Value = restored?.json()?;
     context.output.document(&restored)?;
+    let restored: RestoreResponse = serde_json::from_value(restored).map_err(anyhow::Error::from)?;
     print_next_steps(context, &restored);
     Ok(ExitKind::Ok)
 }
@@ -392,11 +396,11 @@ pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
 /// Fails if the node belongs to a cluster that is in use. This check precedes the upload, because an error response
 /// during the transfer could get lost.
 async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
-    let node: Value = context.client.call(Call::read("/v1/cluster", context.deadline()).local()).await?.json()?;
-    if node["role"] == "pristine" {
+    let node: ClusterStatus = fetch_status(context).await?;
+    if node.is_pristine() {
         return Ok(());
     }
-    if node["members"].as_array().is_some_and(|members| members.len() == 1) {
+    if node.members.len() == 1 {
         let stats: Value = context.read("/v1/stats", &[]).await?;
         if stats["totals"]["submitted"] == 0 {
             return Ok(());
@@ -405,19 +409,19 @@ async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
     let message = format!(
         "cannot restore: node {} already belongs to a cluster that has other members or has had jobs; restart the nodes \
          with empty data directories, and without --init-if-new if there are several",
-        node["id"]
+        node.id
     );
     Err(ClientError::Refused(ErrorBody::new("conflict", message)).into())
 }
 
-fn print_next_steps(context: &CliContext, restored: &Value) {
-    if restored["led"] == false {
+fn print_next_steps(context: &CliContext, restored: &RestoreResponse) {
+    if restored.led == Some(false) {
         context.output.note("restored, but no leader yet: see `raftq cluster status`");
     }
-    if restored["paused"] == true {
+    if restored.paused {
         context.output.note("all queues are paused: check the jobs, then run `raftq resume --all`");
     }
-    if restored["backup"]["drained"] == true {
+    if restored.backup.drained {
         context.output.note("new jobs are still refused, as before the backup: `raftq drain off` accepts them again");
     }
 }

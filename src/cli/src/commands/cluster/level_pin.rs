@@ -1,13 +1,13 @@
 //! Reports which nodes pin the feature level (docs/operations.md, Upgrade).
 
-use serde_json::Value;
+use raftq_api::ClusterStatus;
 
-/// Describes the pin, such as `at 3 by node 2; level 4 is possible`. `status` is a `GET /v1/cluster` response.
-pub fn describe_pin(status: &Value) -> Option<String> {
-    let hold = &status["feature_level_hold"];
-    let (max, in_force) = (hold["max"].as_u64()?, status["feature_level"].as_u64()?);
-    let nodes = hold["nodes"].as_array()?.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(", ");
-    let more = match hold["possible"].as_u64() {
+/// Describes the pin, such as `at 3 by node 2; level 4 is possible`.
+pub fn describe_pin(status: &ClusterStatus) -> Option<String> {
+    let pin = status.feature_level_hold.as_ref()?;
+    let (max, in_force) = (pin.max, status.feature_level?);
+    let nodes = pin.nodes.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(", ");
+    let more = match pin.possible {
         _ if max < in_force => format!("; feature_level_max = {max} came too late"),
         Some(possible) if possible > in_force => format!("; level {possible} is possible"),
         _ => String::new(),
@@ -17,21 +17,25 @@ pub fn describe_pin(status: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn describe(status: Value) -> Option<String> {
+        describe_pin(&serde_json::from_value(status).unwrap())
+    }
 
     #[test]
     fn hold_says_what_would_be_possible() {
         let told = |in_force: u64, max: u64, possible: Option<u64>| {
             let hold = json!({ "max": max, "nodes": [2, 3], "possible": possible });
-            describe_pin(&json!({ "feature_level": in_force, "feature_level_hold": hold })).expect("somebody holds it")
+            describe(json!({ "feature_level": in_force, "feature_level_hold": hold })).expect("somebody holds it")
         };
         assert_eq!(told(3, 3, Some(4)), "at 3 by node 2, node 3; level 4 is possible");
         assert_eq!(told(3, 3, Some(3)), "at 3 by node 2, node 3");
         assert_eq!(told(3, 4, None), "at 4 by node 2, node 3");
         assert_eq!(told(4, 3, Some(4)), "at 4 by node 2, node 3; feature_level_max = 3 came too late");
-        assert_eq!(describe_pin(&json!({ "feature_level": 3, "feature_level_hold": null })), None);
-        assert_eq!(describe_pin(&json!({ "feature_level": 3 })), None, "an older version does not say");
+        assert_eq!(describe(json!({ "feature_level": 3, "feature_level_hold": null })), None);
+        assert_eq!(describe(json!({ "feature_level": 3 })), None, "an older version does not say");
     }
 }

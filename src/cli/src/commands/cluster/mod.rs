@@ -13,15 +13,15 @@ mod verify;
 use std::{path::PathBuf, pin::pin, time::Duration};
 
 use clap::{Subcommand, builder::FalseyValueParser};
-use raftq_api::Transfer;
+use raftq_api::{ClusterStatus, MemberView, Transfer};
 use raftq_client::{ATTEMPT_DEFAULT, Call, ClientError, Method};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output,
     parse::units,
 };
 
@@ -204,8 +204,8 @@ async fn call_with_handover(
 async fn is_leader(context: &CliContext, node: Option<u64>) -> bool {
     let call = Call::read("/v1/cluster", Instant::now() + ATTEMPT_DEFAULT).local();
     let Ok(answer) = context.client.call(call).await else { return false };
-    let leader = answer.json().ok().and_then(|cluster: Value| cluster["leader"]["id"].as_u64());
-    leader.is_some_and(|leader| node.is_none_or(|node| node == leader))
+    let leader = answer.json::<ClusterStatus>().ok().and_then(|status| status.leader);
+    leader.is_some_and(|leader| node.is_none_or(|node| node == leader.id))
 }
 
 /// Describes how much time running jobs have and how to extend the time.
@@ -263,50 +263,56 @@ async fn remove_after_copying(
     }
 }
 
-async fn fetch_status(context: &CliContext) -> Result<Value, CliError> {
+async fn fetch_status<T: DeserializeOwned>(context: &CliContext) -> Result<T, CliError> {
     let call = Call::read("/v1/cluster", context.deadline()).local();
     Ok(context.client.call(call).await?.json()?)
 }
 
 const MEMBER_FIELDS: [&str; 8] = ["id", "api", "peer", "role", "reachable", "applied", "lag", "disk_free_mb"];
 
-fn summary(status: &Value) -> Vec<(&'static str, String)> {
-    let leader = &status["leader"];
+fn summary(status: &ClusterStatus) -> Vec<(&'static str, String)> {
     let leader =
-        if leader.is_null() { "none".to_owned() } else { format!("{} at {}", leader["id"], text(&leader["api"])) };
+        status.leader.as_ref().map_or_else(|| "none".to_owned(), |leader| format!("{} at {}", leader.id, leader.api));
     let mut record = vec![
-        ("cluster", text(&status["cluster"])),
+        ("cluster", optional_cell(status.cluster.as_deref())),
         ("leader", leader),
-        ("term", text(&status["term"])),
-        ("committed", text(&status["committed"])),
-        ("space", text(&status["space"])),
-        ("answered", format!("by node {}, {}", status["id"], text(&status["role"]))),
-        ("feature_level", text(&status["feature_level"])),
-        ("version", text(&status["version"])),
+        ("term", status.term.to_string()),
+        ("committed", status.committed.to_string()),
+        ("space", optional_cell(status.space.as_deref())),
+        ("answered", format!("by node {}, {}", status.id, status.role)),
+        ("feature_level", optional_cell(status.feature_level)),
+        ("version", optional_cell(status.version.as_deref())),
     ];
     record.extend(level_pin::describe_pin(status).map(|told| ("level_held", told)));
     record.extend(security_warnings::insecure_warning(status).map(|told| ("insecure", told)));
     record.extend(tls::summary(status).map(|modes| ("tls", modes)));
     record.extend(security_warnings::auth_summary(status).map(|told| ("tokens", told)));
-    if let Some(problem) = status["clock_problem"].as_str() {
-        record.push(("clock_problem", problem.to_owned()));
-    }
-    if let Some(change) = status["change"].as_object() {
-        let waits_for = text(&change["waits_for"]);
-        let told = format!("voters {} to {}, waits for {waits_for}", text(&change["from"]), text(&change["to"]));
-        record.push(("change", told));
+    record.extend(status.clock_problem.clone().map(|problem| ("clock_problem", problem)));
+    if let Some(change) = &status.change {
+        let (from, to, waits_for) = (ids_cell(&change.from), ids_cell(&change.to), ids_cell(&change.waits_for));
+        record.push(("change", format!("voters {from} to {to}, waits for {waits_for}")));
     }
     record
 }
 
-fn member_rows(status: &Value) -> Vec<Vec<String>> {
-    let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-    members
-        .iter()
-        .map(|member| MEMBER_FIELDS.iter().map(|name| output::format_cell(name, &member[*name])).collect())
-        .collect()
+/// Returns the cells for [`MEMBER_FIELDS`].
+fn member_row(member: &MemberView) -> Vec<String> {
+    vec![
+        member.id.to_string(),
+        member.api.clone(),
+        member.peer.clone(),
+        member.role.clone(),
+        optional_cell(member.reachable),
+        optional_cell(member.applied),
+        optional_cell(member.lag),
+        optional_cell(member.disk_free_mb),
+    ]
 }
 
-fn text(value: &Value) -> String {
-    output::format_cell("", value)
+fn optional_cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+fn ids_cell(ids: &[u64]) -> String {
+    if ids.is_empty() { "-".to_owned() } else { ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",") }
 }

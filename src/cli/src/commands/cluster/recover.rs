@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raftq_api::ErrorBody;
+use raftq_api::{ClusterStatus, ErrorBody, FormerMemberView, RecoverResponse};
 use raftq_client::{Call, Client, ClientError, Method, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{fetch_status, text};
+use super::fetch_status;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -47,6 +47,7 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
     let call = Call::write(Method::POST, PATH, &request, deadline)?.without_key().waiting(RECOVERY_TIMEOUT);
     let recovered: Value = survivor.call(call).await?.json()?;
     context.output.document(&recovered)?;
+    let recovered: RecoverResponse = serde_json::from_value(recovered).map_err(anyhow::Error::from)?;
     next_steps(&recovered).iter().for_each(|step| context.output.note(step));
     Ok(ExitKind::Ok)
 }
@@ -78,13 +79,16 @@ fn newer_node(error: &ClientError) -> Option<&str> {
 async fn find_survivor(context: &CliContext) -> Result<String, CliError> {
     let servers = context.servers();
     let responses = context.query_each_node(&servers, "/v1/cluster", Duration::ZERO).await;
-    let statuses = servers.into_iter().zip(responses).filter_map(|(server, status)| Some((server, status.ok()?)));
-    let best = statuses.max_by_key(|(_, status)| (status["role"] != "pristine", status["applied"].as_u64()));
+    let statuses = servers
+        .into_iter()
+        .zip(responses)
+        .filter_map(|(server, status)| Some((server, serde_json::from_value::<ClusterStatus>(status.ok()?).ok()?)));
+    let best = statuses.max_by_key(|(_, status)| (!status.is_pristine(), status.applied));
     if let Some((server, _)) = best {
         return Ok(server);
     }
     // A node may be starting, so retry with the full timeout. If that fails, the error explains why.
-    fetch_status(context).await?;
+    fetch_status::<ClusterStatus>(context).await?;
     Ok(context.client.current())
 }
 
@@ -109,20 +113,18 @@ fn needs_confirmation(error: &ErrorBody) -> bool {
     error.details.get("field").is_some_and(|field| field == "accept_data_loss")
 }
 
-fn next_steps(recovered: &Value) -> Vec<String> {
+fn next_steps(recovered: &RecoverResponse) -> Vec<String> {
     let mut steps = vec![
         format!(
             "warning: acknowledged writes that did not reach node {} are missing, so finished jobs can run again",
-            recovered["node"]
+            recovered.node
         ),
         "all queues are paused: check the jobs with `raftq list`, then run `raftq resume --all`".to_owned(),
     ];
-    if recovered["led"] == false {
+    if recovered.led == Some(false) {
         steps.push("the node has not become the leader yet: see `raftq cluster status`".to_owned());
     }
-    let former_members = recovered["former_members"].as_array().map_or(&[][..], Vec::as_slice);
-    steps.extend(former_members.iter().map(|member| {
-        let (id, api, peer) = (&member["id"], text(&member["api"]), text(&member["peer"]));
+    steps.extend(recovered.former_members.iter().map(|FormerMemberView { id, api, peer }| {
         format!(
             "to add node {id} again, start it with an empty data directory and run `raftq cluster add {id} --api {api} --peer {peer} --promote`"
         )

@@ -1,22 +1,21 @@
 //! Maps problems in `raftq cluster status` to sections of docs/operations.md.
 
-use serde_json::Value;
+use raftq_api::ClusterStatus;
 
 /// Returns a reference for each emergency, in page order.
-pub fn runbook_hints(status: &Value) -> Vec<&'static str> {
-    if status["role"] == "pristine" {
+pub fn runbook_hints(status: &ClusterStatus) -> Vec<&'static str> {
+    if status.is_pristine() {
         return Vec::new();
     }
-    if status["leader"].is_null() {
+    if status.leader.is_none() {
         return vec!["docs/operations.md, `Two of three are down`, says what to do"];
     }
-    let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_down = members.iter().any(|member| member["reachable"] == false);
-    let is_full = matches!(status["space"].as_str(), Some("low" | "full"));
+    let is_down = status.members.iter().any(|member| member.reachable == Some(false));
+    let is_full = matches!(status.space.as_deref(), Some("low" | "full"));
     let known = [
         (is_down, "docs/operations.md, `One machine is down`, says what to do"),
         (is_full, "docs/operations.md, `A disk is full`, says what to do"),
-        (status["clock_problem"].is_string(), "docs/operations.md, `A clock is wrong`, says what to do"),
+        (status.clock_problem.is_some(), "docs/operations.md, `A clock is wrong`, says what to do"),
     ];
     known.into_iter().filter_map(|(is_so, advice)| is_so.then_some(advice)).collect()
 }
@@ -41,7 +40,7 @@ mod tests {
         ] {
             let mut status = well.clone();
             status[field] = value;
-            let told = runbook_hints(&status);
+            let told = runbook_hints(&serde_json::from_value(status.clone()).unwrap());
             assert_eq!(told.len(), parts.len(), "{status}: {told:?}");
             assert!(told.iter().zip(parts).all(|(told, part)| told.contains(part)), "{status}: {told:?}");
         }

@@ -1,12 +1,11 @@
 //! Warnings about who can run commands on a cluster (docs/security.md).
 
-use serde_json::Value;
+use raftq_api::ClusterStatus;
 
-/// Explains why the cluster is exposed to other machines. `status` is a `GET /v1/cluster` response.
-pub fn insecure_warning(status: &Value) -> Option<String> {
-    let address = |name: &str| status[name].as_str();
-    match (address("insecure"), address("open")) {
-        (Some(insecure), _) if status["auth"] == "require" => Some(format!(
+/// Explains why the cluster is exposed to other machines.
+pub fn insecure_warning(status: &ClusterStatus) -> Option<String> {
+    match (&status.insecure, &status.open) {
+        (Some(insecure), _) if status.auth.as_deref() == Some("require") => Some(format!(
             "{insecure} accepts connections without TLS, so others on the network can read the tokens (docs/security.md)"
         )),
         (Some(insecure), _) => Some(format!(
@@ -20,11 +19,11 @@ pub fn insecure_warning(status: &Value) -> Option<String> {
 }
 
 /// Describes whether tokens are required. Returns `None` if the cluster uses neither tokens nor TLS.
-pub fn auth_summary(status: &Value) -> Option<String> {
-    let told = match status["auth"].as_str()? {
+pub fn auth_summary(status: &ClusterStatus) -> Option<String> {
+    let told = match status.auth.as_deref()? {
         "require" => "required",
         "observe" => "not required yet; `raftq auth` lists who would be refused",
-        _ if status["tls"].is_null() => return None,
+        _ if status.tls.is_none() => return None,
         _ => "not required",
     };
     Some(told.to_owned())
@@ -50,14 +49,14 @@ mod tests {
             (false, "observe", Some("can run commands"), Some("not required yet")),
             (false, "require", None, Some("required")),
         ] {
-            let status = status(insecure_port, auth);
+            let status: ClusterStatus = serde_json::from_value(status(insecure_port, auth)).unwrap();
             let said = insecure_warning(&status).unwrap_or_default();
-            assert!(said.contains(told.unwrap_or_default()) && said.is_empty() == told.is_none(), "{status}: {said}");
+            assert!(said.contains(told.unwrap_or_default()) && said.is_empty() == told.is_none(), "{status:?}: {said}");
             let said = auth_summary(&status).unwrap_or_default();
-            assert!(said.starts_with(tokens_told.unwrap_or_default()), "{status}: {said}");
+            assert!(said.starts_with(tokens_told.unwrap_or_default()), "{status:?}: {said}");
         }
         assert_eq!(
-            (insecure_warning(&json!({})), auth_summary(&json!({}))),
+            (insecure_warning(&ClusterStatus::default()), auth_summary(&ClusterStatus::default())),
             (None, None),
             "an older node says nothing"
         );

@@ -3,11 +3,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use raftq_api::{ClusterStatus, MemberView};
 use raftq_client::ClientError;
 use raftq_common::clock::Clock;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{MEMBER_FIELDS, fetch_status, member_rows, runbook_hints, summary, tls};
+use super::{MEMBER_FIELDS, fetch_status, member_row, runbook_hints, summary, tls};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -16,14 +18,29 @@ use crate::{
 /// One node's response or error.
 struct NodeResponse {
     server: String,
-    answer: Result<Value, String>,
+    answer: Result<ReceivedStatus, String>,
+}
+
+/// A decoded status and its JSON. `--json` prints the JSON, because a newer node can send additional fields.
+#[derive(Clone)]
+struct ReceivedStatus {
+    status: ClusterStatus,
+    raw: Value,
+}
+
+impl ReceivedStatus {
+    fn decode(raw: Value) -> Result<Self, serde_json::Error> {
+        Ok(Self { status: ClusterStatus::deserialize(&raw)?, raw })
+    }
 }
 
 /// The combined responses of all nodes.
 pub struct NodeStatuses {
     /// The response of the leader that a majority follows, because only that node knows which members lag. Without such
     /// a leader, this is the response of the best-informed node.
-    pub status: Value,
+    pub status: ClusterStatus,
+    /// `status` as the node sent it, for `--json`.
+    pub raw: Value,
     /// Warnings about nodes that are unreachable or disagree with `status`.
     pub remarks: Vec<String>,
     /// One entry for each node, for `--json`.
@@ -35,39 +52,40 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
     let mut nodes = if asks_others { query_all(context, &context.servers()).await } else { Vec::new() };
     if !nodes.iter().any(|node| node.answer.is_ok()) {
         // A node may be starting, so retry with the full timeout. If that fails, the error includes a hint.
-        let answer = fetch_status(context).await?;
+        let answer = ReceivedStatus::decode(fetch_status(context).await?).map_err(anyhow::Error::from)?;
         nodes = vec![NodeResponse { server: context.client.current(), answer: Ok(answer) }];
     }
     if asks_others {
         query_unlisted_leader(context, &mut nodes).await;
     }
-    let Some(status) = most_authoritative(&nodes).cloned() else { return Err(CliError::usage("no node was asked")) };
+    let Some(ReceivedStatus { status, raw }) = most_authoritative(&nodes).cloned() else {
+        return Err(CliError::usage("no node was asked"));
+    };
     if asks_others {
         query_unlisted_members(context, &status, &mut nodes).await;
     }
     let mut remarks: Vec<String> = nodes.iter().filter_map(|node| node_warning(node, &status)).collect();
-    let setup = |answer: &Value| answer["remarks"].as_array().cloned().unwrap_or_default();
-    let answered = nodes.iter().filter_map(|node| node.answer.as_ref().ok());
-    let setup: BTreeSet<String> = answered.flat_map(setup).filter_map(|it| Some(it.as_str()?.to_owned())).collect();
+    let setup: BTreeSet<String> = received(&nodes).flat_map(|node| node.status.remarks.iter().cloned()).collect();
     remarks.extend(setup);
-    let (now, answers) = (Clock::system().wall_ms(), nodes.iter().filter_map(|node| node.answer.as_ref().ok()));
-    remarks.extend(answers.flat_map(|answer| tls::tls_warnings(answer, now)));
-    Ok(NodeStatuses { remarks, asked: nodes.iter().map(queried_node_json).collect(), status })
+    let now = Clock::system().wall_ms();
+    remarks.extend(received(&nodes).flat_map(|node| tls::tls_warnings(&node.status, now)));
+    Ok(NodeStatuses { status, raw, remarks, asked: nodes.iter().map(queried_node_json).collect() })
 }
 
 /// Prints the leader and the members, as the most informed node knows them.
 pub async fn status(context: &CliContext) -> CliResult {
-    let NodeStatuses { mut status, remarks, asked } = collect_statuses(context).await?;
+    let NodeStatuses { status, mut raw, remarks, asked } = collect_statuses(context).await?;
     if context.output.is_json() {
-        status["asked"] = asked.into();
-        context.output.json(&status)?;
+        raw["asked"] = asked.into();
+        context.output.json(&raw)?;
     } else {
         context.output.record(&summary(&status))?;
-        context.output.rows(&MEMBER_FIELDS, &member_rows(&status))?;
+        let rows: Vec<Vec<String>> = status.members.iter().map(member_row).collect();
+        context.output.rows(&MEMBER_FIELDS, &rows)?;
     }
     remarks.iter().for_each(|remark| context.output.note(remark));
-    let has_leader = !status["leader"].is_null();
-    match (status["problem"].as_str(), has_leader) {
+    let has_leader = status.leader.is_some();
+    match (status.problem.as_deref(), has_leader) {
         (Some(problem), _) => context.output.note(problem),
         (None, false) => context.output.note("no leader: more than half of the members must be up"),
         (None, true) => {}
@@ -85,15 +103,22 @@ async fn query_all(context: &CliContext, servers: &[String]) -> Vec<NodeResponse
     };
     let answered = |(server, answer): (&String, Result<Value, ClientError>)| NodeResponse {
         server: server.clone(),
-        answer: answer.map_err(cause),
+        answer: answer
+            .map_err(cause)
+            .and_then(|raw| ReceivedStatus::decode(raw).map_err(|error| format!("cannot decode its status: {error}"))),
     };
     servers.iter().zip(answers).map(answered).collect()
 }
 
+/// Returns the statuses of the nodes that responded.
+fn received(nodes: &[NodeResponse]) -> impl Iterator<Item = &ReceivedStatus> {
+    nodes.iter().filter_map(|node| node.answer.as_ref().ok())
+}
+
 /// Also queries the leader if it is not in the server list, which may predate the leader's membership.
 async fn query_unlisted_leader(context: &CliContext, nodes: &mut Vec<NodeResponse>) {
-    let Some(leader) = most_authoritative(nodes).filter(|status| status["role"] != "leader") else { return };
-    if let Some(api) = leader["leader"]["api"].as_str().map(str::to_owned)
+    let Some(best) = most_authoritative(nodes).filter(|best| !best.status.is_leader()) else { return };
+    if let Some(api) = best.status.leader.as_ref().map(|leader| leader.api.clone())
         && !nodes.iter().any(|node| node.server == api)
     {
         nodes.extend(query_all(context, &[api]).await);
@@ -103,12 +128,12 @@ async fn query_unlisted_leader(context: &CliContext, nodes: &mut Vec<NodeRespons
 /// Also queries members that are not in the server list. A member that the leader cannot reach may know the cause. For
 /// the other members, only the certificate matters: a certificate for the wrong address breaks clients as soon as that
 /// node becomes the leader.
-async fn query_unlisted_members(context: &CliContext, status: &Value, nodes: &mut Vec<NodeResponse>) {
+async fn query_unlisted_members(context: &CliContext, status: &ClusterStatus, nodes: &mut Vec<NodeResponse>) {
     let known: BTreeSet<&str> = nodes.iter().map(|node| node.server.as_str()).collect();
-    let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_reached = |api: &str| members.iter().any(|member| member["api"] == api && member["reachable"] == true);
-    let speaks_tls = !status["tls"].is_null();
-    let unlisted = members.iter().filter_map(|member| member["api"].as_str()).filter(|api| !known.contains(api));
+    let members = &status.members;
+    let is_reached = |api: &str| members.iter().any(|member| member.api == api && member.reachable == Some(true));
+    let speaks_tls = status.tls.is_some();
+    let unlisted = members.iter().map(|member| member.api.as_str()).filter(|api| !known.contains(api));
     let unasked: Vec<String> = unlisted.filter(|api| speaks_tls || !is_reached(api)).map(str::to_owned).collect();
     let answers = query_all(context, &unasked).await.into_iter();
     nodes.extend(answers.filter(|node| !is_reached(&node.server) || has_wrong_certificate(node)));
@@ -120,68 +145,62 @@ fn has_wrong_certificate(node: &NodeResponse) -> bool {
 
 /// Returns the response of the best-informed node. The first choice is the leader with the highest term that a majority
 /// follows, then a node that knows a leader, and then a member that knows why there is no leader.
-fn most_authoritative(nodes: &[NodeResponse]) -> Option<&Value> {
-    let answers = || nodes.iter().filter_map(|node| node.answer.as_ref().ok());
+fn most_authoritative(nodes: &[NodeResponse]) -> Option<&ReceivedStatus> {
     // Followers may still report a partitioned leader as their leader.
-    let is_cut_off = |id: &Value| answers().any(|status| status["id"] == *id && status["leader"].is_null());
-    let rank = |status: &&Value| {
-        let follows = !status["leader"].is_null() && !is_cut_off(&status["leader"]["id"]);
-        let is_member = status["role"] != "pristine";
-        let number = |field: &str| status[field].as_u64().unwrap_or(0);
-        let leads = follows && status["role"] == "leader";
-        (
-            follows,
-            number("term") * u64::from(follows),
-            leads,
-            is_member,
-            status["problem"].is_string(),
-            number("applied"),
-        )
-    };
-    answers().max_by_key(rank)
+    let is_cut_off = |id: u64| received(nodes).any(|node| node.status.id == id && node.status.leader.is_none());
+    received(nodes).max_by_key(|node| {
+        let status = &node.status;
+        let follows = status.leader.as_ref().is_some_and(|leader| !is_cut_off(leader.id));
+        let term = if follows { status.term } else { 0 };
+        let leads = follows && status.is_leader();
+        (follows, term, leads, !status.is_pristine(), status.problem.is_some(), status.applied)
+    })
 }
 
 /// The default node addresses. A machine may run only the first node.
 const SERVERS: [&str; 3] = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"];
 
 /// Returns a warning if the node is unreachable or disagrees with `status`.
-fn node_warning(node: &NodeResponse, status: &Value) -> Option<String> {
-    let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
+fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
+    let members = &status.members;
     let server = &node.server;
     let answer = match &node.answer {
-        Ok(answer) => answer,
+        Ok(answer) => &answer.status,
         Err(cause) => {
-            let member = members.iter().find(|member| member["api"] == server.as_str());
+            let member = members.iter().find(|member| member.api == *server);
             if member.is_none() && !members.is_empty() && SERVERS.contains(&server.as_str()) {
                 return None;
             }
-            let name = member.map_or_else(|| "the node".to_owned(), |member| format!("node {}", member["id"]));
+            let name = member.map_or_else(|| "the node".to_owned(), |member| format!("node {}", member.id));
             return Some(format!("{name} at {server} does not answer: {cause}"));
         }
     };
-    let name = format!("node {} at {server}", answer["id"]);
-    let why = answer["problem"].as_str().map_or_else(String::new, |problem| format!(": {problem}"));
-    if answer["role"] == "pristine" && status["role"] != "pristine" {
+    let name = format!("node {} at {server}", answer.id);
+    let why = answer.problem.as_ref().map_or_else(String::new, |problem| format!(": {problem}"));
+    if answer.is_pristine() && !status.is_pristine() {
         return Some(format!("{name} belongs to no cluster{why}"));
     }
-    if answer["cluster"] != status["cluster"] {
+    if answer.cluster != status.cluster {
         return None;
     }
-    let knows_leader = |status: &Value| !status["leader"].is_null();
-    if knows_leader(status) && !knows_leader(answer) {
+    if status.leader.is_some() && answer.leader.is_none() {
         return Some(format!("{name} knows no leader{why}"));
     }
-    let is_unreachable = |member: &&Value| member["id"] == answer["id"] && member["reachable"] == false;
+    let is_unreachable = |member: &&MemberView| member.id == answer.id && member.reachable == Some(false);
     members.iter().find(is_unreachable).map(|_| format!("{name} answers this command, but not the leader"))
 }
 
 fn queried_node_json(node: &NodeResponse) -> Value {
     match &node.answer {
-        Ok(answer) => {
-            let fields = ["id", "cluster", "role", "term", "leader", "problem"].into_iter();
-            let fields = fields.map(|field| (field.to_owned(), answer[field].clone()));
-            fields.chain([("server".to_owned(), json!(node.server))]).collect::<serde_json::Map<_, _>>().into()
-        }
+        Ok(ReceivedStatus { status, .. }) => json!({
+            "server": node.server,
+            "id": status.id,
+            "cluster": status.cluster,
+            "role": status.role,
+            "term": status.term,
+            "leader": status.leader,
+            "problem": status.problem,
+        }),
         Err(cause) => json!({ "server": node.server, "error": cause }),
     }
 }
@@ -196,7 +215,7 @@ mod tests {
             "id": id, "role": role, "term": term, "leader": leader, "cluster": (role != "pristine").then_some("c"),
             "members": [{ "id": 1, "api": "a:1", "reachable": true }, { "id": 3, "api": "c:3", "reachable": false }],
         });
-        NodeResponse { server: server.to_owned(), answer: Ok(answer) }
+        NodeResponse { server: server.to_owned(), answer: Ok(ReceivedStatus::decode(answer).unwrap()) }
     }
 
     #[test]
@@ -209,14 +228,14 @@ mod tests {
             (vec![view("a:1", 1, "pristine", 0, None), view("b:2", 2, "candidate", 5, None)], 2),
             (vec![view("a:1", 1, "follower", 5, Some(2)), view("b:2", 2, "leader", 5, None)], 2),
         ] {
-            assert_eq!(most_authoritative(&nodes).expect("some answered")["id"], expect);
+            assert_eq!(most_authoritative(&nodes).expect("some answered").status.id, expect);
         }
     }
 
     #[test]
     fn remarks_name_the_nodes_that_differ_and_say_why() {
         let leader = view("a:1", 1, "leader", 5, Some(1));
-        let status = leader.answer.as_ref().expect("it answered");
+        let status = &leader.answer.as_ref().expect("it answered").status;
         let gone = NodeResponse { server: "c:3".into(), answer: Err("Connection refused".into()) };
         for (node, expect) in [
             (&leader, None),

@@ -1,50 +1,47 @@
 //! Summaries and warnings about a node's TLS configuration (docs/security.md).
 
+use raftq_api::{ClusterStatus, TlsPortView};
 use raftq_common::tls::{NEW_HOST_HINT, renewal_hint};
-use serde_json::{Value, json};
 
 /// The command warns about a certificate this many days before it expires.
 const EXPIRY_WARNING_DAYS: u64 = 30;
 const DAY_MS: u64 = 86_400_000;
 
 /// Returns the TLS modes, such as `api require, nodes optional`.
-pub fn summary(status: &Value) -> Option<String> {
-    let mode = |port: &str| status["tls"][port]["mode"].as_str();
-    Some(format!("api {}, nodes {}", mode("api")?, mode("peer")?))
+pub fn summary(status: &ClusterStatus) -> Option<String> {
+    let tls = status.tls.as_ref()?;
+    Some(format!("api {}, nodes {}", tls.api.mode, tls.peer.mode))
 }
 
-/// Returns the TLS warnings for a node. `status` is a `GET /v1/cluster` response.
-pub fn tls_warnings(status: &Value, now_ms: u64) -> Vec<String> {
-    let (node, tls) = (&status["id"], &status["tls"]);
-    let plain = |port: &str| {
-        let from: Vec<&str> = tls[port]["plain_from"].as_array()?.iter().filter_map(Value::as_str).collect();
-        // A port that requires TLS has already rejected these connections.
-        (tls[port]["mode"] == "optional" && !from.is_empty()).then(|| from.join(", "))
+/// Returns the TLS warnings for a node.
+pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
+    let Some(tls) = &status.tls else { return Vec::new() };
+    let node = status.id;
+    // A port that requires TLS has already rejected these connections.
+    let plain = |port: &TlsPortView| {
+        (port.mode == "optional" && !port.plain_from.is_empty()).then(|| port.plain_from.join(", "))
     };
     let mut remarks = Vec::new();
-    remarks.extend(plain("peer").map(|from| format!("other nodes reach node {node} without TLS, from {from}")));
-    remarks.extend(plain("api").map(|from| format!("clients ask node {node} without TLS, from {from}")));
-    for (of, ends) in tls["certificates_end_at"].as_object().into_iter().flatten() {
-        let days = ends.as_u64().unwrap_or(u64::MAX).saturating_sub(now_ms) / DAY_MS;
+    remarks.extend(plain(&tls.peer).map(|from| format!("other nodes reach node {node} without TLS, from {from}")));
+    remarks.extend(plain(&tls.api).map(|from| format!("clients ask node {node} without TLS, from {from}")));
+    for (of, &ends) in &tls.certificates_end_at {
+        let days = ends.saturating_sub(now_ms) / DAY_MS;
         // Nodes of the first version with TLS leave this decision to the client.
-        let is_soon = match tls["certificates_end_soon"].as_array() {
-            Some(soon) => soon.contains(&json!(of)),
+        let is_soon = match &tls.certificates_end_soon {
+            Some(soon) => soon.contains(of),
             None => days < EXPIRY_WARNING_DAYS,
         };
         if is_soon {
-            let when = match ends.as_u64().is_some_and(|ends| ends <= now_ms) {
-                true => "has ended".to_owned(),
-                false => format!("ends in {days} days"),
-            };
+            let when = if ends <= now_ms { "has ended".to_owned() } else { format!("ends in {days} days") };
             remarks.push(format!("the certificate {of} of node {node} {when}; {}", renewal_hint(of)));
         }
     }
-    if let Some(host) = tls["host_without_certificate"].as_str() {
+    if let Some(host) = &tls.host_without_certificate {
         remarks.push(format!(
             "clients refuse node {node} at {host}, because its certificate is for other hosts; {NEW_HOST_HINT}"
         ));
     }
-    if tls["reload_failed"] == true {
+    if tls.reload_failed {
         remarks.push(format!("node {node} has new certificates that it can't use; its log says why"));
     }
     remarks
@@ -52,6 +49,8 @@ pub fn tls_warnings(status: &Value, now_ms: u64) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -63,6 +62,7 @@ mod tests {
             "host_without_certificate": "10.0.0.2",
             "reload_failed": false,
         } });
+        let status: ClusterStatus = serde_json::from_value(status).unwrap();
         assert_eq!(summary(&status).as_deref(), Some("api optional, nodes require"));
         let expect = [
             "clients ask node 2 without TLS, from 10.0.0.9",
@@ -71,6 +71,7 @@ mod tests {
             &format!("clients refuse node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
         ];
         assert_eq!(tls_warnings(&status, 0), expect);
-        assert_eq!((summary(&json!({ "tls": null })), tls_warnings(&json!({}), 0).len()), (None, 0));
+        let plaintext = ClusterStatus::default();
+        assert_eq!((summary(&plaintext), tls_warnings(&plaintext, 0).len()), (None, 0));
     }
 }

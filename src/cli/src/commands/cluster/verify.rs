@@ -9,7 +9,8 @@
 
 use std::time::Duration;
 
-use raftq_client::{ClientError, PATIENCE_DEFAULT};
+use raftq_api::{ClusterStatus, MemberView, StateHashView};
+use raftq_client::PATIENCE_DEFAULT;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -17,7 +18,6 @@ use super::fetch_status;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output,
 };
 
 /// The members store a hash every ten seconds.
@@ -30,30 +30,27 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
         let message = "a node's socket opens no other node; name the nodes with --server, their CA and a token";
         return Err(CliError::usage(message));
     }
-    let cluster = fetch_status(context).await?;
-    let members = cluster["members"].as_array().cloned().unwrap_or_default();
+    let members = fetch_status::<ClusterStatus>(context).await?.members;
     if members.is_empty() {
         return Err(CliError::usage("this node belongs to no cluster yet; there is nothing to compare"));
     }
-    let servers: Vec<String> =
-        members.iter().map(|member| member["api"].as_str().unwrap_or_default().to_owned()).collect();
+    let servers: Vec<String> = members.iter().map(|member| member.api.clone()).collect();
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
     loop {
         let answers = context.query_each_node(&servers, "/v1/cluster", PATIENCE_DEFAULT).await;
-        // Another node may have taken over the address.
-        let own =
-            |(answer, member): (Result<Value, ClientError>, &Value)| answer.ok().filter(|it| it["id"] == member["id"]);
-        let views: Vec<Option<Value>> = answers.into_iter().zip(&members).map(own).collect();
-        let (there, missing): (Vec<_>, Vec<_>) = members.iter().zip(&views).partition(|(_, view)| view.is_some());
-        let (answering, there): (Vec<&Value>, Vec<&Value>) =
-            there.into_iter().filter_map(|(member, view)| Some((member, view.as_ref()?))).unzip();
-        let missing: Vec<&Value> = missing.into_iter().map(|(member, _)| member).collect();
-        let rows = hashes_at_same_index(&there, "rows").filter(|hashes| {
-            let is_same_slice = hashes.iter().all(|hash| hash["slice"] == hashes[0]["slice"]);
-            is_same_slice && !are_equal(hashes)
-        });
-        let found = rows.or_else(|| ["hash", "mark"].into_iter().find_map(|which| hashes_at_same_index(&there, which)));
-        match found {
+        let (mut answering, mut statuses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+        for (member, answer) in members.iter().zip(answers) {
+            let status = answer.ok().and_then(|raw| serde_json::from_value::<ClusterStatus>(raw).ok());
+            // Another node may have taken over the address.
+            match status.filter(|status| status.id == member.id) {
+                Some(status) => {
+                    answering.push(member);
+                    statuses.push(status);
+                }
+                None => missing.push(member),
+            }
+        }
+        match comparable_hashes(&statuses) {
             Some(hashes) if members.len() == 1 || hashes.len() > 1 => {
                 return report(context, &answering, &hashes, &missing);
             }
@@ -64,25 +61,44 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
     }
 }
 
-/// Returns each member's index and hash if all indexes are equal.
-fn hashes_at_same_index(views: &[&Value], which: &str) -> Option<Vec<Value>> {
-    let hashes: Vec<Value> = views.iter().map(|view| view[which].clone()).collect();
-    let index = hashes.first()?["index"].as_u64()?;
-    hashes.iter().all(|hash| hash["index"] == index).then_some(hashes)
+/// Returns one hash per member: range hashes that show a divergence, or else state hashes at a common index.
+fn comparable_hashes(statuses: &[ClusterStatus]) -> Option<Vec<StateHashView>> {
+    let diverged_rows = hashes_at_same_index(statuses, |status| status.rows.clone()).filter(|hashes| {
+        let is_same_slice = hashes.iter().all(|hash| hash.slice == hashes[0].slice);
+        is_same_slice && !are_equal(hashes)
+    });
+    diverged_rows
+        .or_else(|| hashes_at_same_index(statuses, |status| status.hash.clone()))
+        .or_else(|| hashes_at_same_index(statuses, |status| status.mark.clone()))
 }
 
-fn are_equal(hashes: &[Value]) -> bool {
+/// Returns each member's index and hash if all indexes are equal.
+fn hashes_at_same_index(
+    statuses: &[ClusterStatus],
+    select: impl Fn(&ClusterStatus) -> Option<StateHashView>,
+) -> Option<Vec<StateHashView>> {
+    let hashes = statuses.iter().map(select).collect::<Option<Vec<_>>>()?;
+    let index = hashes.first().filter(|hash| !hash.is_redacted())?.index;
+    hashes.iter().all(|hash| hash.index == index).then_some(hashes)
+}
+
+fn are_equal(hashes: &[StateHashView]) -> bool {
     hashes.iter().all(|hash| hash == &hashes[0])
 }
 
-fn report(context: &CliContext, members: &[&Value], hashes: &[Value], missing: &[&Value]) -> CliResult {
+fn report(
+    context: &CliContext,
+    members: &[&MemberView],
+    hashes: &[StateHashView],
+    missing: &[&MemberView],
+) -> CliResult {
     let agree = are_equal(hashes);
     let rows: Vec<Value> = members
         .iter()
         .zip(hashes)
-        .map(|(member, hash)| json!({ "id": member["id"], "api": member["api"], "index": hash["index"], "hash": hash["value"] }))
+        .map(|(member, hash)| json!({ "id": member.id, "api": member.api, "index": hash.index, "hash": hash.value }))
         .collect();
-    let left_out: Vec<&Value> = missing.iter().map(|member| &member["id"]).collect();
+    let left_out: Vec<u64> = missing.iter().map(|member| member.id).collect();
     let answer = json!({ "agree": agree, "members": rows, "missing": left_out });
     context.output.listing(&FIELDS, &answer, "members")?;
     let who = if missing.is_empty() { "all members" } else { "the members that answer" };
@@ -96,11 +112,11 @@ fn report(context: &CliContext, members: &[&Value], hashes: &[Value], missing: &
     }
 }
 
-fn single_member_error(missing: &[&Value]) -> CliError {
+fn single_member_error(missing: &[&MemberView]) -> CliError {
     CliError::TimedOut(format!("no answer from {}: there is nobody to compare with", format_members(missing)))
 }
 
-fn no_response_error(missing: &[&Value]) -> CliError {
+fn no_response_error(missing: &[&MemberView]) -> CliError {
     match missing.is_empty() {
         true => CliError::TimedOut("the members were not seen at one index; try again when there is less load".into()),
         false => CliError::TimedOut(format!(
@@ -110,7 +126,18 @@ fn no_response_error(missing: &[&Value]) -> CliError {
     }
 }
 
-fn format_members(members: &[&Value]) -> String {
-    let told = members.iter().map(|member| format!("{} at {}", member["id"], output::format_cell("", &member["api"])));
+fn format_members(members: &[&MemberView]) -> String {
+    let told = members.iter().map(|member| format!("{} at {}", member.id, member.api));
     format!("member {}", told.collect::<Vec<_>>().join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compare_redacted_hashes_finds_nothing() {
+        let status = ClusterStatus { hash: Some(StateHashView::redacted()), ..ClusterStatus::default() };
+        assert_eq!(comparable_hashes(&[status.clone(), status]), None);
+    }
 }

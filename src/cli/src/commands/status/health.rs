@@ -1,17 +1,18 @@
 //! Fetches the cluster's health. The nodes evaluate it, so the web UI shows the same messages.
 
+use raftq_api::{ClusterStatus, HealthLevel, HealthProblemView, HealthResponse};
 use raftq_client::{Call, ClientError, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::items;
 use crate::{context::CliContext, error::CliError};
 
 const PATH: &str = "/v1/health";
 
-/// Returns the leader's health report, which is the most complete, and falls back to any node.
-pub async fn fetch_health(context: &CliContext, cluster: &Value) -> Result<Value, CliError> {
-    let leader = cluster["leader"]["api"].as_str().filter(|_| !context.is_local());
+/// Returns the leader's health report, which is the most complete, and falls back to any node. The report is the
+/// JSON of a [`HealthResponse`], because `--json` also prints the fields that newer nodes add.
+pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Result<Value, CliError> {
+    let leader = cluster.leader.as_ref().map(|leader| leader.api.as_str()).filter(|_| !context.is_local());
     if let Some(leader) = leader
         && let Ok(health) =
             query_node(context, leader, context.deadline().min(Instant::now() + super::LEADER_TIMEOUT)).await
@@ -31,24 +32,24 @@ async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Re
 }
 
 /// Derives a report from the cluster status, because older nodes do not evaluate health.
-fn legacy_health(cluster: &Value) -> Value {
+fn legacy_health(cluster: &ClusterStatus) -> Value {
     let text = "Whether all is well is not known: the nodes run a version that does not say it.";
-    let known = [&cluster["problem"], &cluster["clock_problem"]].into_iter().filter_map(Value::as_str);
-    let known = known.map(|problem| json!({ "level": "warning", "code": "cluster", "text": format!("{problem}.") }));
-    let unknown = json!({ "level": "warning", "code": "unknown", "text": text });
-    let problems: Vec<Value> = std::iter::once(unknown).chain(known).collect();
-    json!({ "level": "warning", "text": text, "problems": problems })
+    let known = [&cluster.problem, &cluster.clock_problem].into_iter().flatten();
+    let known = known.map(|problem| HealthProblemView::warning("cluster", format!("{problem}.")));
+    let unknown = HealthProblemView::warning("unknown", text.to_owned());
+    let problems: Vec<HealthProblemView> = std::iter::once(unknown).chain(known).collect();
+    json!({ "level": HealthLevel::Warning, "text": text, "problems": problems })
 }
 
 /// Returns a message for each problem, most severe first.
-pub fn problem_messages(health: &Value) -> Vec<&str> {
-    items(&health["problems"]).iter().filter_map(|problem| problem["text"].as_str()).collect()
+pub fn problem_messages(health: &HealthResponse) -> Vec<&str> {
+    health.problems.iter().map(|problem| problem.text.as_str()).collect()
 }
 
 /// Returns all problem messages, or the summary if there are no problems.
-pub fn health_messages(health: &Value) -> String {
+pub fn health_messages(health: &HealthResponse) -> String {
     let texts = problem_messages(health);
-    if texts.is_empty() { health["text"].as_str().unwrap_or_default().to_owned() } else { texts.join(" ") }
+    if texts.is_empty() { health.text.clone() } else { texts.join(" ") }
 }
 
 #[cfg(test)]
@@ -57,8 +58,10 @@ mod tests {
 
     #[test]
     fn older_nodes_are_not_taken_for_well() {
-        let health = legacy_health(&json!({ "problem": null, "clock_problem": "node 2 is 9 s ahead" }));
-        assert_eq!(health["level"], "warning");
+        let cluster =
+            ClusterStatus { clock_problem: Some("node 2 is 9 s ahead".to_owned()), ..ClusterStatus::default() };
+        let health: HealthResponse = serde_json::from_value(legacy_health(&cluster)).unwrap();
+        assert_eq!(health.level, HealthLevel::Warning);
         let said =
             "Whether all is well is not known: the nodes run a version that does not say it. node 2 is 9 s ahead.";
         assert_eq!(health_messages(&health), said);

@@ -5,12 +5,14 @@ mod revoke;
 use std::{io::Read, time::Duration};
 
 use clap::Subcommand;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub use crate::commands::auth::AuthArgs;
 
-use raftq_api::{EditTokenRequest, RevokeRequest, TokenRequest, TokenView, WallMs};
+use raftq_api::{
+    DeleteTokenResponse, EditTokenRequest, LoginResponse, RevokeRequest, TokenIdResponse, TokenListResponse,
+    TokenRequest, TokenView, WallMs,
+};
 use raftq_client::{Call, Method, path_segment};
 use raftq_common::{clock::Clock, token::Secret};
 
@@ -146,11 +148,6 @@ fn time_from_now(time: Duration) -> WallMs {
     WallMs(Clock::system().wall_ms().saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
-#[derive(Deserialize)]
-struct TokenList {
-    tokens: Vec<TokenView>,
-}
-
 pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
     match args.what {
         TokenCommand::Create(args) => create(context, args).await,
@@ -165,7 +162,7 @@ pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
         TokenCommand::Delete { ids } => {
             for id in &ids {
                 let path = format!("/v1/tokens/{}", path_segment(id));
-                context.write::<Value>(Method::DELETE, &path, &json!({})).await?;
+                context.write::<DeleteTokenResponse>(Method::DELETE, &path, &json!({})).await?;
             }
             Ok(ExitKind::Ok)
         }
@@ -203,13 +200,13 @@ async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
 }
 
 async fn fetch_tokens(context: &CliContext) -> Result<Vec<TokenView>, CliError> {
-    Ok(context.read::<TokenList>("/v1/tokens", &[]).await?.tokens)
+    Ok(context.read::<TokenListResponse>("/v1/tokens", &[]).await?.tokens)
 }
 
 async fn list(context: &CliContext) -> CliResult {
     let tokens = fetch_tokens(context).await?;
     if context.output.is_json() {
-        context.output.json(&json!({ "tokens": tokens }))?;
+        context.output.json(&json!(TokenListResponse { tokens }))?;
         return Ok(ExitKind::Ok);
     }
     let now = WallMs(Clock::system().wall_ms());
@@ -272,7 +269,7 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     }
     for id in &ids {
         let path = format!("/v1/tokens/{}", path_segment(id));
-        context.write::<Value>(Method::PATCH, &path, &request).await?;
+        context.write::<TokenIdResponse>(Method::PATCH, &path, &request).await?;
     }
     Ok(ExitKind::Ok)
 }
@@ -311,9 +308,9 @@ pub async fn login(context: &CliContext, servers: &[String]) -> CliResult {
     let client = context.client.clone_with_token(secret.clone())?;
     let body = json!({ "token": secret.reveal() });
     let answer = client.call(Call::write(Method::POST, "/v1/session", &body, context.deadline())?).await?;
-    let answer: Value = answer.json()?;
+    let response: LoginResponse = answer.json()?;
     let path = token_source::save_token(servers, &secret)?;
-    let user = answer["you"]["user"].as_str().unwrap_or_default();
+    let user = response.you.as_ref().map_or("", |you| &*you.user);
     context.output.note(&format!("logged in as {user}; the token is stored in {}", path.display()));
     Ok(ExitKind::Ok)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
-use raftq_api::{RevokeRequest, ScheduleView};
+use raftq_api::{AuthResponse, RevokeRequest, ScheduleView};
 use raftq_client::path_segment;
 use serde::Deserialize;
 use serde_json::json;
@@ -33,16 +33,6 @@ pub struct RevokeArgs {
 }
 
 #[derive(Deserialize)]
-struct AuthIdentity {
-    you: Option<TokenIdentity>,
-}
-
-#[derive(Deserialize)]
-struct TokenIdentity {
-    token: String,
-}
-
-#[derive(Deserialize)]
 struct ScheduleList {
     schedules: Vec<ScheduleView>,
 }
@@ -61,7 +51,7 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     let users: BTreeSet<String> = users.chain(user).collect();
 
     // Revoke this command's own token last, because the other requests need it.
-    let own = context.read::<AuthIdentity>("/v1/auth", &[]).await?.you.map(|you| you.token);
+    let own = context.read::<AuthResponse>("/v1/auth", &[]).await?.you.map(|you| you.token.to_string());
     let (last, first): (Vec<_>, Vec<_>) = ids.iter().partition(|id| own.as_ref() == Some(*id));
     revoke_tokens(context, &first, release).await?;
     for user in &users {
