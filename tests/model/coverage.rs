@@ -122,7 +122,7 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         }
         CommandResponse::Refused(refusal @ Refusal::KeyExpired { .. }) => note("any", refusal.code()),
         CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key" => {
-            note("any", "wrong key")
+            note("any", "wrong key");
         }
         CommandResponse::Refused(refusal) => note(verb(command), refusal.code()),
         CommandResponse::Submitted(all) => all.iter().for_each(|each| {

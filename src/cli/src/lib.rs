@@ -380,7 +380,7 @@ fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
 
 async fn dispatch(context: CliContext, command: Command) -> CliResult {
     match command {
-        Command::Submit(args) => submit::run(&context, *args).await,
+        Command::Submit(args) => Box::pin(submit::run(&context, *args)).await,
         Command::Run(args) => Box::pin(submit::submit_and_follow(&context, *args)).await,
         Command::Status(args) => status::run(&context, args).await,
         Command::List(args) => list::run(&context, args).await,

@@ -158,7 +158,7 @@ impl WaitQueue {
             // A poll was canceled.
             None => {}
             Some(CompletedRequest::Claimed { tubes, numbers, since, jobs }) => {
-                self.handle_claim_response(&tubes, &numbers, since, jobs)
+                self.handle_claim_response(&tubes, &numbers, since, jobs);
             }
             Some(CompletedRequest::Polled { tubes, jobs }) => self.handle_poll_response(&tubes, jobs),
         }

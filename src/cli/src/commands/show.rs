@@ -51,7 +51,7 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     for (index, id) in args.ids.iter().flat_map(|ids| ids.iter()).enumerate() {
         match context.read::<Value>(&format!("/v1/jobs/{id}{what}"), &[]).await {
             Ok(output) if args.output => {
-                print_output(context, id, &Decoded::new(output).map_err(anyhow::Error::from)?).await?
+                print_output(context, id, &Decoded::new(output).map_err(anyhow::Error::from)?).await?;
             }
             Ok(job) => print(context, &JobJson::new(job).map_err(anyhow::Error::from)?, index > 0, &args)?,
             Err(failure) if failure.rejection().is_some() && args.ids.len() > 1 => {

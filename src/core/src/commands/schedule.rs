@@ -208,7 +208,7 @@ fn advance(step: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal>
         let outcome = fire_slot(step, &to.name, &moved, slot);
         match &outcome {
             SlotOutcome::Missed => {
-                notices::record_skipped_slot(step, &to.name, slot.at, &format!("slot {} was missed", slot.text))
+                notices::record_skipped_slot(step, &to.name, slot.at, &format!("slot {} was missed", slot.text));
             }
             SlotOutcome::Refused(refusal) => {
                 notices::record_skipped_slot(
@@ -309,7 +309,7 @@ fn record_outcome(schedule: &mut Schedule, outcome: &SlotOutcome) {
             schedule.last_job = Some(*job);
         }
         SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) | SlotOutcome::Missed | SlotOutcome::Refused(_) => {
-            schedule.skipped += 1
+            schedule.skipped += 1;
         }
     }
 }

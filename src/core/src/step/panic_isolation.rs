@@ -118,7 +118,7 @@ pub fn resume_expired_tasks(step: &mut ApplyContext) {
     let held = faults.held.len();
     faults.held.retain(|(_, until)| *until > now);
     if faults.held.len() < held {
-        store_faults(&faults, &mut step.state.changes);
+        store_faults(faults, &mut step.state.changes);
         step.wake_all();
     }
 }

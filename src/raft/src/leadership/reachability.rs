@@ -32,7 +32,7 @@ impl Reachability {
     pub fn record(&self, id: u64, topic: RpcKind, error: Option<&CallError>) {
         match error {
             Some(CallError::Timeout { .. }) if matches!(topic, RpcKind::Status | RpcKind::Output) => {
-                self.record_timeout(id)
+                self.record_timeout(id);
             }
             // Other requests can take long on a healthy member.
             Some(CallError::Timeout { .. }) => {}

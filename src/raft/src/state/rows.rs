@@ -173,7 +173,7 @@ fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(
         match own {
             RowOwnership::Independent => {}
             RowOwnership::One if jobs.len() < SCAN_JOBS_MIN => {
-                keys(kind).iter().for_each(|key| batch.delete(family, key))
+                keys(kind).iter().for_each(|key| batch.delete(family, key));
             }
             RowOwnership::One | RowOwnership::Several => delete_prefixes(family, &keys(kind), store, batch)?,
         }

@@ -364,7 +364,7 @@ impl LeaseHolder {
                 HolderInstruction::Stop(lease, signal) => self.runs.cancel(lease, signal),
                 HolderInstruction::Kill(lease) => self.runs.interrupt(lease, self.loss_grace),
                 HolderInstruction::Run(_) | HolderInstruction::Renewed(_) | HolderInstruction::Pause => {
-                    others.push(instruction)
+                    others.push(instruction);
                 }
             }
         }

@@ -88,7 +88,7 @@ TIME: 90, 90s, 5m, 6h, 2d. SIZE: 500, 500M, 2G. Repeat -e, -g, -d, --limit.
 /// `raftq run`: submits a job and follows it, as if the command ran locally.
 pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliResult {
     let is_one = args.file.is_none() && args.commands.is_none();
-    run(context, SubmitArgs { follow: is_one, wait: true, ..args }).await
+    Box::pin(run(context, SubmitArgs { follow: is_one, wait: true, ..args })).await
 }
 
 pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {

@@ -42,7 +42,7 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
     });
     step.run_background_task(BackgroundTask::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
     step.run_background_task(BackgroundTask::EndRests, |step| {
-        start_failure::expire_cooldowns(step, limits::TICK_CHUNK)
+        start_failure::expire_cooldowns(step, limits::TICK_CHUNK);
     });
     step.run_background_task(BackgroundTask::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
     chunk -= step
@@ -51,7 +51,7 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
     if !hold_wall {
         chunk -= queue_due_jobs(step, chunk);
         step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| {
-            autoarchive::apply_retention_policy(step, chunk)
+            autoarchive::apply_retention_policy(step, chunk);
         });
     }
     step.run_background_task(BackgroundTask::SubmitKeptJobs, deferred_children::submit_next);
@@ -88,7 +88,7 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
     while ready < chunk {
         let Some(id) = next_to_run(step) else { break };
         step.run_background_task(BackgroundTask::Job(id), |step| {
-            step.change(AuthorizedJob::system(id), |job, _| job.hold = Hold::None)
+            step.change(AuthorizedJob::system(id), |job, _| job.hold = Hold::None);
         });
         ready += 1;
     }

@@ -152,7 +152,7 @@ fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, f
         }
         RetryAction::Lost => attempt::record_loss(job, writer),
         RetryAction::Retry | RetryAction::RetryStart | RetryAction::Never | RetryAction::Release => {
-            attempt::give_up(job, writer)
+            attempt::give_up(job, writer);
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
     }
     learned.add(report);
     let has_changed = before != (learned.ram_mb(), learned.time_s());
-    state.changes.put(RowKey::Learned(group.clone()), learned_row(&learned));
+    state.changes.put(RowKey::Learned(group.clone()), learned_row(learned));
     if has_changed {
         step.wake_group(&group);
         unschedulable::request_recheck(step);

@@ -221,7 +221,7 @@ impl RandomClient {
                 }
             }
             CommandResponse::Refused(Refusal::Drained { .. }) => {
-                told.record_drain_call(span, DrainOperation::Submit { accepted: false })
+                told.record_drain_call(span, DrainOperation::Submit { accepted: false });
             }
             other => told.faults.push(format!("a submission was answered with {other:?}")),
         }

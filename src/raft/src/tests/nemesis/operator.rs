@@ -101,7 +101,7 @@ impl NemesisCluster {
                 outcome = self.at_leader(async |leader| leader.add_member(None, &new).await.map(drop)).await;
             }
             NemesisAction::Promote(_) => {
-                outcome = self.at_leader(async |leader| leader.promote_learner(id, soon()).await).await
+                outcome = self.at_leader(async |leader| leader.promote_learner(id, soon()).await).await;
             }
             NemesisAction::Remove(_) => {
                 self.correct_clocks();
@@ -124,7 +124,7 @@ impl NemesisCluster {
                     self.at_leader(async |leader| leader.transfer_leadership(Some(id), soon()).await.map(drop)).await;
             }
             NemesisAction::Snapshot(_) => {
-                outcome = self.node(id).expect("it runs").snapshot_now(soon()).await.map(drop)
+                outcome = self.node(id).expect("it runs").snapshot_now(soon()).await.map(drop);
             }
             NemesisAction::Backup(_) => self.back_up(id).await,
             NemesisAction::Restore(n) => self.rehearse_restore(id, n).await?,

@@ -130,7 +130,7 @@ async fn serve_connection(
         Ok(Ok(_)) if port.mode() == PortTlsMode::Require => Box::pin(tls_required::reject_plaintext(stream)).await,
         Ok(Ok(DetectedProtocol::FastPath)) => serve_fast_path(stream.into(), visitor, middleware, ending).await,
         Ok(Ok(DetectedProtocol::Http2)) => {
-            Box::pin(serve_http2(stream.into(), visitor, middleware, ending.shutdown)).await
+            Box::pin(serve_http2(stream.into(), visitor, middleware, ending.shutdown)).await;
         }
         Ok(Ok(DetectedProtocol::Other)) => {
             let stream = RewindStream::new(stream.into(), Vec::new());

@@ -121,7 +121,7 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     match (explained, &status.voter_change) {
         (Some(why), _) => problems.push(HealthProblemView::critical("cluster", to_sentence(&why))),
         (None, Some(change)) => {
-            problems.push(HealthProblemView::warning("members_change", to_sentence(&change.to_string())))
+            problems.push(HealthProblemView::warning("members_change", to_sentence(&change.to_string())));
         }
         (None, None) => {}
     }
