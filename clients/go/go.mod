@@ -1,0 +1,3 @@
+module raftq.invalid/raftq
+
+go 1.22

@@ -1,0 +1,196 @@
+package raftq
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+)
+
+const (
+	// longPollDuration also bounds how long a frozen node can delay a claim or a result.
+	longPollDuration = 10 * time.Second
+	logPageSize      = 1000
+)
+
+// A Status is the state of a job.
+type Status string
+
+// The statuses of a job.
+const (
+	StatusQueued    Status = "queued"    // Waits for a worker.
+	StatusDelayed   Status = "delayed"   // Waits for its start time or a retry.
+	StatusBlocked   Status = "blocked"   // Waits for other jobs.
+	StatusReserved  Status = "reserved"  // Is claimed, but not started.
+	StatusRunning   Status = "running"   // Runs on a worker.
+	StatusCanceling Status = "canceling" // Runs, but was told to stop.
+	StatusBuried    Status = "buried"    // Has failed or is on hold, and waits for [Client.Retry].
+	StatusSuccess   Status = "success"   // Has succeeded.
+	StatusError     Status = "error"     // Has finished with a failure.
+	StatusCanceled  Status = "canceled"  // Was canceled.
+)
+
+// A Job is a handle for a submitted job with the result type R.
+type Job[R any] struct {
+	ID int64
+	// Existed means that the submission matched an earlier job with the same [Unique] key.
+	Existed bool
+
+	client *Client
+}
+
+// JobInfo is a snapshot of a job.
+type JobInfo struct {
+	ID       int64
+	Kind     string
+	Queue    string
+	Name     string
+	Status   Status
+	Attempts int
+	Meta     map[string]any
+	Args     json.RawMessage
+	Progress json.RawMessage
+	Result   json.RawMessage
+	// FailReason and Error describe the latest failure.
+	FailReason string
+	Error      string
+	// A time is zero if the event has not happened.
+	SubmittedAt, StartedAt, FinishedAt time.Time
+}
+
+// A LogLine is a line that a handler wrote with [RawTask.Logf].
+type LogLine struct {
+	Time time.Time
+	Text string
+}
+
+// Wait blocks until the job succeeds and returns the result. If the job is buried, fails or is canceled, the error is a
+// [*JobError]. Only ctx limits the wait, which continues through failovers and outages.
+func (j *Job[R]) Wait(ctx context.Context) (R, error) {
+	var result R
+	info, err := j.client.Wait(ctx, j.ID)
+	if err != nil {
+		return result, err
+	}
+	if err := decodeJSON(info.Result, &result); err != nil {
+		return result, fmt.Errorf("raftq: cannot decode the result of job %d as %T: %w", j.ID, result, err)
+	}
+	return result, nil
+}
+
+// Info returns the job's current state.
+func (j *Job[R]) Info(ctx context.Context) (*JobInfo, error) { return j.client.JobInfo(ctx, j.ID) }
+
+// Cancel cancels the job. See [Client.Cancel].
+func (j *Job[R]) Cancel(ctx context.Context) error { return j.client.Cancel(ctx, j.ID) }
+
+// Wait is the untyped form of [Job.Wait]. A [*JobError] comes with the job's final state.
+func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
+	var version int64
+	for {
+		path := fmt.Sprintf("/v1/jobs/%d/wait?since=%d&timeout_ms=%d", id, version, longPollDuration.Milliseconds())
+		var response struct {
+			Job *jobRecord `json:"job"`
+		}
+		poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true}
+		if err := c.transport.do(ctx, poll, &response); err != nil {
+			if ctx.Err() != nil {
+				return nil, fmt.Errorf("raftq: cannot wait any longer for job %d: %w", id, ctx.Err())
+			}
+			return nil, err
+		}
+		if response.Job == nil {
+			continue
+		}
+		version = response.Job.Version
+		switch info := response.Job.toInfo(); info.Status {
+		case StatusSuccess:
+			return info, nil
+		case StatusBuried, StatusError, StatusCanceled:
+			return info, &JobError{JobID: id, Status: info.Status, Reason: info.FailReason, Message: info.Error}
+		}
+	}
+}
+
+// JobInfo returns the current state of a job.
+func (c *Client) JobInfo(ctx context.Context, id int64) (*JobInfo, error) {
+	var record jobRecord
+	if err := c.Do(ctx, http.MethodGet, fmt.Sprintf("/v1/jobs/%d", id), nil, &record); err != nil {
+		return nil, err
+	}
+	return record.toInfo(), nil
+}
+
+// JobLog returns the stored log lines of a job, oldest first.
+func (c *Client) JobLog(ctx context.Context, id int64) ([]LogLine, error) {
+	var lines []LogLine
+	var after int64
+	for {
+		var page struct {
+			Log []struct {
+				Serial, At int64
+				Text       string
+			}
+			LatestSerial int64 `json:"log_serial"`
+		}
+		path := fmt.Sprintf("/v1/jobs/%d/log?after=%d&limit=%d", id, after, logPageSize)
+		if err := c.Do(ctx, http.MethodGet, path, nil, &page); err != nil {
+			return nil, err
+		}
+		for _, line := range page.Log {
+			lines = append(lines, LogLine{Time: fromTimestamp(line.At), Text: line.Text})
+			after = line.Serial
+		}
+		if len(page.Log) == 0 || after >= page.LatestSerial {
+			return lines, nil
+		}
+	}
+}
+
+// Cancel cancels a job. If the job is running, the handler's context ends at the next lease renewal.
+func (c *Client) Cancel(ctx context.Context, id int64) error {
+	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/cancel", id), map[string]bool{"kill": true}, nil)
+}
+
+// Retry requeues a buried, failed or canceled job with all of its retries, or starts a delayed job now.
+func (c *Client) Retry(ctx context.Context, id int64) error {
+	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/kick", id), nil)
+}
+
+// A jobRecord is a job in the format of the HTTP API.
+type jobRecord struct {
+	ID, Version       int64
+	Kind, Queue, Name string
+	Status            Status
+	Attempts          int
+	Meta              map[string]any
+	Progress          json.RawMessage
+	FailReason        string `json:"fail_reason"`
+	ReceivedAt        int64  `json:"received_at"`
+	StartedAt         int64  `json:"started_at"`
+	EndedAt           int64  `json:"ended_at"`
+	Ops               []struct {
+		Status       Status
+		Args, Result json.RawMessage
+		History      []struct{ Error string }
+	}
+}
+
+func (r *jobRecord) toInfo() *JobInfo {
+	info := &JobInfo{
+		ID: r.ID, Kind: r.Kind, Queue: r.Queue, Name: r.Name, Status: r.Status, Attempts: r.Attempts, Meta: r.Meta,
+		Progress: r.Progress, FailReason: r.FailReason,
+		SubmittedAt: fromTimestamp(r.ReceivedAt), StartedAt: fromTimestamp(r.StartedAt), FinishedAt: fromTimestamp(r.EndedAt),
+	}
+	if len(r.Ops) > 0 {
+		info.Args, info.Result = r.Ops[0].Args, r.Ops[len(r.Ops)-1].Result
+	}
+	for _, op := range r.Ops {
+		if op.Status != StatusSuccess && len(op.History) > 0 {
+			info.Error = op.History[len(op.History)-1].Error
+			break
+		}
+	}
+	return info
+}

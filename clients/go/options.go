@@ -1,0 +1,106 @@
+package raftq
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// An Option sets a property of a job. The options of a submission are applied after the defaults of the [Kind].
+type Option func(*Spec)
+
+// Queue selects the queue, which is "default" otherwise.
+func Queue(name string) Option { return func(s *Spec) { s.Queue = name } }
+
+// Name sets the name that job lists show.
+func Name(name string) Option { return func(s *Spec) { s.Name = name } }
+
+// Group adds the job to a group, for bulk operations and [AfterGroup].
+func Group(name string) Option { return func(s *Spec) { s.Groups = append(s.Groups, name) } }
+
+// Priority sets the priority. A lower number runs first, and the default is 0.
+func Priority(priority int64) Option { return func(s *Spec) { s.Priority = priority } }
+
+// Delay postpones the job. Delay replaces an earlier [RunAt].
+func Delay(delay time.Duration) Option {
+	return func(s *Spec) { s.Delay, s.RunAt = delay, time.Time{} }
+}
+
+// RunAt postpones the job until the given time. RunAt replaces an earlier [Delay].
+func RunAt(at time.Time) Option { return func(s *Spec) { s.Delay, s.RunAt = 0, at } }
+
+// Retries sets how often a failed job is retried. The default is 0.
+func Retries(count int) Option { return func(s *Spec) { s.Retries = count } }
+
+// Backoff sets the delay before the first retry, which doubles up to limit. The defaults are 30 seconds and 30 minutes.
+func Backoff(base, limit time.Duration) Option {
+	return func(s *Spec) { s.BackoffBase, s.BackoffMax = base, limit }
+}
+
+// Lease sets how long a worker can be unresponsive before raftq requeues the job. The default is one minute. The lease
+// doesn't limit the run time, because the worker renews the lease.
+func Lease(duration time.Duration) Option { return func(s *Spec) { s.Lease = duration } }
+
+// AtMostOnce buries the job if its worker is lost, instead of running the job again. [Retries] still apply to failures.
+func AtMostOnce() Option { return func(s *Spec) { s.AtMostOnce = true } }
+
+// Unique allows only one unfinished job with this key. A duplicate submission returns the existing job.
+func Unique(key string) Option { return func(s *Spec) { s.Unique = key } }
+
+// Limit adds the job to a limit group, in which at most this many jobs run concurrently across all workers.
+func Limit(group string, concurrency int) Option {
+	return func(s *Spec) { s.Limits = append(s.Limits, fmt.Sprintf("%s:%d", group, concurrency)) }
+}
+
+// After makes the job wait until another job has one of the statuses, or has succeeded if no status is given. In a [Batch],
+// the ID -1 refers to the previous job.
+func After(jobID int64, statuses ...Status) Option {
+	return dependOn(Dependency{Job: jobID, Statuses: orSuccess(statuses)})
+}
+
+// AfterLabel is like [After], for the job of the same [Batch] that has this [Label].
+func AfterLabel(label string, statuses ...Status) Option {
+	return dependOn(Dependency{Label: label, Statuses: orSuccess(statuses)})
+}
+
+// AfterGroup makes the job wait until the earlier jobs of a [Group] have finished.
+func AfterGroup(group string, statuses ...Status) Option {
+	return dependOn(Dependency{Group: group, Statuses: slices.Clone(statuses)})
+}
+
+// Label names the job within its [Batch], for [AfterLabel].
+func Label(label string) Option { return func(s *Spec) { s.Label = label } }
+
+// Meta attaches application data, which the handler finds in [RawTask.Meta].
+func Meta(key string, value any) Option {
+	return func(s *Spec) { s.Meta = withEntry(s.Meta, key, value) }
+}
+
+// Field sets a field of the HTTP API's job spec that has no option of its own, such as "comment" or "needs".
+func Field(name string, value any) Option {
+	return func(s *Spec) { s.Fields = withEntry(s.Fields, name, value) }
+}
+
+// IdempotencyKey replaces the generated key, so that the application can repeat a submission after [ErrOutcomeUnknown] or
+// a restart. Within 15 minutes, the same key and job return the original result, and a different job fails with
+// [ErrConflict].
+func IdempotencyKey(key string) Option { return func(s *Spec) { s.IdempotencyKey = key } }
+
+func dependOn(dependency Dependency) Option {
+	return func(s *Spec) { s.Dependencies = append(s.Dependencies, dependency) }
+}
+
+func orSuccess(statuses []Status) []Status {
+	if len(statuses) == 0 {
+		return []Status{StatusSuccess}
+	}
+	return slices.Clone(statuses)
+}
+
+func withEntry(entries map[string]any, key string, value any) map[string]any {
+	if entries == nil {
+		entries = map[string]any{}
+	}
+	entries[key] = value
+	return entries
+}

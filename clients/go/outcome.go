@@ -1,0 +1,127 @@
+package raftq
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+)
+
+// The causes with which a handler's context ends. Use [context.Cause] to tell them apart.
+var (
+	// ErrJobCanceled means that a user canceled the job.
+	ErrJobCanceled = errors.New("raftq: the job was canceled")
+	// ErrLeaseLost means that another worker might already run the job. The handler's outcome is discarded.
+	ErrLeaseLost = errors.New("raftq: the job's lease was lost")
+	// ErrWorkerStopped means that the grace period of a shutdown has expired. If the handler then returns an error, the
+	// job is requeued without using a retry.
+	ErrWorkerStopped = errors.New("raftq: the worker is stopping")
+)
+
+// A PermanentError fails a job without using its remaining retries. See [Permanent].
+type PermanentError struct{ Err error }
+
+// A SnoozeError postpones a job. See [Snooze].
+type SnoozeError struct{ Delay time.Duration }
+
+// A PanicError is the error that middleware receives after a handler panics.
+type PanicError struct {
+	Value any
+	Stack []byte
+}
+
+// Permanent marks an error that a retry can't fix. Permanent returns nil if err is nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &PermanentError{Err: err}
+}
+
+// Snooze returns an error that makes the job run again after the delay, without using a retry.
+func Snooze(delay time.Duration) error { return &SnoozeError{Delay: delay} }
+
+func (e *PermanentError) Error() string { return e.Err.Error() }
+func (e *PermanentError) Unwrap() error { return e.Err }
+func (e *SnoozeError) Error() string    { return fmt.Sprintf("raftq: the job is snoozed for %s", e.Delay) }
+func (e *PanicError) Error() string     { return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack) }
+
+// A leaseCall is one item of POST /v1/leases.
+type leaseCall struct {
+	Job    int64  `json:"job"`
+	Lease  int64  `json:"lease"`
+	Action string `json:"do"`
+
+	taskUpdates
+	LogSequence int64 `json:"log_seq,omitempty"`
+
+	Outcome    string          `json:"outcome,omitempty"`
+	Result     json.RawMessage `json:"result,omitempty"`
+	FailReason string          `json:"fail_reason,omitempty"`
+	Error      string          `json:"error,omitempty"`
+	Retryable  *bool           `json:"retryable,omitempty"`
+	DelayMs    int64           `json:"delay_ms,omitempty"`
+}
+
+// runHandler sends exactly one outcome, whatever the application's code does. That code includes middleware, and the
+// MarshalJSON and Error methods of the returned values.
+func runHandler(ctx context.Context, handler HandlerFunc, task *RawTask, outcomes chan<- leaseCall) {
+	outcome := failureCall("panic", errors.New("the handler called runtime.Goexit"))
+	defer func() {
+		if value := recover(); value != nil {
+			outcome = failureCall("panic", &PanicError{Value: value, Stack: debug.Stack()})
+		}
+		outcomes <- outcome
+	}()
+	result, err := handler(ctx, task)
+	outcome = outcomeCall(ctx, result, err)
+}
+
+// recoverPanics is the innermost middleware, so that the application's middleware sees a panic as an error.
+func recoverPanics(next HandlerFunc) HandlerFunc {
+	return func(ctx context.Context, task *RawTask) (result any, err error) {
+		defer func() {
+			if value := recover(); value != nil {
+				err = &PanicError{Value: value, Stack: debug.Stack()}
+			}
+		}()
+		return next(ctx, task)
+	}
+}
+
+func outcomeCall(ctx context.Context, result any, err error) leaseCall {
+	var snooze *SnoozeError
+	var permanent *PermanentError
+	var panicked *PanicError
+	switch {
+	case err == nil:
+		encoded, err := encodeJSON(result)
+		if err != nil {
+			return permanentFailureCall(fmt.Errorf("cannot encode the result: %w", err))
+		}
+		return leaseCall{Action: "finish", Outcome: "success", Result: encoded}
+	case errors.As(err, &permanent) && !errors.Is(err, ctx.Err()):
+		return permanentFailureCall(err)
+	case errors.As(err, &snooze):
+		return leaseCall{Action: "release", DelayMs: toMillis(max(snooze.Delay, 0))}
+	case errors.As(err, &panicked):
+		return failureCall("panic", err)
+	case ctx.Err() != nil:
+		// Many libraries don't wrap the context's error, so any error after the signal counts as an interruption.
+		return leaseCall{Action: "release"}
+	default:
+		return failureCall("error", err)
+	}
+}
+
+func failureCall(reason string, err error) leaseCall {
+	return leaseCall{Action: "finish", Outcome: "failure", FailReason: reason, Error: truncateText(err.Error())}
+}
+
+func permanentFailureCall(err error) leaseCall {
+	call := failureCall("error", err)
+	call.Retryable = new(bool)
+	return call
+}

@@ -1,0 +1,95 @@
+package raftq
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	minForwardPeriod = 2 * time.Second
+	maxForwardPeriod = 5 * time.Minute
+)
+
+// A route tells a try where to go.
+type route struct {
+	address string
+	// forward asks a follower to forward the request instead of redirecting.
+	forward bool
+}
+
+// A router tracks the node that most likely leads. All calls share the router, so only one call pays for a failover.
+type router struct {
+	configured []string
+
+	mu      sync.Mutex
+	current string
+	// cursor is the index of the configured node that was used last.
+	cursor int
+	// referrer is the node that named the current node as the leader, if any.
+	referrer      string
+	forwardUntil  time.Time
+	forwardPeriod time.Duration
+}
+
+func newRouter(addresses []string) *router {
+	return &router{configured: addresses, current: addresses[0]}
+}
+
+func (r *router) pick() route {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return route{address: r.current, forward: time.Now().Before(r.forwardUntil)}
+}
+
+func (r *router) redirected(from route, leader string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current, r.referrer = leader, from.address
+	if index := slices.Index(r.configured, leader); index >= 0 {
+		r.cursor = index
+	}
+}
+
+// succeeded records that the leader is directly reachable.
+func (r *router) succeeded(used route) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if used.address == r.current && r.referrer != "" {
+		r.referrer, r.forwardPeriod = "", 0
+	}
+}
+
+// failed moves to the next node, unless a concurrent call has already moved.
+func (r *router) failed(used route) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if used.address == r.current {
+		r.advance()
+	}
+}
+
+// unreachable is like failed, but falls back to forwarding if the node was named as the leader. That leader has either
+// crashed or is hidden behind a load balancer, so the forwarding period starts short and grows.
+func (r *router) unreachable(used route) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if used.address != r.current {
+		return
+	}
+	if r.referrer == "" {
+		r.advance()
+		return
+	}
+	r.forwardPeriod = min(max(2*r.forwardPeriod, minForwardPeriod), maxForwardPeriod)
+	r.forwardUntil = time.Now().Add(r.forwardPeriod)
+	r.current, r.referrer = r.referrer, ""
+}
+
+func (r *router) advance() {
+	if index := slices.Index(r.configured, r.current); index >= 0 && r.configured[r.cursor] != r.current {
+		r.cursor = index
+	}
+	r.cursor = (r.cursor + 1) % len(r.configured)
+	r.current, r.referrer = r.configured[r.cursor], ""
+}

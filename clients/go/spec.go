@@ -1,0 +1,126 @@
+package raftq
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// A Spec describes a job to submit. [Kind.Spec] builds a Spec from a typed payload and options, which also document the
+// fields. A zero field selects the server's default.
+type Spec struct {
+	Kind string
+	// Args is the payload, which is encoded with encoding/json.
+	Args any
+
+	Queue        string
+	Name         string
+	Groups       []string
+	Priority     int64
+	Delay        time.Duration
+	RunAt        time.Time
+	Retries      int
+	BackoffBase  time.Duration
+	BackoffMax   time.Duration
+	Lease        time.Duration
+	AtMostOnce   bool
+	Unique       string
+	Limits       []string
+	Dependencies []Dependency
+	Label        string
+	Meta         map[string]any
+	// Fields holds additional fields of the HTTP API's job spec, which override the typed fields.
+	Fields map[string]any
+
+	IdempotencyKey string
+}
+
+// A Dependency makes a job wait for other jobs. Set one of Job, Label and Group.
+type Dependency struct {
+	// Job is a job ID. In a [Batch], -1 is the previous job, -2 is the job before that, and so on.
+	Job int64
+	// Label names a job of the same [Batch].
+	Label string
+	// Group selects the unfinished jobs of a group that were submitted earlier.
+	Group string
+	// Statuses lists the accepted outcomes. An empty list accepts [StatusSuccess] and [StatusError].
+	Statuses []Status
+}
+
+// MarshalJSON encodes the dependency for the HTTP API.
+func (d Dependency) MarshalJSON() ([]byte, error) {
+	var target any = d.Job
+	if d.Label != "" {
+		target = "@" + d.Label
+	} else if d.Group != "" {
+		target = "group:" + d.Group
+	}
+	return encodeJSON([]any{target, append([]Status{}, d.Statuses...)})
+}
+
+// MarshalJSON encodes the spec for the HTTP API.
+func (s Spec) MarshalJSON() ([]byte, error) {
+	fields := map[string]any{"kind": s.Kind, "args": s.Args}
+	setNonzero(fields, "queue", s.Queue)
+	setNonzero(fields, "name", s.Name)
+	setNonzero(fields, "priority", s.Priority)
+	setNonzero(fields, "delay_ms", toMillis(max(s.Delay, 0)))
+	setNonzero(fields, "retries", s.Retries)
+	setNonzero(fields, "lease_ms", toMillis(s.Lease))
+	setNonzero(fields, "unique", s.Unique)
+	setNonzero(fields, "as", s.Label)
+	setNonempty(fields, "groups", s.Groups)
+	setNonempty(fields, "limits", s.Limits)
+	setNonempty(fields, "depends", s.Dependencies)
+	if !s.RunAt.IsZero() {
+		fields["run_at_ms"] = s.RunAt.UnixMilli()
+	}
+	if s.BackoffBase != 0 || s.BackoffMax != 0 {
+		backoff := map[string]any{"base_ms": toMillis(s.BackoffBase)}
+		setNonzero(backoff, "cap_ms", toMillis(s.BackoffMax))
+		fields["backoff"] = backoff
+	}
+	if s.AtMostOnce {
+		fields["rerun_on_loss"] = false
+	}
+	if len(s.Meta) > 0 {
+		fields["meta"] = s.Meta
+	}
+	maps.Copy(fields, s.Fields)
+	return encodeJSON(fields)
+}
+
+// isMergeable reports whether the spec means the same regardless of its neighbors in a request.
+func (s Spec) isMergeable() bool {
+	for _, field := range []string{"as", "depends", "ops"} {
+		if _, found := s.Fields[field]; found {
+			return false
+		}
+	}
+	return s.Label == "" && !slices.ContainsFunc(s.Dependencies, func(d Dependency) bool {
+		return d.Job <= 0 || d.Label != "" || d.Group != ""
+	})
+}
+
+// clone lets middleware change a spec without changing the caller's maps and slices.
+func (s Spec) clone() Spec {
+	s.Groups, s.Limits, s.Dependencies = slices.Clone(s.Groups), slices.Clone(s.Limits), slices.Clone(s.Dependencies)
+	s.Fields = maps.Clone(s.Fields)
+	meta := make(map[string]any, len(s.Meta))
+	maps.Copy(meta, s.Meta)
+	s.Meta = meta
+	return s
+}
+
+func setNonzero[T comparable](fields map[string]any, name string, value T) {
+	var zero T
+	if value != zero {
+		fields[name] = value
+	}
+}
+
+func setNonempty[T any](fields map[string]any, name string, values []T) {
+	if len(values) > 0 {
+		fields[name] = values
+	}
+}

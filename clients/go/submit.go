@@ -1,0 +1,167 @@
+package raftq
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// A Batch is a list of jobs that are submitted in one request.
+type Batch struct {
+	Jobs []Spec
+	// Atomic accepts either all of the jobs or none.
+	Atomic bool
+	// Once skips a job if a job with the same [Unique] key has succeeded. Every job needs a unique key.
+	Once bool
+	// IdempotencyKey replaces the generated key. See the option [IdempotencyKey].
+	IdempotencyKey string
+}
+
+// A SubmitResult is the outcome of submitting one job.
+type SubmitResult struct {
+	ID int64
+	// Existed means that ID belongs to an earlier job with the same [Unique] key.
+	Existed bool
+	// Differs lists the fields in which that earlier job differs from the submitted job.
+	Differs []string
+	// Err is the reason why this job of a batch was rejected.
+	Err error
+}
+
+// A SubmitFunc submits a batch and returns one result for each job.
+type SubmitFunc func(ctx context.Context, batch *Batch) ([]SubmitResult, error)
+
+// A SubmitMiddleware wraps every submission, and runs in the caller's goroutine before any merging. A single job appears
+// as a batch of one. The middleware can change the batch, in which every [Spec.Meta] is a non-nil copy.
+type SubmitMiddleware func(next SubmitFunc) SubmitFunc
+
+// Submit creates one job. Prefer [Kind.Submit], which checks the payload type.
+//
+// Concurrent calls are merged into one request, and each caller still gets its own result. If ctx ends after the request
+// was sent, the error matches both [ErrOutcomeUnknown] and the context's error.
+func (c *Client) Submit(ctx context.Context, spec Spec) (SubmitResult, error) {
+	batch := Batch{IdempotencyKey: spec.IdempotencyKey}
+	spec.IdempotencyKey = ""
+	batch.Jobs = []Spec{spec}
+	results, err := c.runMiddleware(ctx, batch, c.sendMerged)
+	if err != nil {
+		return SubmitResult{}, err
+	}
+	if len(results) != 1 {
+		return SubmitResult{}, newError(ErrOutcomeUnknown, "cannot identify the job: middleware returned %d results", len(results))
+	}
+	return results[0], results[0].Err
+}
+
+// SubmitBatch creates up to 10,000 jobs in one request, and returns their results in order. Check each [SubmitResult.Err],
+// because jobs are accepted or rejected independently. If an atomic batch is rejected, the error is that of the job at fault.
+func (c *Client) SubmitBatch(ctx context.Context, batch Batch) ([]SubmitResult, error) {
+	return c.runMiddleware(ctx, batch, c.sendBatch)
+}
+
+func (c *Client) runMiddleware(ctx context.Context, batch Batch, send SubmitFunc) ([]SubmitResult, error) {
+	batch.Jobs = slices.Clone(batch.Jobs)
+	for index, spec := range batch.Jobs {
+		batch.Jobs[index] = spec.clone()
+	}
+	for index := len(c.middleware) - 1; index >= 0; index-- {
+		send = c.middleware[index](send)
+	}
+	return send(ctx, &batch)
+}
+
+func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
+	if len(batch.Jobs) != 1 || batch.Atomic || batch.Once || batch.IdempotencyKey != "" || !batch.Jobs[0].isMergeable() {
+		return c.sendBatch(ctx, batch)
+	}
+	body, err := encodeSpec(batch.Jobs[0])
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
+	defer cancel()
+	result, err := c.submits.do(ctx, newBatchItem(body))
+	if err != nil {
+		return nil, err
+	}
+	return []SubmitResult{result.toSubmitResult()}, nil
+}
+
+func prepareMergedSubmission(items []*batchItem) (request, func(*batchResponse)) {
+	body := append(appendArray([]byte(`{"jobs":`), items), '}')
+	return request{method: http.MethodPost, path: "/v1/jobs", body: body}, nil
+}
+
+func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
+	if len(batch.Jobs) == 0 {
+		return nil, nil
+	}
+	body, err := encodeBatch(batch)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
+	defer cancel()
+	call := c.transport.newCall(request{method: http.MethodPost, path: "/v1/jobs", body: body, key: batch.IdempotencyKey})
+	defer call.close()
+	response, err := call.runBatch(ctx, len(batch.Jobs))
+	if err != nil {
+		return nil, err
+	}
+	results := make([]SubmitResult, len(response.Results))
+	for index, result := range response.Results {
+		results[index] = result.toSubmitResult()
+	}
+	if batch.Atomic {
+		return results, atomicFailure(results)
+	}
+	return results, nil
+}
+
+func encodeBatch(batch *Batch) ([]byte, error) {
+	key := batch.IdempotencyKey
+	if key != strings.TrimSpace(key) || strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		return nil, newError(ErrInvalid, "cannot use the idempotency key %q: remove control characters and outer spaces", key)
+	}
+	jobs := make([]json.RawMessage, len(batch.Jobs))
+	for index, spec := range batch.Jobs {
+		var err error
+		if jobs[index], err = encodeSpec(spec); err != nil {
+			return nil, err
+		}
+	}
+	fields := map[string]any{"jobs": jobs}
+	setNonzero(fields, "atomic", batch.Atomic)
+	setNonzero(fields, "once", batch.Once)
+	return encodeJSON(fields)
+}
+
+func encodeSpec(spec Spec) ([]byte, error) {
+	if spec.IdempotencyKey != "" {
+		return nil, newError(ErrInvalid, "cannot use an idempotency key for part of a request; set Batch.IdempotencyKey or use Unique")
+	}
+	body, err := spec.MarshalJSON()
+	if err != nil {
+		return nil, newError(ErrInvalid, "cannot encode a job of kind %q: %w", spec.Kind, err)
+	}
+	return body, nil
+}
+
+// atomicFailure prefers the job at fault to the valid jobs, which all fail with ErrAborted.
+func atomicFailure(results []SubmitResult) error {
+	for _, result := range results {
+		if result.Err != nil && !hasCode(result.Err, ErrAborted) {
+			return result.Err
+		}
+	}
+	return results[0].Err
+}
+
+func (r itemResult) toSubmitResult() SubmitResult {
+	if r.Error != nil {
+		return SubmitResult{Err: r.Error}
+	}
+	return SubmitResult{ID: r.ID, Existed: r.Existed, Differs: r.Differs}
+}

@@ -1,0 +1,137 @@
+package raftq
+
+import (
+	"encoding/json"
+	"fmt"
+	"sync"
+)
+
+const (
+	maxProgressBytes   = 4 << 10
+	maxCheckpointBytes = 256 << 10
+	// The server also drops the oldest lines of a long log, so buffering more lines would only use memory.
+	maxBufferedLogLines = 10000
+	maxLogLinesPerTouch = 250
+)
+
+// A Task is one attempt to run a job with the payload type A.
+type Task[A any] struct {
+	*RawTask
+	Args A
+}
+
+// A RawTask is the part of a [Task] that doesn't depend on the payload type. The methods never block and are safe for
+// concurrent use. Their updates reach the cluster within about a second, and before the job's outcome.
+type RawTask struct {
+	JobID int64
+	Kind  string
+	Queue string
+	// Attempt is 1 for the first run of a job.
+	Attempt int
+	// Lease increases with every claim, so an external system can use the number as a fencing token.
+	Lease int64
+	// Meta holds the job's metadata, with numbers as [json.Number].
+	Meta    map[string]any
+	RawArgs json.RawMessage
+
+	checkpoint json.RawMessage
+	// updated wakes the goroutine that holds the lease.
+	updated chan struct{}
+
+	mu      sync.Mutex
+	pending taskUpdates
+}
+
+// taskUpdates holds the optional fields of a touch.
+type taskUpdates struct {
+	Progress   json.RawMessage `json:"progress,omitempty"`
+	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+	Log        []logEntry      `json:"log,omitempty"`
+}
+
+type logEntry struct {
+	Text string `json:"text"`
+}
+
+// SetProgress publishes a value of up to 4 KiB of JSON, which appears in [JobInfo.Progress] and the web UI.
+func (t *RawTask) SetProgress(value any) error {
+	progress, err := encodeUpdate("progress", value, maxProgressBytes)
+	if err == nil {
+		t.update(func(u *taskUpdates) { u.Progress = progress })
+	}
+	return err
+}
+
+// SaveCheckpoint stores a value of up to 256 KiB of JSON for the job's next attempt. A crash can lose the latest checkpoint.
+func (t *RawTask) SaveCheckpoint(value any) error {
+	checkpoint, err := encodeUpdate("checkpoint", value, maxCheckpointBytes)
+	if err == nil {
+		t.update(func(u *taskUpdates) { u.Checkpoint = checkpoint })
+	}
+	return err
+}
+
+// LoadCheckpoint decodes the checkpoint of an earlier attempt into target. Without a checkpoint, target is unchanged.
+func (t *RawTask) LoadCheckpoint(target any) error {
+	if string(t.checkpoint) == "null" {
+		return nil
+	}
+	if err := decodeJSON(t.checkpoint, target); err != nil {
+		return newError(ErrInvalid, "cannot decode the checkpoint as %T: %w", target, err)
+	}
+	return nil
+}
+
+// Logf appends a line to the job's log, truncated to 4,096 bytes.
+func (t *RawTask) Logf(format string, args ...any) {
+	entry := logEntry{Text: truncateText(fmt.Sprintf(format, args...))}
+	t.update(func(u *taskUpdates) {
+		if len(u.Log) == maxBufferedLogLines {
+			u.Log = u.Log[1:]
+		}
+		u.Log = append(u.Log, entry)
+	})
+}
+
+func (t *RawTask) update(change func(*taskUpdates)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change(&t.pending)
+	notify(t.updated)
+}
+
+// takeUpdates removes as many updates as fit in one touch.
+func (t *RawTask) takeUpdates() taskUpdates {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	taken := t.pending
+	t.pending = taskUpdates{}
+	if len(taken.Log) > maxLogLinesPerTouch {
+		taken.Log, t.pending.Log = taken.Log[:maxLogLinesPerTouch], taken.Log[maxLogLinesPerTouch:]
+		notify(t.updated)
+	}
+	return taken
+}
+
+func (u taskUpdates) isEmpty() bool {
+	return u.Progress == nil && u.Checkpoint == nil && len(u.Log) == 0
+}
+
+func encodeUpdate(name string, value any, limit int) (json.RawMessage, error) {
+	encoded, err := encodeJSON(value)
+	if err != nil {
+		return nil, newError(ErrInvalid, "cannot encode the %s: %w", name, err)
+	}
+	if len(encoded) > limit {
+		return nil, newError(ErrTooLarge, "cannot store a %s value of %d bytes: the limit is %d bytes", name, len(encoded), limit)
+	}
+	return encoded, nil
+}
+
+// notify signals a channel with a buffer of one, without blocking.
+func notify(signal chan struct{}) {
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+}

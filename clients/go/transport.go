@@ -1,0 +1,161 @@
+package raftq
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptrace"
+	"strconv"
+	"sync/atomic"
+	"time"
+)
+
+// responseMargin gives a node time to report its own timeout, which is more informative than a closed connection.
+const responseMargin = 500 * time.Millisecond
+
+// A transport holds the state that all calls of a client share.
+type transport struct {
+	http    http.RoundTripper
+	scheme  string
+	timeout time.Duration
+	router  *router
+	token   *tokenSource
+	logger  *slog.Logger
+	keys    keyPool
+	// latestFailure explains the timeout of a call that never got a try of its own.
+	latestFailure atomic.Pointer[Error]
+}
+
+// A tryResult is the outcome of one HTTP exchange: either a body or a failure.
+type tryResult struct {
+	body    []byte
+	failure *Error
+	// leader is the target of a redirect.
+	leader string
+	// transient marks a failure of the network or a gateway, which is always worth a retry.
+	transient bool
+	// uncertain means that a node might have applied the request without confirming that.
+	uncertain bool
+	timedOut  bool
+}
+
+func newTransport(config Config) (*transport, error) {
+	scheme, addresses, err := config.endpoints()
+	if err != nil {
+		return nil, err
+	}
+	roundTripper, err := config.roundTripper()
+	if err != nil {
+		return nil, err
+	}
+	token, err := newTokenSource(config)
+	if err != nil {
+		return nil, err
+	}
+	return &transport{
+		http: roundTripper, scheme: scheme, timeout: config.Timeout, router: newRouter(addresses), token: token, logger: config.Logger,
+	}, nil
+}
+
+// try sends the request once. It uses the RoundTripper directly, because http.Client drops the token on a redirect.
+func (c *call) try(ctx context.Context, to route) tryResult {
+	limit := min(c.tryLimit, c.transport.timeout)
+	ctx, cancel := context.WithTimeout(ctx, limit+c.longPoll+responseMargin)
+	defer cancel()
+	// A custom RoundTripper might not report its connections. Any of its errors can then hide an applied write.
+	var traced atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { traced.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { c.connections.Add(1) },
+	})
+
+	request, err := http.NewRequestWithContext(ctx, c.method, c.transport.scheme+"://"+to.address+c.path, bytes.NewReader(c.body))
+	if err != nil {
+		return tryResult{failure: newError(ErrInvalid, "cannot build the request: %w", err)}
+	}
+	c.setHeaders(request.Header, to, limit)
+	response, body, err := c.transport.exchange(request)
+	if err != nil && traced.Load() && c.connections.Load() == 0 {
+		failure := newError(ErrUnreachable, "cannot connect to %s: %w; check RAFTQ_SERVER and RAFTQ_CA", to.address, err)
+		return tryResult{failure: failure, transient: true, timedOut: ctx.Err() != nil}
+	}
+	if err != nil {
+		failure := newError(ErrTimeout, "cannot get a response from %s: %w", to.address, err)
+		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil}
+	}
+	result := classifyResponse(response, body, to.address)
+	// If a reused connection breaks, net/http silently resends a request that has an idempotency key.
+	result.uncertain = result.uncertain || c.connections.Load() > 1
+	return result
+}
+
+func (c *call) setHeaders(header http.Header, to route, limit time.Duration) {
+	header.Set("User-Agent", "raftq-go")
+	header.Set("Raftq-Timeout-Ms", strconv.FormatInt(toMillis(limit), 10))
+	header.Set("Raftq-Forward", "0")
+	if to.forward {
+		header.Set("Raftq-Forward", "1")
+	}
+	if c.body != nil {
+		header.Set("Content-Type", "application/json")
+	}
+	if c.key != "" {
+		header.Set("Idempotency-Key", c.key)
+	}
+	if token := c.transport.token.current(); token != "" {
+		header.Set("Authorization", "Bearer "+token)
+	}
+}
+
+func (t *transport) exchange(request *http.Request) (*http.Response, []byte, error) {
+	response, err := t.http.RoundTrip(request)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	return response, body, err
+}
+
+func classifyResponse(response *http.Response, body []byte, address string) tryResult {
+	if response.StatusCode/100 == 2 {
+		return tryResult{body: body}
+	}
+	if location, err := response.Location(); err == nil && response.StatusCode == http.StatusTemporaryRedirect {
+		failure := newError(ErrNoLeader, "cannot reach the leader: %s redirects to %s; check `raftq status`", address, location.Host)
+		return tryResult{failure: failure, leader: location.Host}
+	}
+	var envelope struct {
+		Error   *Error            `json:"error"`
+		Results []json.RawMessage `json:"results"`
+	}
+	if decodeJSON(body, &envelope) == nil {
+		if envelope.Results != nil {
+			return tryResult{body: body}
+		}
+		if failure := envelope.Error; failure != nil && failure.Code != "" {
+			return tryResult{
+				failure:   failure,
+				uncertain: hasCode(failure, ErrOutcomeUnknown, ErrInternal),
+				timedOut:  hasCode(failure, ErrOutcomeUnknown, ErrTimeout),
+			}
+		}
+	}
+	return classifyForeignResponse(response.StatusCode, address)
+}
+
+// classifyForeignResponse handles an error that doesn't come from raftq, but from a proxy or an unrelated server.
+func classifyForeignResponse(status int, address string) tryResult {
+	switch status {
+	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		failure := newError(ErrTimeout, "cannot get a response through %s: HTTP status %d", address, status)
+		return tryResult{failure: failure, transient: true, uncertain: true}
+	case http.StatusRequestEntityTooLarge:
+		return tryResult{failure: newError(ErrTooLarge, "cannot send the request through %s: raise the proxy's body limit", address)}
+	}
+	failure := newError(ErrUnexpectedResponse, "cannot use the response from %s: HTTP status %d; check RAFTQ_SERVER", address, status)
+	return tryResult{failure: failure, uncertain: status >= http.StatusInternalServerError}
+}
