@@ -1,0 +1,45 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+
+	"raftq.invalid/raftq"
+)
+
+// A jobSpec is a job in the driver protocol.
+type jobSpec struct {
+	Kind, Queue, Unique string
+	Args                json.RawMessage
+	Retries             int
+	DelayMs             int64 `json:"delay_ms"`
+	Meta                map[string]json.RawMessage
+	Depends             []dependency
+}
+
+type dependency raftq.Dependency
+
+func (d *dependency) UnmarshalJSON(data []byte) error {
+	var target json.RawMessage
+	if err := json.Unmarshal(data, &[]any{&target, &d.Statuses}); err != nil {
+		return err
+	}
+	var name string
+	if json.Unmarshal(target, &name) != nil {
+		return json.Unmarshal(target, &d.Job)
+	}
+	d.Group = strings.TrimPrefix(name, "group:")
+	return nil
+}
+
+func (j jobSpec) toSpec(options ...raftq.Option) raftq.Spec {
+	options = append(options, raftq.Queue(j.Queue), raftq.Unique(j.Unique), raftq.Retries(j.Retries), raftq.Delay(millis(j.DelayMs)))
+	for key, value := range j.Meta {
+		options = append(options, raftq.Meta(key, value))
+	}
+	spec := raftq.NewKind[json.RawMessage, any](j.Kind).Spec(j.Args, options...)
+	for _, d := range j.Depends {
+		spec.Dependencies = append(spec.Dependencies, raftq.Dependency(d))
+	}
+	return spec
+}

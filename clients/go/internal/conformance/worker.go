@@ -1,0 +1,101 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log"
+	"os"
+	"time"
+
+	"raftq.invalid/raftq"
+)
+
+const filePollInterval = 10 * time.Millisecond
+
+type handlerArgs struct {
+	Message, Path, Log string
+	Permanent          bool
+	Progress           any
+	DelayMs            int64 `json:"delay_ms"`
+}
+
+type task = raftq.Task[handlerArgs]
+
+var echo = raftq.NewKind[any, any]("echo")
+
+func (d *driver) work(r request) {
+	worker := raftq.NewWorker(d.client, raftq.WorkerConfig{
+		Queues: []string{r.Queue}, Slots: r.Slots, GracePeriod: cmp.Or(millis(r.GraceMs), -1),
+	})
+	worker.Use(emitEvents)
+	echo.Handle(worker, func(_ context.Context, t *raftq.Task[any]) (any, error) { return t.Args, nil })
+	handlers := map[string]func(context.Context, *task) (raftq.NoResult, error){
+		"fail": fail, "crash": crash, "snooze": snooze, "hold": hold, "report": report, "block": block,
+	}
+	for name, handler := range handlers {
+		raftq.NewKind[handlerArgs, raftq.NoResult](name).Handle(worker, handler)
+	}
+
+	stopped := object{"event": "stopped"}
+	if err := worker.Run(d.workerCtx); err != nil {
+		stopped["error"] = describeError(err)
+	}
+	emit(stopped)
+	os.Exit(0)
+}
+
+func emitEvents(next raftq.HandlerFunc) raftq.HandlerFunc {
+	return func(ctx context.Context, t *raftq.RawTask) (any, error) {
+		emit(object{"event": "started", "job": t.JobID, "attempt": t.Attempt, "lease": t.Lease, "meta": t.Meta})
+		defer emit(object{"event": "ended", "job": t.JobID})
+		return next(ctx, t)
+	}
+}
+
+func fail(_ context.Context, t *task) (raftq.NoResult, error) {
+	err := errors.New(t.Args.Message)
+	if t.Args.Permanent {
+		return nil, raftq.Permanent(err)
+	}
+	return nil, err
+}
+
+func crash(context.Context, *task) (raftq.NoResult, error) { panic("the crash handler panicked") }
+
+func snooze(_ context.Context, t *task) (raftq.NoResult, error) {
+	return nil, raftq.Snooze(millis(t.Args.DelayMs))
+}
+
+func hold(ctx context.Context, t *task) (raftq.NoResult, error) {
+	causes := map[error]string{raftq.ErrJobCanceled: "canceled", raftq.ErrLeaseLost: "lost", raftq.ErrWorkerStopped: "shutdown"}
+	for !exists(t.Args.Path) {
+		select {
+		case <-time.After(filePollInterval):
+		case <-ctx.Done():
+			emit(object{"event": "interrupted", "job": t.JobID, "cause": causes[context.Cause(ctx)]})
+			return nil, ctx.Err()
+		}
+	}
+	return nil, nil
+}
+
+func report(ctx context.Context, t *task) (raftq.NoResult, error) {
+	if err := t.SetProgress(t.Args.Progress); err != nil {
+		log.Print(err)
+	}
+	t.Logf("%s", t.Args.Log)
+	return hold(ctx, t)
+}
+
+func block(_ context.Context, t *task) (raftq.NoResult, error) {
+	for !exists(t.Args.Path) {
+		time.Sleep(filePollInterval)
+	}
+	return nil, nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
