@@ -1,0 +1,147 @@
+// Package raftqtest runs code that uses raftq in unit tests, without a server or a network.
+//
+// A [Cluster] replaces only the server. The real client and worker run on top, so tests cover JSON encoding, middleware and
+// error handling. The cluster supports queues, priorities, delays, retries, unique keys, concurrency limits, dependencies,
+// cancellation and schedules. It ignores other job fields, enforces no size limits and never expires a lease.
+package raftqtest
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"time"
+
+	"raftq.invalid/raftq"
+)
+
+// TestingT is the part of [testing.TB] that a [Cluster] uses.
+type TestingT interface {
+	Helper()
+	Fatalf(format string, args ...any)
+}
+
+// A Cluster is an in-memory stand-in for a raftq cluster. Its clock moves only through [Cluster.Advance].
+type Cluster struct {
+	t      TestingT
+	routes *http.ServeMux
+
+	mu        sync.Mutex
+	now       time.Time
+	jobs      []*job
+	leases    int64
+	limits    map[string]int
+	schedules map[string]*schedule
+	responses map[string]storedResponse
+	// changed is closed and replaced after every write, which wakes the long polls.
+	changed chan struct{}
+}
+
+// A Job is a snapshot of a submitted job with the payload type A.
+type Job[A any] struct {
+	ID       int64
+	Args     A
+	Queue    string
+	Status   raftq.Status
+	Attempts int
+	Priority int64
+	// Delay is the time until the job is due, including a retry backoff or a snooze.
+	Delay time.Duration
+	Meta  map[string]any
+}
+
+// idleCallbackKey is the context key for the function that a claim calls when Drain has nothing left to do.
+type idleCallbackKey struct{}
+
+// New returns an empty cluster, which reports its own errors to t.
+func New(t TestingT) *Cluster {
+	c := &Cluster{
+		t: t, now: time.Now(), changed: make(chan struct{}),
+		limits: map[string]int{}, schedules: map[string]*schedule{}, responses: map[string]storedResponse{},
+	}
+	c.routes = c.newRoutes()
+	return c
+}
+
+// Client returns a client of this cluster with the given middleware. The environment has no effect on the client.
+func (c *Cluster) Client(middleware ...raftq.SubmitMiddleware) *raftq.Client {
+	c.t.Helper()
+	config := c.Config()
+	config.Middleware = middleware
+	client, err := raftq.NewClient(config)
+	if err != nil {
+		c.t.Fatalf("raftqtest: cannot create a client: %v", err)
+	}
+	return client
+}
+
+// Config returns the configuration for a client of this cluster, for code that creates its own client.
+func (c *Cluster) Config() raftq.Config {
+	return raftq.Config{
+		Servers: []string{"http://raftqtest.invalid"}, Token: "raftqtest", Transport: inMemoryTransport{c},
+		// A breakpoint or an overloaded machine should not fail a call.
+		Timeout: time.Hour,
+	}
+}
+
+// Drain runs the worker until it has no job left to run, including jobs that its handlers submit. Jobs that are due later,
+// such as retries, stay delayed until you call [Cluster.Advance]. The worker must use a client of this cluster.
+func (c *Cluster) Drain(worker *raftq.Worker) {
+	c.t.Helper()
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	if err := worker.Run(context.WithValue(ctx, idleCallbackKey{}, stop)); err != nil {
+		c.t.Fatalf("raftqtest: cannot run the worker: %v", err)
+	}
+}
+
+// Advance moves the clock forward, so that delayed jobs become due. Schedules run only through [raftq.Client.RunSchedule].
+func (c *Cluster) Advance(duration time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.now = c.now.Add(duration)
+	c.publishChange()
+}
+
+// ServeHTTP serves the part of the HTTP API that the client uses, for tests that need a real address.
+func (c *Cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.routes.ServeHTTP(w, r) }
+
+// Jobs returns all jobs of a kind in the order of submission.
+func Jobs[A, R any](c *Cluster, kind raftq.Kind[A, R]) []Job[A] {
+	c.t.Helper()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var jobs []Job[A]
+	for _, j := range c.jobs {
+		if j.Kind != kind.Name() {
+			continue
+		}
+		snapshot := Job[A]{
+			ID: j.id, Queue: j.Queue, Status: c.statusOf(j), Attempts: j.attempts, Priority: j.Priority,
+			Delay: max(j.dueAt.Sub(c.now), 0),
+		}
+		c.decode(j.Args, &snapshot.Args)
+		c.decode(j.Meta, &snapshot.Meta)
+		jobs = append(jobs, snapshot)
+	}
+	return jobs
+}
+
+func (c *Cluster) decode(data json.RawMessage, target any) {
+	c.t.Helper()
+	if len(data) == 0 {
+		return
+	}
+	if err := unmarshal(data, target); err != nil {
+		c.t.Fatalf("raftqtest: cannot decode %s as %T: %v", data, target, err)
+	}
+}
+
+type inMemoryTransport struct{ cluster *Cluster }
+
+func (t inMemoryTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	recorder := httptest.NewRecorder()
+	t.cluster.ServeHTTP(recorder, request)
+	return recorder.Result(), nil
+}

@@ -1,0 +1,120 @@
+package raftqtest
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"raftq.invalid/raftq"
+)
+
+type job struct {
+	spec
+	id int64
+	// status is StatusQueued for every waiting job. Cluster.statusOf tells delayed and blocked jobs apart.
+	status        raftq.Status
+	dueAt         time.Time
+	prerequisites []prerequisite
+	limitGroups   []string
+
+	lease              int64
+	attempts, failures int
+	failReason, error  string
+	log                []object
+
+	result, progress, checkpoint json.RawMessage
+}
+
+type prerequisite struct {
+	job      *job
+	statuses []raftq.Status
+}
+
+func (p prerequisite) isMet() bool { return slices.Contains(p.statuses, p.job.status) }
+
+func (j *job) hasStatus(statuses ...raftq.Status) bool { return slices.Contains(statuses, j.status) }
+
+func (j *job) isFinished() bool {
+	return j.hasStatus(raftq.StatusSuccess, raftq.StatusError, raftq.StatusCanceled)
+}
+
+func (j *job) isClaimed() bool {
+	return j.hasStatus(raftq.StatusReserved, raftq.StatusRunning, raftq.StatusCanceling)
+}
+
+func (c *Cluster) job(id int64) *job {
+	if id < 1 || id > int64(len(c.jobs)) {
+		return nil
+	}
+	return c.jobs[id-1]
+}
+
+func (c *Cluster) statusOf(j *job) raftq.Status {
+	switch {
+	case j.status != raftq.StatusQueued:
+		return j.status
+	case slices.ContainsFunc(j.prerequisites, func(p prerequisite) bool { return !p.isMet() }):
+		return raftq.StatusBlocked
+	case j.dueAt.After(c.now):
+		return raftq.StatusDelayed
+	}
+	return raftq.StatusQueued
+}
+
+// failUnsatisfiable finishes the jobs whose prerequisites finished with another status. One pass is enough, because a job
+// depends only on earlier jobs.
+func (c *Cluster) failUnsatisfiable() {
+	for _, j := range c.jobs {
+		for _, p := range j.prerequisites {
+			switch {
+			case j.status != raftq.StatusQueued || !p.job.isFinished() || p.isMet():
+			case p.job.status == raftq.StatusCanceled:
+				j.status = raftq.StatusCanceled
+			default:
+				j.status, j.failReason = raftq.StatusError, "dependency"
+			}
+		}
+	}
+}
+
+func (c *Cluster) describe(j *job) object {
+	op := object{"status": j.status, "args": j.Args, "result": j.result, "history": []object{{"error": j.error}}}
+	return object{
+		"id": j.id, "kind": j.Kind, "queue": j.Queue, "name": j.Name, "status": c.statusOf(j), "attempts": j.attempts,
+		"meta": j.Meta, "progress": j.progress, "fail_reason": j.failReason, "ops": []object{op},
+	}
+}
+
+func (c *Cluster) wait(r *http.Request, j *job) any {
+	c.await(r.Context(), func() bool { return j.isFinished() || j.status == raftq.StatusBuried })
+	return object{"job": c.describe(j)}
+}
+
+func readLog(r *http.Request, j *job) any {
+	after, _ := strconv.Atoi(r.URL.Query().Get("after")) // The default is 0.
+	return object{"log": j.log[min(max(after, 0), len(j.log)):], "log_serial": len(j.log)}
+}
+
+func cancel(_ *http.Request, j *job) any {
+	switch {
+	case j.hasStatus(raftq.StatusSuccess, raftq.StatusError):
+		return fail(raftq.ErrFinished, "cannot cancel job %d: the job has finished", j.id)
+	case j.isClaimed():
+		j.status = raftq.StatusCanceling
+	default:
+		j.status = raftq.StatusCanceled
+	}
+	return object{}
+}
+
+func (c *Cluster) retry(_ *http.Request, j *job) any {
+	if j.status == raftq.StatusSuccess {
+		return fail(raftq.ErrFinished, "cannot retry job %d: the job has succeeded", j.id)
+	}
+	if !j.isClaimed() {
+		j.status, j.dueAt, j.failures = raftq.StatusQueued, c.now, 0
+	}
+	return object{}
+}
