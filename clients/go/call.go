@@ -111,7 +111,7 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 		case !result.transient && !c.isRetryable(result.failure):
 			return nil, c.finalError(result.failure)
 		case ctx.Err() != nil:
-			// The caller gave up, which says nothing about the node.
+			// The caller gave up, so the node is not at fault.
 			return nil, c.interrupted(ctx.Err())
 		default:
 			c.recordFailure(route, result)
@@ -137,7 +137,7 @@ func (c *call) recordFailure(used route, result tryResult) {
 	} else {
 		c.transport.router.failed(used)
 	}
-	// Fast failures don't raise the limit. Otherwise a few refused connections would let a frozen node use up the deadline.
+	// Fast failures don't raise the limit. Otherwise a few failed connections would let a frozen node use up the deadline.
 	if result.timedOut {
 		c.tryLimit = min(2*c.tryLimit, maxTryLimit)
 	}
@@ -161,7 +161,7 @@ func (c *call) finalError(failure *Error) error {
 	return failure
 }
 
-// interrupted returns the error for a caller whose context ended with contextErr.
+// interrupted returns the error for a caller whose context is done with contextErr.
 func (c *call) interrupted(contextErr error) error {
 	if c.uncertain.Load() {
 		return c.unknownOutcome(contextErr)
@@ -177,7 +177,8 @@ func (c *call) malformedResponse(cause error) error {
 }
 
 func (c *call) unknownOutcome(cause error) error {
-	failure := newError(ErrOutcomeUnknown, "cannot tell whether %s %s was applied: %w; check before you retry", c.method, c.path, cause)
+	failure := newError(ErrOutcomeUnknown, "cannot tell whether %s %s was applied: %w; check before you retry",
+		c.method, c.path, cause)
 	failure.IdempotencyKey = c.key
 	return failure
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -74,7 +75,9 @@ func (c Config) endpoints() (scheme string, addresses []string, err error) {
 			return "", nil, newError(ErrInvalid, "cannot use server %q: expected host:port or https://host:port", server)
 		}
 		schemes[prefix] = true
-		addresses = append(addresses, address)
+		if !slices.Contains(addresses, address) {
+			addresses = append(addresses, address)
+		}
 	}
 	if len(addresses) == 0 {
 		return "", nil, newError(ErrInvalid, "cannot create a client: the server list is empty; set RAFTQ_SERVER to host:port")

@@ -28,7 +28,7 @@ func (l *lease) newItem(call leaseCall) *batchItem {
 }
 
 // send retries an item until the cluster accepts or rejects it. The error is ErrLeaseLost if the job is no longer ours or
-// ctx has ended. Any other error is a rejection of the item's content, which leaves the lease held but not renewed.
+// ctx is done. Any other error is a rejection of the item's content, which leaves the lease held but not renewed.
 func (l *lease) send(ctx context.Context, item *batchItem) error {
 	sentAt := time.Now()
 	for failures := 1; ctx.Err() == nil; failures++ {

@@ -76,7 +76,7 @@ func Meta(key string, value any) Option {
 	return func(s *Spec) { s.Meta = withEntry(s.Meta, key, value) }
 }
 
-// Field sets a field of the HTTP API's job spec that has no option of its own, such as "comment" or "needs".
+// Field sets a field of the HTTP API's job spec that has no dedicated option, such as "comment" or "needs".
 func Field(name string, value any) Option {
 	return func(s *Spec) { s.Fields = withEntry(s.Fields, name, value) }
 }

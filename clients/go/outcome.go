@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// The causes with which a handler's context ends. Use [context.Cause] to tell them apart.
+// The causes with which a handler's context is canceled. Use [context.Cause] to tell them apart.
 var (
 	// ErrJobCanceled means that a user canceled the job.
 	ErrJobCanceled = errors.New("raftq: the job was canceled")

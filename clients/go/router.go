@@ -14,17 +14,17 @@ const (
 // A route tells a try where to go.
 type route struct {
 	address string
-	// forward asks a follower to forward the request instead of redirecting.
+	// forward tells a follower to forward the request instead of redirecting.
 	forward bool
 }
 
-// A router tracks the node that most likely leads. All calls share the router, so only one call pays for a failover.
+// A router tracks the most likely leader. All calls share the router, so only one call pays for a failover.
 type router struct {
 	configured []string
 
 	mu      sync.Mutex
 	current string
-	// cursor is the index of the configured node that was used last.
+	// cursor is the index of a configured node. The rotation continues there if the current node is not configured.
 	cursor int
 	// referrer is the node that named the current node as the leader, if any.
 	referrer      string
@@ -46,9 +46,6 @@ func (r *router) redirected(from route, leader string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.current, r.referrer = leader, from.address
-	if index := slices.Index(r.configured, leader); index >= 0 {
-		r.cursor = index
-	}
 }
 
 // succeeded records that the leader is directly reachable.
@@ -87,7 +84,7 @@ func (r *router) unreachable(used route) {
 }
 
 func (r *router) advance() {
-	if index := slices.Index(r.configured, r.current); index >= 0 && r.configured[r.cursor] != r.current {
+	if index := slices.Index(r.configured, r.current); index >= 0 {
 		r.cursor = index
 	}
 	r.cursor = (r.cursor + 1) % len(r.configured)

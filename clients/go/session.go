@@ -27,7 +27,7 @@ type session struct {
 	slots    *slotCounter
 	leases   *batcher
 
-	// A shutdown ends these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
+	// A shutdown cancels these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
 	claiming, handling, supervising, reporting context.Context
 }
 
@@ -66,7 +66,7 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// stayRegistered lists the worker in `raftq workers` until ctx ends. Claims work without a registration, so errors are
+// stayRegistered lists the worker in `raftq workers` until ctx is done. Claims work without a registration, so errors are
 // only logged.
 func (s *session) stayRegistered(ctx context.Context) {
 	path := "/v1/workers/" + url.PathEscape(s.config.ID)

@@ -19,7 +19,7 @@ func newSlotCounter(total int) *slotCounter {
 	return &slotCounter{total: total, released: make(chan struct{}, 1)}
 }
 
-// acquireFree waits for a free slot, and then takes all free slots up to limit. It returns 0 after ctx ends.
+// acquireFree waits for a free slot, and then takes all free slots up to limit. It returns 0 after ctx is done.
 func (s *slotCounter) acquireFree(ctx context.Context, limit int) int {
 	for ctx.Err() == nil {
 		s.mu.Lock()

@@ -39,7 +39,7 @@ type SubmitMiddleware func(next SubmitFunc) SubmitFunc
 
 // Submit creates one job. Prefer [Kind.Submit], which checks the payload type.
 //
-// Concurrent calls are merged into one request, and each caller still gets its own result. If ctx ends after the request
+// Concurrent calls are merged into one request, and each caller still gets its own result. If ctx is done after the request
 // was sent, the error matches both [ErrOutcomeUnknown] and the context's error.
 func (c *Client) Submit(ctx context.Context, spec Spec) (SubmitResult, error) {
 	batch := Batch{IdempotencyKey: spec.IdempotencyKey}
@@ -56,7 +56,7 @@ func (c *Client) Submit(ctx context.Context, spec Spec) (SubmitResult, error) {
 }
 
 // SubmitBatch creates up to 10,000 jobs in one request, and returns their results in order. Check each [SubmitResult.Err],
-// because jobs are accepted or rejected independently. If an atomic batch is rejected, the error is that of the job at fault.
+// because jobs are accepted or rejected independently. If an atomic batch is rejected, the job at fault supplies the error.
 func (c *Client) SubmitBatch(ctx context.Context, batch Batch) ([]SubmitResult, error) {
 	return c.runMiddleware(ctx, batch, c.sendBatch)
 }

@@ -26,7 +26,7 @@ type RawTask struct {
 	JobID int64
 	Kind  string
 	Queue string
-	// Attempt is 1 for the first run of a job.
+	// Attempt is 1 for the first run of a job. A snooze increments Attempt without using a retry.
 	Attempt int
 	// Lease increases with every claim, so an external system can use the number as a fencing token.
 	Lease int64

@@ -70,7 +70,7 @@ func (w *Worker) Use(middleware ...Middleware) {
 	w.middleware = append(w.middleware, middleware...)
 }
 
-// Run processes jobs until ctx ends, and then shuts down gracefully and returns nil. Handlers inherit the values of ctx.
+// Run processes jobs until ctx is done, and then shuts down gracefully and returns nil. Handlers inherit the values of ctx.
 //
 // Run outlasts failovers and outages. It returns an error only if the worker is misconfigured, or if the cluster rejects
 // its claims with [ErrInvalid], [ErrUnauthorized] or [ErrForbidden].

@@ -1,0 +1,212 @@
+package raftq_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+// patience only bounds a failing test.
+const patience = 2 * time.Minute
+
+var echo = raftq.NewKind[string, string]("echo")
+
+func TestMain(m *testing.M) {
+	for _, name := range []string{"RAFTQ_SERVER", "RAFTQ_CA", "RAFTQ_TOKEN", "RAFTQ_TOKEN_FILE"} {
+		os.Unsetenv(name)
+	}
+	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, nil)))
+	os.Exit(m.Run())
+}
+
+// An environment is a cluster with a queue that no other test uses.
+type environment struct {
+	*testing.T
+	ctx    context.Context
+	client *raftq.Client
+	queue  string
+}
+
+// onEachCluster runs a test in memory and on the node in RAFTQ_TEST_SERVER, which also keeps raftqtest faithful.
+func onEachCluster(t *testing.T, test func(e environment)) {
+	t.Parallel()
+	t.Run("memory", func(t *testing.T) { test(newEnvironment(t, raftqtest.New(t).Config())) })
+	t.Run("node", func(t *testing.T) { test(onNode(t)) })
+}
+
+func onNode(t *testing.T) environment {
+	server := os.Getenv("RAFTQ_TEST_SERVER")
+	if server == "" {
+		t.Skip("RAFTQ_TEST_SERVER is not set; ./check starts a node")
+	}
+	return newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience})
+}
+
+func newEnvironment(t *testing.T, config raftq.Config) environment {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	t.Cleanup(cancel)
+	client := must(raftq.NewClient(config))
+	t.Cleanup(client.Close)
+	return environment{T: t, ctx: ctx, client: client, queue: fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())}
+}
+
+func (e environment) submit(args string, options ...raftq.Option) *raftq.Job[string] {
+	return must(echo.Submit(e.ctx, e.client, args, append(options, raftq.Queue(e.queue))...))
+}
+
+func (e environment) newWorker(config raftq.WorkerConfig) *raftq.Worker {
+	config.Queues = []string{e.queue}
+	return raftq.NewWorker(e.client, config)
+}
+
+// work runs a default worker for the echo kind until the test ends.
+func (e environment) work(handler func(context.Context, *raftq.Task[string]) (string, error)) {
+	worker := e.newWorker(raftq.WorkerConfig{})
+	echo.Handle(worker, handler)
+	e.run(worker)
+}
+
+// run starts a worker, and returns a function that shuts the worker down.
+func (e environment) run(worker *raftq.Worker) (stop func()) {
+	ctx, cancel := context.WithCancel(e.ctx)
+	result := inBackground(func() error { return worker.Run(ctx) })
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-result; err != nil {
+			e.Errorf("Run returned %v", err)
+		}
+	})
+	e.Cleanup(stop)
+	return stop
+}
+
+func (e environment) awaitFailure(job *raftq.Job[string]) *raftq.JobError {
+	e.Helper()
+	var failure *raftq.JobError
+	if _, err := job.Wait(e.ctx); !errors.As(err, &failure) {
+		e.Fatalf("got %v, want a JobError", err)
+	}
+	return failure
+}
+
+func returnArgs(_ context.Context, task *raftq.Task[string]) (string, error) { return task.Args, nil }
+
+// A sentRequest is a request that an interceptor saw.
+type sentRequest struct {
+	*http.Request
+	body string
+}
+
+func (r sentRequest) key() string { return r.Header.Get("Idempotency-Key") }
+
+// An interceptor can delay a request or return a response. A nil response passes the request on to the cluster.
+type interceptor func(r sentRequest) *http.Response
+
+type interceptingTransport struct {
+	next      http.RoundTripper
+	intercept interceptor
+}
+
+func (t interceptingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	body := must(io.ReadAll(r.Body))
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	if response := t.intercept(sentRequest{r, string(body)}); response != nil {
+		return response, nil
+	}
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return t.next.RoundTrip(r)
+}
+
+func intercepted(t *testing.T, intercept interceptor) (environment, *raftqtest.Cluster) {
+	t.Parallel()
+	cluster := raftqtest.New(t)
+	config := cluster.Config()
+	config.Transport = interceptingTransport{config.Transport, intercept}
+	return newEnvironment(t, config), cluster
+}
+
+func respond(status int, body string) *http.Response {
+	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body))}
+}
+
+func reject(code string) *http.Response {
+	return respond(http.StatusBadRequest, fmt.Sprintf(`{"error": {"code": %q, "message": "injected"}}`, code))
+}
+
+func serve(t *testing.T, handler http.HandlerFunc) string {
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func inBackground[T any](work func() T) <-chan T {
+	result := make(chan T, 1)
+	go func() { result <- work() }()
+	return result
+}
+
+func receive[T any](t *testing.T, channel <-chan T) T {
+	t.Helper()
+	select {
+	case value := <-channel:
+		return value
+	case <-time.After(patience):
+		t.Fatal("timed out waiting for a channel")
+		panic("unreachable")
+	}
+}
+
+func eventually(t *testing.T, condition func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); !condition(); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("timed out waiting for a condition")
+		}
+	}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func assertEqual[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func assertIs(t *testing.T, err error, targets ...error) {
+	t.Helper()
+	for _, target := range targets {
+		if !errors.Is(err, target) {
+			t.Errorf("got error %v, want %v", err, target)
+		}
+	}
+}
+
+func assertContains(t *testing.T, text, part string) {
+	t.Helper()
+	if !strings.Contains(text, part) {
+		t.Errorf("%q doesn't contain %q", text, part)
+	}
+}

@@ -1,0 +1,140 @@
+package raftq_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+func TestRun_StoppedDuringGracePeriod_FinishesWithoutClaimingMore(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		first, second := e.submit("first"), e.submit("second")
+		ctx, stop := context.WithCancel(e.ctx)
+		defer stop()
+		worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: patience})
+		echo.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+			stop()
+			return "", ctx.Err()
+		})
+		assertIs(e.T, worker.Run(ctx), nil)
+		assertEqual(e.T, must(first.Info(e.ctx)).Status, raftq.StatusSuccess)
+		assertEqual(e.T, must(second.Info(e.ctx)).Status, raftq.StatusQueued)
+	})
+}
+
+func TestRun_GracePeriodExpires_RequeuesTheJob(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		job := e.submit("a")
+		ctx, stop := context.WithCancel(e.ctx)
+		defer stop()
+		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
+		echo.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+			stop()
+			<-ctx.Done()
+			assertIs(e.T, context.Cause(ctx), raftq.ErrWorkerStopped)
+			return "", errors.New("an error that doesn't wrap the context's error")
+		})
+		assertIs(e.T, worker.Run(ctx), nil)
+		assertEqual(e.T, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
+	})
+}
+
+func TestRun_HandlerIgnoresShutdown_ReturnsWithoutReleasing(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		job := e.submit("a", raftq.Lease(time.Hour))
+		ctx, stop := context.WithCancel(e.ctx)
+		defer stop()
+		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: time.Millisecond})
+		echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
+			stop()
+			<-e.ctx.Done()
+			return "", nil
+		})
+		assertIs(e.T, worker.Run(ctx), nil)
+		assertEqual(e.T, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
+	})
+}
+
+func TestRun_ClaimForbidden_ReturnsTheError(t *testing.T) {
+	e, _ := intercepted(t, func(sentRequest) *http.Response { return reject("forbidden") })
+	worker := e.newWorker(raftq.WorkerConfig{})
+	echo.Handle(worker, returnArgs)
+	assertIs(t, worker.Run(e.ctx), raftq.ErrForbidden)
+}
+
+func TestRun_Backlog_ClaimsWithTheFinish(t *testing.T) {
+	var starts atomic.Int32
+	e, cluster := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, `"do":"start"`) {
+			starts.Add(1)
+		}
+		return nil
+	})
+	for range 20 {
+		e.submit("a")
+	}
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 5})
+	echo.Handle(worker, returnArgs)
+	cluster.Drain(worker)
+	assertEqual(t, starts.Load(), 1)
+	assertEqual(t, raftqtest.Jobs(cluster, echo)[19].Status, raftq.StatusSuccess)
+}
+
+func TestWork_LeaseRevoked_SignalsHandlerAndDiscardsOutcome(t *testing.T) {
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, `"do":"touch"`) {
+			return respond(http.StatusOK, `{"results": [{"ok": false, "error": {"code": "stale_lease"}}]}`)
+		}
+		return nil
+	})
+	cause := make(chan error, 1)
+	worker := e.newWorker(raftq.WorkerConfig{})
+	echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		task.Logf("a log line causes an early renewal")
+		<-ctx.Done()
+		cause <- context.Cause(ctx)
+		return "late result", nil
+	})
+	job := e.submit("a")
+	stop := e.run(worker)
+	assertIs(t, receive(t, cause), raftq.ErrLeaseLost)
+	stop()
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
+}
+
+func TestWork_RenewalsFail_SignalsHandlerAtExpiry(t *testing.T) {
+	var started atomic.Bool
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if started.Load() && r.URL.Path == "/v1/leases" {
+			return reject("no_space")
+		}
+		return nil
+	})
+	cause := make(chan error, 1)
+	e.submit("a", raftq.Lease(300*time.Millisecond))
+	e.work(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		started.Store(true)
+		<-ctx.Done()
+		cause <- context.Cause(ctx)
+		return "", ctx.Err()
+	})
+	assertIs(t, receive(t, cause), raftq.ErrLeaseLost)
+}
+
+func TestWork_UpdateRejected_StillFinishesTheJob(t *testing.T) {
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, `"progress"`) {
+			return reject("too_large")
+		}
+		return nil
+	})
+	e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) { return "done", task.SetProgress(1) })
+	assertEqual(t, must(e.submit("a").Wait(e.ctx)), "done")
+}

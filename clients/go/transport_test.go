@@ -1,0 +1,149 @@
+package raftq_test
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/pem"
+	"errors"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+func TestNewClient_InvalidConfig_ReturnsErrInvalid(t *testing.T) {
+	empty := writeFile(t, filepath.Join(t.TempDir(), "empty"), "\n")
+	configs := []raftq.Config{
+		{Timeout: -1}, {CAFile: empty}, {CAFile: empty + "-missing"}, {TokenFile: empty}, {TokenFile: empty + "-missing"},
+		{Token: "secret\nsecret"},
+	}
+	for _, server := range []string{" ", "node", "node:0", "node:99999", ":1", "ftp://node:1", "http://node:1/path"} {
+		configs = append(configs, raftq.Config{Servers: []string{server}})
+	}
+	for _, config := range configs {
+		if _, err := raftq.NewClient(config); !errors.Is(err, raftq.ErrInvalid) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%+v: got %v", config, err)
+		}
+	}
+}
+
+func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
+	var authorization atomic.Value
+	path := writeFile(t, filepath.Join(t.TempDir(), "token"), "one\n")
+	t.Setenv("RAFTQ_TOKEN", "ignored")
+	t.Setenv("RAFTQ_TOKEN_FILE", path)
+	t.Setenv("RAFTQ_SERVER", serve(t, func(_ http.ResponseWriter, r *http.Request) {
+		authorization.Store(r.Header.Get("Authorization"))
+	}))
+	e := newEnvironment(t, raftq.Config{Timeout: patience})
+	for _, step := range [][2]string{{"one\n", "Bearer one"}, {"two\n", "Bearer two"}, {"", "Bearer two"}} {
+		writeFile(t, path, step[0])
+		assertIs(t, e.client.Do(e.ctx, "GET", "/v1/auth", nil, nil), nil)
+		assertEqual(t, authorization.Load(), any(step[1]))
+	}
+}
+
+func TestCall_TLSServer_RequiresATrustedCertificate(t *testing.T) {
+	server := httptest.NewUnstartedServer(raftqtest.New(t))
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	ca := writeFile(t, filepath.Join(t.TempDir(), "ca.pem"), string(certificate))
+
+	trusting := newEnvironment(t, raftq.Config{Servers: []string{server.Listener.Addr().String()}, CAFile: ca, Timeout: patience})
+	assertEqual(t, trusting.submit("a").ID, 1)
+
+	// On a slow machine, the deadline can pass before the first handshake ends.
+	e := newEnvironment(t, raftq.Config{Servers: []string{server.URL}})
+	timeout := 25 * time.Millisecond
+	eventually(t, func() bool {
+		timeout *= 2
+		ctx, cancel := context.WithTimeout(e.ctx, timeout)
+		defer cancel()
+		_, err := echo.Submit(ctx, e.client, "a")
+		var untrusted *tls.CertificateVerificationError
+		return errors.Is(err, raftq.ErrUnreachable) && errors.As(err, &untrusted)
+	})
+}
+
+func TestCall_Redirect_KeepsTheTokenAndRemembersTheLeader(t *testing.T) {
+	cluster := raftqtest.New(t)
+	var authorization atomic.Value
+	var redirects atomic.Int32
+	leader := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		authorization.Store(r.Header.Get("Authorization"))
+		cluster.ServeHTTP(w, r)
+	})
+	follower := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		redirects.Add(1)
+		http.Redirect(w, r, leader+r.URL.Path, http.StatusTemporaryRedirect)
+	})
+	e := newEnvironment(t, raftq.Config{Servers: []string{follower}, Token: "secret", Timeout: patience})
+	// A try that times out on a slow machine also returns to the follower.
+	eventually(t, func() bool {
+		before := redirects.Load()
+		e.submit("a")
+		return redirects.Load() == before
+	})
+	assertEqual(t, authorization.Load(), any("Bearer secret"))
+}
+
+func TestCall_ConnectionBreaksAfterTheWrite_CreatesOneJob(t *testing.T) {
+	cluster := raftqtest.New(t)
+	var tries atomic.Int32
+	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if tries.Add(1) > 1 {
+			cluster.ServeHTTP(w, r)
+			return
+		}
+		cluster.ServeHTTP(httptest.NewRecorder(), r)
+		panic(http.ErrAbortHandler)
+	})
+	newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience}).submit("a")
+	assertEqual(t, len(raftqtest.Jobs(cluster, echo)), 1)
+}
+
+func TestCall_ResponseSequence_ReportsWhetherTheWriteMightBeApplied(t *testing.T) {
+	for name, test := range map[string]struct {
+		responses []*http.Response
+		want      error
+	}{
+		"retryable errors":      {[]*http.Response{reject("no_leader"), reject("busy"), reject("internal"), respond(502, "")}, nil},
+		"unknown code":          {[]*http.Response{reject("from_the_future")}, raftq.ErrorCode("from_the_future")},
+		"certain, then final":   {[]*http.Response{reject("no_leader"), reject("forbidden")}, raftq.ErrForbidden},
+		"uncertain, then final": {[]*http.Response{reject("internal"), reject("forbidden")}, raftq.ErrOutcomeUnknown},
+		"uncertain, then saved": {[]*http.Response{respond(504, ""), reject("queue_full")}, raftq.ErrQueueFull},
+		"foreign error":         {[]*http.Response{respond(404, "<html>")}, raftq.ErrUnexpectedResponse},
+		"foreign size limit":    {[]*http.Response{respond(413, "<html>")}, raftq.ErrTooLarge},
+		"foreign success":       {[]*http.Response{respond(200, "<html>")}, raftq.ErrOutcomeUnknown},
+		"missing result":        {[]*http.Response{respond(200, `{"results": []}`)}, raftq.ErrOutcomeUnknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var keys []string
+			e, _ := intercepted(t, func(r sentRequest) *http.Response {
+				if keys = append(keys, r.key()); len(keys) <= len(test.responses) {
+					return test.responses[len(keys)-1]
+				}
+				return nil
+			})
+			_, err := echo.Submit(e.ctx, e.client, "a")
+			assertIs(t, err, test.want)
+			assertEqual(t, keys[len(keys)-1], keys[0])
+		})
+	}
+}
+
+func writeFile(t *testing.T, path, content string) string {
+	assertIs(t, os.WriteFile(path, []byte(content), 0o600), nil)
+	return path
+}
