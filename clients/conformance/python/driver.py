@@ -1,0 +1,148 @@
+"""The conformance driver of the Python client. See ../README.md for the protocol."""
+
+import functools
+import json
+import os
+import signal
+import sys
+import threading
+import time
+from contextlib import suppress
+from queue import SimpleQueue
+from typing import Any
+
+import raftq
+
+Json = dict[str, Any]
+
+KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block")
+
+output_lock = threading.Lock()
+work_requests: SimpleQueue[Json] = SimpleQueue()
+workers: SimpleQueue[raftq.Worker] = SimpleQueue()
+
+
+def emit(message: Json) -> None:
+    with output_lock:
+        print(json.dumps(message), flush=True)
+
+
+@functools.cache
+def client_for(token: str | None) -> raftq.Client:
+    return raftq.Client(token=token, timeout=int(os.environ["CONFORMANCE_TIMEOUT_MS"]) / 1000)
+
+
+def describe_error(error: BaseException) -> Json:
+    match error:
+        case raftq.ApiError():
+            return {"code": error.code, "message": error.message, "details": error.details}
+        case raftq.JobFailed():
+            details = {"status": error.status, "reason": error.reason, "error": error.error}
+            return {"code": "job_failed", "message": str(error), "details": details}
+        case raftq.Unreachable():
+            return {"code": "unreachable", "message": str(error)}
+        case TimeoutError():
+            return {"code": "wait_timeout", "message": str(error)}
+    return {"code": "unexpected", "message": repr(error)}
+
+
+def describe_submission(job: raftq.Job | raftq.ApiError) -> Json:
+    return {"error": describe_error(job)} if isinstance(job, raftq.ApiError) else {"job": job.id, "existed": job.existed}
+
+
+def call(client: raftq.Client, request: Json) -> Json:
+    match request["op"]:
+        case "submit":
+            key: Json = {"idempotency_key": request["key"]} if "key" in request else {}
+            return describe_submission(client.submit(**request["job"], **key))
+        case "submit_batch":
+            submit = client.submit_all if request["atomic"] else client.submit_each
+            return {"results": [describe_submission(job) for job in submit(request["jobs"], once=request["once"])]}
+        case "get":
+            return {"status": client.job(request["job"]).status}
+        case "wait":
+            return {"result": client.job(request["job"]).wait(request["timeout_ms"] / 1000).result}
+        case "cancel":
+            client.job(request["job"]).cancel(kill=True)
+        case "schedule":
+            client.request("PUT", f"/v1/schedules/{request['name']}", {"cron": request["cron"], "spec": request["job"]})
+        case "work":
+            work_requests.put(request)
+        case "stop":
+            workers.get().stop()
+            # Only the signal starts the grace period, after which the client interrupts the main thread.
+            os.kill(os.getpid(), signal.SIGTERM)
+    return {}
+
+
+def respond(client: raftq.Client, request: Json) -> None:
+    try:
+        emit({"id": request["id"], "ok": call(client, request)})
+    except Exception as error:
+        emit({"id": request["id"], "error": describe_error(error)})
+
+
+def read_requests() -> None:
+    # A daemon thread that holds the lock of `sys.stdin` would abort the interpreter's shutdown.
+    with open(sys.stdin.fileno(), "rb", closefd=False) as lines:
+        for line in lines:
+            request = json.loads(line)
+            threading.Thread(target=respond, args=(client_for(request.get("token")), request), daemon=True).start()
+    os._exit(0)
+
+
+def hold(task: raftq.Task) -> None:
+    while not os.path.exists(task.args["path"]):
+        if task.canceled or task.lost:
+            emit({"event": "interrupted", "job": task.id, "cause": "canceled" if task.canceled else "lost"})
+            raise InterruptedError
+        time.sleep(0.01)
+
+
+def run_handler(task: raftq.Task) -> object:
+    match task.kind:
+        case "echo":
+            return task.args
+        case "fail":
+            raise raftq.Fail("error", task.args["message"], retryable=not task.args["permanent"])
+        case "crash":
+            raise ZeroDivisionError
+        case "snooze":
+            task.release(delay=task.args["delay_ms"] / 1000)
+        case "hold":
+            hold(task)
+        case "report":
+            task.progress(task.args["progress"])
+            task.log(task.args["log"])
+            hold(task)
+        case "block":
+            while not os.path.exists(task.args["path"]):
+                time.sleep(0.01)
+    return None
+
+
+def handle(task: raftq.Task) -> object:
+    emit({"event": "started", "job": task.id, "attempt": task.attempt, "lease": task.lease, "meta": task.job["meta"]})
+    result = run_handler(task)
+    emit({"event": "ended", "job": task.id})
+    return result
+
+
+def work(request: Json) -> None:
+    """Runs the worker. This must be the main thread, because the worker installs signal handlers."""
+    worker = client_for(None).worker(request["queue"], KINDS, request["slots"], grace=request["grace_ms"] / 1000)
+    try:
+        with suppress(SystemExit), worker:
+            workers.put(worker)
+            worker.run(handle)
+    except raftq.Error as error:
+        emit({"event": "stopped", "error": describe_error(error)})
+    else:
+        emit({"event": "stopped"})
+
+
+if __name__ == "__main__":
+    # An idle worker can stop, and restore this handler, before the signal from `stop` arrives.
+    signal.signal(signal.SIGTERM, lambda _number, _frame: None)
+    threading.Thread(target=read_requests, daemon=True).start()
+    work(work_requests.get())

@@ -1,0 +1,99 @@
+"""The runner's side of the driver protocol."""
+
+import itertools
+import json
+import subprocess
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from .messages import Json
+from .polling import PATIENCE_S, until
+
+T = TypeVar("T")
+
+
+class Driver:
+    """A running driver process."""
+
+    def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+        self._ids = itertools.count(1)
+        self._responses: dict[int, Json] = {}
+        self._events: list[Json] = []
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def send(self, op: str, **fields: object) -> "Call":
+        """Starts a call without waiting for the response."""
+        request_id = next(self._ids)
+        assert self._process.stdin
+        self._process.stdin.write(json.dumps({"id": request_id, "op": op, **fields}).encode() + b"\n")
+        self._process.stdin.flush()
+        return Call(lambda: self._wait(f"the response to {op}", lambda: self._responses.get(request_id)))
+
+    def ok(self, op: str, **fields: object) -> Any:
+        return self.send(op, **fields).ok()
+
+    def error(self, op: str, **fields: object) -> Json:
+        return self.send(op, **fields).error()
+
+    def events(self, name: str, **fields: object) -> list[Json]:
+        """The events so far that have this name and these field values."""
+        return [event for event in list(self._events) if {"event": name, **fields}.items() <= event.items()]
+
+    def wait_for_event(self, name: str, **fields: object) -> Json:
+        return self._wait(f"the event {name} {fields}", lambda: self.events(name, **fields))[0]
+
+    def wait_for_events(self, name: str, count: int) -> None:
+        self._wait(f"{count} {name} events", lambda: len(self.events(name)) >= count)
+
+    def wait_for_exit(self) -> int:
+        return self._process.wait(PATIENCE_S)
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        assert self._process.stdin
+        with suppress(BrokenPipeError):
+            self._process.stdin.close()
+
+    def _wait(self, description: str, probe: Callable[[], T | None]) -> T:
+        def probe_while_running() -> T | None:
+            # Checking the reader first ensures that the probe sees the driver's last message.
+            is_running = self._reader.is_alive()
+            value = probe()
+            assert value or is_running, f"the driver's output ended before {description}"
+            return value
+
+        return until(description, probe_while_running)
+
+    def _read(self) -> None:
+        assert self._process.stdout
+        with self._process.stdout as lines:
+            for line in lines:
+                if not line.endswith(b"\n"):
+                    return  # The driver was killed in the middle of a message.
+                message = json.loads(line)
+                if "event" in message:
+                    self._events.append(message)
+                else:
+                    self._responses[message["id"]] = message
+
+
+class Call:
+    """A request that the driver is running. Each method waits for the response."""
+
+    def __init__(self, wait: Callable[[], Json]) -> None:
+        self.response = wait
+
+    def ok(self) -> Any:
+        response = self.response()
+        assert "ok" in response, f"expected success, got {response}"
+        return response["ok"]
+
+    def error(self) -> Json:
+        response = self.response()
+        assert "error" in response, f"expected an error, got {response}"
+        return dict(response["error"])

@@ -1,0 +1,210 @@
+"""An HTTP/1.1 proxy that records every request, and lets a scenario drop, delay or replace requests and responses.
+
+Each node has a separate listener. The proxy rewrites node addresses in responses, so redirects lead to those listeners.
+"""
+
+import http.client
+import math
+import select
+import socket
+import ssl
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from io import BufferedReader
+
+from .messages import Request, Response
+from .polling import until
+
+HOP_HEADERS = ("connection", "content-length", "transfer-encoding", "expect")
+
+Match = Callable[[Request], object]
+#: Passes a request to the next rule or to the node. Returns `None` if there is no response.
+Forward = Callable[[], Response | None]
+#: Produces the response for the client. `None` closes the connection.
+Action = Callable[[Request, Forward], Response | None]
+
+
+@dataclass
+class Rule:
+    """Applies an action to the next `remaining` matching requests."""
+
+    match: Match
+    action: Action
+    remaining: float
+    hits: int = 0
+
+    def remove(self) -> None:
+        self.remaining = 0
+
+
+class Gate:
+    """Delays requests until the scenario opens the gate."""
+
+    def __init__(self) -> None:
+        self._opened = threading.Event()
+        self._reached = threading.Event()
+
+    def __call__(self, _request: Request, forward: Forward) -> Response | None:
+        self._reached.set()
+        self._opened.wait()
+        return forward()
+
+    def wait_for_request(self) -> None:
+        until("a request to reach the gate", self._reached.is_set)
+
+    def open(self) -> None:
+        self._opened.set()
+
+
+class Proxy:
+    def __init__(self, nodes: Iterable[str], host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> None:
+        #: The address of each node's listener, by the node's own address.
+        self.addresses: dict[str, str] = {}
+        self._tls = tls
+        self._lock = threading.Lock()
+        self._requests: list[Request] = []
+        self._rules: list[Rule] = []
+        self._gates: list[Gate] = []
+        self._sockets: list[socket.socket] = []
+        self._closed = False
+        for node in nodes:
+            listener = socket.create_server((host, 0), backlog=1024)
+            self._sockets.append(listener)
+            self.addresses[node] = f"{host}:{listener.getsockname()[1]}"
+            threading.Thread(target=self._accept, args=(listener, node), daemon=True).start()
+
+    def requests(self, match: Match = bool) -> list[Request]:
+        """The matching requests, in order of arrival."""
+        with self._lock:
+            return [request for request in self._requests if match(request)]
+
+    def intercept(self, match: Match, action: Action, times: float = math.inf) -> Rule:
+        """Adds a rule. Earlier rules run first, and reach later rules by forwarding the request."""
+        rule = Rule(match, action, times)
+        with self._lock:
+            self._rules.append(rule)
+        return rule
+
+    def respond(self, match: Match, response: Response, times: float = math.inf) -> Rule:
+        """Responds in place of the node."""
+        return self.intercept(match, lambda _request, _forward: response, times)
+
+    def drop_requests(self, match: Match, times: float = math.inf) -> Rule:
+        """Closes the connection without forwarding the request."""
+        return self.intercept(match, lambda _request, _forward: None, times)
+
+    def drop_response(self, match: Match, when: Callable[[Response], object] = bool) -> threading.Event:
+        """Closes the connection once, after the cluster has applied a request. Sets the returned event at that point."""
+        dropped = threading.Event()
+
+        def drop(_request: Request, forward: Forward) -> Response | None:
+            response = forward()
+            if dropped.is_set() or response is None or response.status != 200 or not when(response):
+                return response
+            dropped.set()
+            return None
+
+        self.intercept(match, drop)
+        return dropped
+
+    def hold(self, match: Match) -> Gate:
+        gate = Gate()
+        self._gates.append(gate)
+        self.intercept(match, gate)
+        return gate
+
+    def close(self) -> None:
+        with self._lock:
+            self._closed = True
+        for open_socket in self._sockets:
+            # Unlike `close`, this wakes the thread that is blocked on the socket.
+            with suppress(OSError):
+                open_socket.shutdown(socket.SHUT_RDWR)
+        for gate in self._gates:
+            gate.open()
+
+    def _accept(self, listener: socket.socket, node: str) -> None:
+        with listener, suppress(OSError):
+            while True:
+                client, _ = listener.accept()
+                self._sockets.append(client)
+                threading.Thread(target=self._serve, args=(client, node), daemon=True).start()
+
+    def _serve(self, client: socket.socket, node: str) -> None:
+        with suppress(OSError, http.client.HTTPException), client:
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection = self._tls.wrap_socket(client, server_side=True) if self._tls else client
+            with connection, connection.makefile("rb") as stream:
+                while request := _read_request(stream, self.addresses[node]):
+                    with self._lock:
+                        self._requests.append(request)
+                    request.response = self._apply_rules(0, request, partial(self._call_node, node, request, connection))
+                    if request.response is None:
+                        return
+                    connection.sendall(_encode(request.response))
+
+    def _apply_rules(self, first: int, request: Request, call_node: Forward) -> Response | None:
+        with self._lock:
+            if self._closed:
+                return None
+            candidates = enumerate(self._rules[first:], first)
+            found = next(((index, rule) for index, rule in candidates if rule.remaining and rule.match(request)), None)
+            if found:
+                index, rule = found
+                rule.remaining -= 1
+                rule.hits += 1
+        if not found:
+            return call_node()
+        return rule.action(request, partial(self._apply_rules, index + 1, request, call_node))
+
+    def _call_node(self, node: str, request: Request, client: socket.socket) -> Response | None:
+        headers = {name: value for name, value in request.headers.items() if name not in HOP_HEADERS}
+        with suppress(OSError, http.client.HTTPException), closing(http.client.HTTPConnection(node)) as upstream:
+            upstream.request(request.method, request.target, request.body or None, headers)
+            # A disconnect must reach the node, because that is how a client cancels a long poll.
+            readable, _, _ = select.select([upstream.sock, client], [], [])
+            if client in readable and not client.recv(1, socket.MSG_PEEK):
+                return None
+            response = upstream.getresponse()
+            headers = {name.lower(): self._rewrite(value.encode()).decode() for name, value in response.getheaders()}
+            return Response(response.status, self._rewrite(response.read()), headers)
+        return None
+
+    def _rewrite(self, data: bytes) -> bytes:
+        for node, listener in self.addresses.items():
+            data = data.replace(node.encode(), listener.encode())
+        return data
+
+
+def _read_request(stream: BufferedReader, address: str) -> Request | None:
+    """Returns `None` if the client disconnected before sending a complete request."""
+    words = stream.readline().decode("latin-1").split()
+    if len(words) != 3:
+        return None
+    headers = {name.lower(): value for name, value in http.client.parse_headers(stream).items()}
+    if headers.get("transfer-encoding") == "chunked":
+        body = b"".join(iter(partial(_read_chunk, stream), b""))
+    else:
+        body = _read_exactly(stream, int(headers.get("content-length", "0")))
+    return Request(address, words[0], words[1], headers, body)
+
+
+def _read_chunk(stream: BufferedReader) -> bytes:
+    size = int(stream.readline().strip() or b"0", 16)
+    return _read_exactly(stream, size + 2)[:size]
+
+
+def _read_exactly(stream: BufferedReader, size: int) -> bytes:
+    data = stream.read(size)
+    if len(data) < size:
+        raise http.client.IncompleteRead(data)
+    return data
+
+
+def _encode(response: Response) -> bytes:
+    headers = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items() if name not in HOP_HEADERS)
+    status = f"HTTP/1.1 {response.status} {http.client.responses[response.status]}\r\n"
+    return f"{status}{headers}content-length: {len(response.body)}\r\n\r\n".encode("latin-1") + response.body

@@ -1,0 +1,149 @@
+"""The resources of one scenario: a queue, a proxy and the drivers."""
+
+import functools
+import socket
+import uuid
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from .clients import Client, driver_command
+from .cluster import Cluster, clean_environment
+from .driver import Driver
+from .messages import Json
+from .polling import PATIENCE_S, until
+from .proxy import Proxy
+
+#: Long enough that a lease neither expires nor needs a renewal during a scenario.
+LONG_LEASE_MS = 3_600_000
+TIME_SCALES = (1, 3, 9, 27)
+
+
+class Scenario:
+    def __init__(self, cluster: Cluster, client: Client, directory: Path) -> None:
+        self.cluster = cluster
+        self.client = client
+        self.directory = directory
+        self._resources = ExitStack()
+        self.reset(time_scale=1)
+
+    def reset(self, time_scale: int) -> None:
+        """Stops the drivers, and starts over with a new queue and a new proxy."""
+        self._resources.close()
+        #: One second, or longer when a scenario is repeated for a slow machine.
+        self.short_ms = 1000 * time_scale
+        self.queue = f"q{uuid.uuid4().hex}"
+        #: Creating this file lets the `hold`, `report` and `block` handlers return.
+        self.release_file = self.directory / self.queue
+        self.proxy = Proxy(self.cluster.addresses.values())
+        self._resources.callback(self.proxy.close)
+
+    def close(self) -> None:
+        self._resources.close()
+
+    def address(self, node: int) -> str:
+        """The proxy's address for a node."""
+        return self.proxy.addresses[self.cluster.addresses[node]]
+
+    def closed_address(self) -> str:
+        """An address that refuses connections. The port stays reserved, so no other process can listen there."""
+        reservation = self._resources.enter_context(socket.socket())
+        reservation.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{reservation.getsockname()[1]}"
+
+    def driver(
+        self,
+        servers: Iterable[str] | None = None,
+        *,
+        client: Client | None = None,
+        timeout_ms: int = int(PATIENCE_S * 1000),
+        environment: dict[str, str] | None = None,
+    ) -> Driver:
+        """Starts a driver, by default for the client under test and with the proxy's addresses."""
+        variables = clean_environment() | (environment or {})
+        variables["RAFTQ_SERVER"] = ",".join(servers or self.proxy.addresses.values())
+        variables["CONFORMANCE_TIMEOUT_MS"] = str(timeout_ms)
+        driver = Driver(driver_command(client or self.client), variables)
+        self._resources.callback(driver.close)
+        return driver
+
+    def worker(self, slots: int = 1, *, grace_ms: int = LONG_LEASE_MS, driver: Driver | None = None) -> Driver:
+        """Starts a worker for the scenario's queue."""
+        driver = driver or self.driver()
+        driver.ok("work", queue=self.queue, slots=slots, grace_ms=grace_ms)
+        return driver
+
+    def spec(self, kind: str = "echo", args: object = None, **fields: object) -> Json:
+        return {"kind": kind, "queue": self.queue, "args": args, **fields}
+
+    def enqueue(self, kind: str = "echo", args: object = None, **fields: object) -> int:
+        """Submits a job directly to the cluster."""
+        return self.enqueue_all([self.spec(kind, args, **fields)])[0]
+
+    def enqueue_held(self, kind: str = "hold", **fields: object) -> int:
+        """Submits a job that runs until `release` is called."""
+        return self.enqueue(kind, self.held_args(), **fields)
+
+    def enqueue_all(self, specs: Iterable[Json]) -> list[int]:
+        defaults = {"lease_ms": LONG_LEASE_MS, "lost_limit": 1000, "backoff": {"base_ms": 1, "cap_ms": 1}}
+        results = self.cluster.request("POST", "/v1/jobs", {"jobs": [defaults | spec for spec in specs]})["results"]
+        assert all(result["ok"] for result in results), results
+        return [result["id"] for result in results]
+
+    def held_args(self) -> Json:
+        return {"path": str(self.release_file), "progress": {"percent": 50}, "log": "halfway"}
+
+    def release(self) -> None:
+        self.release_file.touch()
+
+    def job(self, job_id: int) -> Json:
+        return dict(self.cluster.request("GET", f"/v1/jobs/{job_id}"))
+
+    def jobs(self) -> list[Json]:
+        """All jobs in the scenario's queue."""
+        jobs: list[Json] = []
+        cursor = ""
+        while True:
+            page = self.cluster.request("GET", f"/v1/jobs?queue={self.queue}&fields=id,status,ops&limit=1000{cursor}")
+            jobs += page["jobs"]
+            if page["next"] is None:
+                return jobs
+            cursor = f"&after={page['next']}"
+
+    def wait_for_job(self, job_id: int, description: str, condition: Callable[[Json], object]) -> Json:
+        return until(f"job {job_id} {description}", lambda: job if condition(job := self.job(job_id)) else None)
+
+    def assert_lease_is_renewed(self, job_id: int) -> None:
+        """Waits until the cluster has seen a renewal after the job's current lease would have expired."""
+
+        def renewed_after(time: float) -> Json:
+            job = self.wait_for_job(job_id, "to be renewed", lambda job: job["lost"] or job["ops"][0].get("heard_at", 0) > time)
+            assert job["lost"] == 0, "the lease expired"
+            return job
+
+        job = renewed_after(0)
+        renewed_after(job["ops"][0]["heard_at"] + job["lease_ms"])
+
+    def finished_job(self, job_id: int) -> Json:
+        final = ("success", "error", "canceled", "buried")
+        return self.wait_for_job(job_id, "to finish", lambda job: job["status"] in final)
+
+
+def timing_sensitive(test: Callable[..., None]) -> Callable[..., None]:
+    """Marks a scenario in which a stalled process can make a correct client time out or lose a lease.
+
+    A failure is then inconclusive, so the scenario is repeated with a longer `short_ms`. An incorrect client fails every time.
+    """
+
+    @functools.wraps(test)
+    def run(scenario: Scenario, **arguments: Any) -> None:
+        for time_scale in TIME_SCALES[1:]:
+            try:
+                return test(scenario, **arguments)
+            except AssertionError as failure:
+                print(f"repeating with time scale {time_scale} after: {failure}")
+                scenario.reset(time_scale)
+        return test(scenario, **arguments)
+
+    return run

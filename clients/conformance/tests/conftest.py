@@ -1,0 +1,54 @@
+"""Runs every scenario once for each selected client."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from runner.clients import Client, driver_command, find_clients
+from runner.cluster import Cluster
+from runner.scenario import Scenario
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--client", action="append", default=[], metavar="NAME", help="test only this client (repeatable)")
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    clients = find_clients()
+    selected = metafunc.config.getoption("--client") or list(clients)
+    for name in selected:
+        if name not in clients:
+            raise pytest.UsageError(f"cannot find the client {name}: expected one of {', '.join(clients)}")
+    if "client" in metafunc.fixturenames:
+        metafunc.parametrize("client", [clients[name] for name in selected], ids=selected, indirect=True)
+    if "peer" in metafunc.fixturenames:
+        # Python needs no build, so a single selected client is still tested against another language.
+        peers = list(dict.fromkeys(["python", *selected]))
+        metafunc.parametrize("peer", [clients[name] for name in peers], ids=[f"peer_{name}" for name in peers])
+
+
+@pytest.fixture(scope="session")
+def client(request: pytest.FixtureRequest) -> Client:
+    # Build here, so that a failed build is reported as a setup error and is not repeated for every scenario.
+    driver_command(request.param)
+    return request.param
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    try:
+        cluster.start()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture
+def scenario(cluster: Cluster, client: Client, tmp_path: Path) -> Iterator[Scenario]:
+    scenario = Scenario(cluster, client, tmp_path)
+    yield scenario
+    scenario.close()
+    # Pytest shows this output if the scenario failed.
+    print(*scenario.proxy.requests()[-20:], sep="\n")
