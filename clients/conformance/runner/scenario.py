@@ -18,6 +18,7 @@ from .proxy import Proxy
 #: Long enough that a lease neither expires nor needs a renewal during a scenario.
 LONG_LEASE_MS = 3_600_000
 TIME_SCALES = (1, 3, 9, 27)
+FINAL_STATUSES = ("success", "error", "canceled", "buried")
 
 
 class Scenario:
@@ -117,17 +118,21 @@ class Scenario:
     def assert_lease_is_renewed(self, job_id: int) -> None:
         """Waits until the cluster has seen a renewal after the job's current lease would have expired."""
 
+        def has_lost_lease(job: Json) -> bool:
+            return job["lost"] > 0 or job["status"] in FINAL_STATUSES
+
         def renewed_after(time: float) -> Json:
-            job = self.wait_for_job(job_id, "to be renewed", lambda job: job["lost"] or job["ops"][0].get("heard_at", 0) > time)
-            assert job["lost"] == 0, "the lease expired"
+            job = self.wait_for_job(
+                job_id, "to be renewed", lambda job: has_lost_lease(job) or job["ops"][0].get("heard_at", 0) > time
+            )
+            assert not has_lost_lease(job), "the worker lost or gave up the lease"
             return job
 
         job = renewed_after(0)
         renewed_after(job["ops"][0]["heard_at"] + job["lease_ms"])
 
     def finished_job(self, job_id: int) -> Json:
-        final = ("success", "error", "canceled", "buried")
-        return self.wait_for_job(job_id, "to finish", lambda job: job["status"] in final)
+        return self.wait_for_job(job_id, "to finish", lambda job: job["status"] in FINAL_STATUSES)
 
 
 def timing_sensitive(test: Callable[..., None]) -> Callable[..., None]:

@@ -84,3 +84,13 @@ def test_canceled_job_signals_handler_and_frees_slot(scenario: Scenario) -> None
     assert worker.wait_for_event("interrupted", job=job_id)["cause"] == "canceled"
     assert scenario.finished_job(job_id)["status"] == "canceled"
     assert scenario.finished_job(scenario.enqueue())["status"] == "success"
+
+
+@timing_sensitive
+def test_canceled_job_keeps_lease_until_handler_returns(scenario: Scenario) -> None:
+    job_id = scenario.enqueue_held("block", lease_ms=scenario.short_ms)
+    scenario.worker().wait_for_event("started", job=job_id)
+    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/cancel", {"kill": True})
+    scenario.assert_lease_is_renewed(job_id)
+    scenario.release()
+    assert scenario.finished_job(job_id)["status"] == "canceled"
