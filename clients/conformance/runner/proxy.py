@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from io import BufferedReader
 
+from .cluster import HOST
 from .messages import Request, Response
 from .polling import until
 
@@ -60,7 +61,7 @@ class Gate:
 
 
 class Proxy:
-    def __init__(self, nodes: Iterable[str], host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, nodes: Iterable[str], host: str = HOST, tls: ssl.SSLContext | None = None) -> None:
         #: The address of each node's listener, by the node's own address.
         self.addresses: dict[str, str] = {}
         self._tls = tls
@@ -68,11 +69,12 @@ class Proxy:
         self._requests: list[Request] = []
         self._rules: list[Rule] = []
         self._gates: list[Gate] = []
-        self._sockets: list[socket.socket] = []
+        self._listeners: list[socket.socket] = []
+        self._connections: list[socket.socket] = []
         self._closed = False
         for node in nodes:
             listener = socket.create_server((host, 0), backlog=1024)
-            self._sockets.append(listener)
+            self._listeners.append(listener)
             self.addresses[node] = f"{host}:{listener.getsockname()[1]}"
             threading.Thread(target=self._accept, args=(listener, node), daemon=True).start()
 
@@ -116,13 +118,13 @@ class Proxy:
         self.intercept(match, gate)
         return gate
 
+    def refuse_connections(self) -> None:
+        _shut_down(self._listeners)
+
     def close(self) -> None:
         with self._lock:
             self._closed = True
-        for open_socket in self._sockets:
-            # Unlike `close`, this wakes the thread that is blocked on the socket.
-            with suppress(OSError):
-                open_socket.shutdown(socket.SHUT_RDWR)
+        _shut_down(self._listeners + self._connections)
         for gate in self._gates:
             gate.open()
 
@@ -130,7 +132,7 @@ class Proxy:
         with listener, suppress(OSError):
             while True:
                 client, _ = listener.accept()
-                self._sockets.append(client)
+                self._connections.append(client)
                 threading.Thread(target=self._serve, args=(client, node), daemon=True).start()
 
     def _serve(self, client: socket.socket, node: str) -> None:
@@ -169,7 +171,8 @@ class Proxy:
             if client in readable and not client.recv(1, socket.MSG_PEEK):
                 return None
             response = upstream.getresponse()
-            headers = {name.lower(): self._rewrite(value.encode()).decode() for name, value in response.getheaders()}
+            end_to_end = [(name.lower(), value) for name, value in response.getheaders() if name.lower() not in HOP_HEADERS]
+            headers = {name: self._rewrite(value.encode()).decode() for name, value in end_to_end}
             return Response(response.status, self._rewrite(response.read()), headers)
         return None
 
@@ -177,6 +180,13 @@ class Proxy:
         for node, listener in self.addresses.items():
             data = data.replace(node.encode(), listener.encode())
         return data
+
+
+def _shut_down(sockets: Iterable[socket.socket]) -> None:
+    for open_socket in sockets:
+        # Unlike `close`, this wakes the thread that is blocked on the socket.
+        with suppress(OSError):
+            open_socket.shutdown(socket.SHUT_RDWR)
 
 
 def _read_request(stream: BufferedReader, address: str) -> Request | None:
@@ -205,6 +215,6 @@ def _read_exactly(stream: BufferedReader, size: int) -> bytes:
 
 
 def _encode(response: Response) -> bytes:
-    headers = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items() if name not in HOP_HEADERS)
+    headers = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items())
     status = f"HTTP/1.1 {response.status} {http.client.responses[response.status]}\r\n"
     return f"{status}{headers}content-length: {len(response.body)}\r\n\r\n".encode("latin-1") + response.body

@@ -105,8 +105,14 @@ def test_submit_without_any_response_reports_unknown_outcome(scenario: Scenario)
 
 @pytest.mark.parametrize("code", ["no_leader", "busy"])
 @timing_sensitive
-def test_submit_rejected_until_deadline_reports_last_code(scenario: Scenario, code: str) -> None:
-    scenario.proxy.respond(is_submission, RETRYABLE[code])
+def test_submit_rejected_before_deadline_reports_that_code(scenario: Scenario, code: str) -> None:
+    # Later tries must fail to connect, because a try that is in flight at the deadline would make the write uncertain.
+    def reject_and_go_down(_request: Request, _forward: object) -> Response:
+        scenario.proxy.refuse_connections()
+        response = RETRYABLE[code]
+        return Response(response.status, response.body, response.headers | {"connection": "close"})
+
+    scenario.proxy.intercept(is_submission, reject_and_go_down)
     assert scenario.driver(timeout_ms=scenario.short_ms).error("submit", job=scenario.spec())["code"] == code
 
 
