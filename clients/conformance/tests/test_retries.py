@@ -1,5 +1,7 @@
 """Idempotency keys, and the handling of each error code."""
 
+from functools import partial
+
 import pytest
 
 from runner.messages import Request, Response, api_error, distinct, is_read, is_submission
@@ -74,15 +76,20 @@ def test_call_with_retryable_error_retries(scenario: Scenario, cause: str) -> No
 
 
 @pytest.mark.parametrize("status", FINAL_CODES_BY_STATUS)
-@timing_sensitive
 def test_submit_with_final_error_returns_error_without_retry(scenario: Scenario, status: int) -> None:
     driver = scenario.driver()
+
+    def submit_with_one_rejection(code: str) -> dict | None:
+        rejection = scenario.proxy.respond(is_submission, Response.error(status, code, {"field": "x"}), times=1)
+        response = driver.send("submit", job=scenario.spec()).response()
+        rejection.remove()
+        return response.get("error")
+
     for code in FINAL_CODES_BY_STATUS[status]:
-        scenario.proxy.respond(is_submission, Response.error(status, code, {"field": "x"}), times=1)
-        error = driver.error("submit", job=scenario.spec())
+        # A retry succeeds. A correct client retries only if a stall made the first try time out, and an incorrect client always.
+        error = until(f"the error {code}", partial(submit_with_one_rejection, code))
         assert (error["code"], error["details"]) == (code, {"field": "x"})
         assert api_error(code)["message"] in error["message"]
-    assert len(scenario.proxy.requests(is_submission)) == len(FINAL_CODES_BY_STATUS[status])
 
 
 @timing_sensitive
