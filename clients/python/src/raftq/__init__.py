@@ -53,8 +53,8 @@ from .errors import (
 )
 from .events import Event
 from .functions import Function, Pending, current_task
-from .task import Fail, Task
 from .worker import Worker
+from .worker.task import Fail, Task
 
 if TYPE_CHECKING:
     from . import aio as aio

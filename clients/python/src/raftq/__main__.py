@@ -7,14 +7,14 @@ import logging
 import sys
 from contextlib import closing
 
-from . import leftovers, reload
 from .client import Client
 from .errors import ApiError
-from .modules import Wrong, load
-from .processes import Processes, Replace
-from .runs import Runs
-from .schedules import define
-from .worker import Worker
+from .functions.loader import Wrong, load
+from .functions.schedules import define
+from .worker import Worker, orphan_reaper
+from .worker.prefork import autoreload
+from .worker.prefork.dispatcher import Runs
+from .worker.prefork.pool import Processes, Replace
 
 log = logging.getLogger("raftq")
 
@@ -40,13 +40,13 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         if given.reload and not given.loaded:
             command, *options = sys.argv[1:] if arguments is None else arguments
-            return reload.run([sys.executable, "-m", "raftq", command, "--loaded", *options])
+            return autoreload.run([sys.executable, "-m", "raftq", command, "--loaded", *options])
         if not given.threads:
             _log_fast()
             return _run_in_processes(given)
         if arguments is None:
-            leftovers.mark(sys.argv[1:])
-            leftovers.watch()
+            orphan_reaper.mark(sys.argv[1:])
+            orphan_reaper.watch()
         return _run_in_threads(given)
     except Wrong as wrong:
         parser.error(str(wrong))

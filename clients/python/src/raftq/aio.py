@@ -13,22 +13,22 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from . import calls
-from .attempts import Attempts, Broken, Keys
-from .call import Call
-from .clock import now
-from .connection import CONNECT_S, GREET_S, PIECE
-from .credentials import Credentials
+from . import _endpoints as endpoints
+from ._output import LOOK_S, Following, Piece, Reading, is_whole
+from ._pickling import Remade
+from ._transport.clock import now
+from ._transport.connection import CONNECT_S, GREET_S, PIECE
+from ._transport.credentials import Credentials
+from ._transport.http11 import Answer, Reader
+from ._transport.nodes import Nodes, address
+from ._transport.request import Call
+from ._transport.retry import Attempts, Broken, Keys
+from ._transport.tls import Path, explained
 from .errors import ApiError, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, Parser, Route
 from .job import JobFields, Waiting
-from .nodes import Nodes, address
-from .security import Path, explained
-from .settings import Remade
-from .slots import loan
 from .spec import Priority, Spec
-from .streams import LOOK_S, Following, Piece, Reading, is_whole
-from .wire import Answer, Reader
+from .worker.slots import loan
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -156,22 +156,22 @@ class Client(Remade):
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
         """Any other route of docs/http.md: `await client.request("GET", "/v1/stats")`."""
-        return await self.call(calls.any_request(method, path, body, query))
+        return await self.call(endpoints.any_request(method, path, body, query))
 
     async def submit(self, **spec: Unpack[Spec]) -> Job:
         """Submits a job."""
-        return Job(self, *await self.call(calls.submit(spec)))
+        return Job(self, *await self.call(endpoints.submit(spec)))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits all of these jobs or none, in one request of 10 000 at most.
 
         With `once` a job whose `unique` key has succeeded before is that job, and does not run again.
         """
-        return [Job(self, *one) for one in calls.all_or_error(await self.call(calls.submit_all(specs, once)))]
+        return [Job(self, *one) for one in endpoints.all_or_error(await self.call(endpoints.submit_all(specs, once)))]
 
     async def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits jobs that are taken or refused each by itself, in one request of 10 000 at most."""
-        results = await self.call(calls.submit_each(specs, once))
+        results = await self.call(endpoints.submit_each(specs, once))
         return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
 
     async def job(self, job_id: int) -> Job:
@@ -182,7 +182,7 @@ class Client(Remade):
         """Jobs by the parameters of a listing. Each has the fields of a summary."""
         after: str | None = None
         while True:
-            rows, after = await self.call(calls.page({**query, "after": after or query.get("after")}))
+            rows, after = await self.call(endpoints.page({**query, "after": after or query.get("after")}))
             for row in rows:
                 yield Job(self, row["id"], fields=row)
             if after is None:
@@ -194,29 +194,29 @@ class Client(Remade):
         Raises the first refusal, once all others are queued.
         """
         ids = [job if isinstance(job, int) else job.id for job in jobs]
-        refused = [error for call in calls.kick_all(ids) for error in await self.call(call)]
+        refused = [error for call in endpoints.kick_all(ids) for error in await self.call(call)]
         if refused:
             raise refused[0]
 
     async def queues(self) -> list[dict[str, Any]]:
         """Each queue with its counts by status."""
-        return await self.call(calls.queues())
+        return await self.call(endpoints.queues())
 
     async def pause(self, queue: str, seconds: float | None = None) -> None:
         """Lets no worker claim jobs of this queue: until it is resumed, or for so many seconds."""
-        await self.call(calls.pause(queue, True, seconds))
+        await self.call(endpoints.pause(queue, True, seconds))
 
     async def resume(self, queue: str) -> None:
         """Ends a pause."""
-        await self.call(calls.pause(queue, False))
+        await self.call(endpoints.pause(queue, False))
 
     async def enter_worker(self, name: str, **entry: object) -> None:
         """Enters a worker into the registry that `raftq workers` shows, or renews its entry before `ttl_ms` is over."""
-        await self.call(calls.enter_worker(name, entry))
+        await self.call(endpoints.enter_worker(name, entry))
 
     async def remove_worker(self, name: str) -> None:
         """Takes it out of the registry."""
-        await self.call(calls.remove_worker(name))
+        await self.call(endpoints.remove_worker(name))
 
     async def events(self, since: str | None = None) -> AsyncIterator[Event]:
         """What happens in the cluster, for ever: from now on, or behind the event with the id `since`."""
@@ -263,7 +263,7 @@ class Job(JobFields):
 
     async def refresh(self) -> Self:
         """Reads all fields anew."""
-        self.fields = await self._client.call(calls.job(self.id))
+        self.fields = await self._client.call(endpoints.job(self.id))
         return self
 
     async def wait(self, timeout: float | None = None) -> Self:
@@ -290,7 +290,7 @@ class Job(JobFields):
 
     async def rerun(self) -> Job:
         """Submits the job once more as a new one, even if it succeeded, and returns that."""
-        return Job(self._client, await self._client.call(calls.rerun(self.id)))
+        return Job(self._client, await self._client.call(endpoints.rerun(self.id)))
 
     async def bury(self, reason: str | None = None) -> Self:
         """Puts a job that waits aside until it is kicked."""
@@ -306,23 +306,23 @@ class Job(JobFields):
 
     async def edit(self, **patch: Any) -> Self:
         """Changes fields of a job that nobody holds. `None` takes a value away."""
-        return self._changed(await self._client.call(calls.edit(self.id, patch)))
+        return self._changed(await self._client.call(endpoints.edit(self.id, patch)))
 
     async def delete(self) -> None:
         """Deletes a job that nobody holds."""
-        await self._client.call(calls.delete(self.id))
+        await self._client.call(endpoints.delete(self.id))
 
     async def log(self) -> AsyncIterator[dict[str, Any]]:
         """The lines of its log."""
         after = 0
-        while lines := await self._client.call(calls.log(self.id, after)):
+        while lines := await self._client.call(endpoints.log(self.id, after)):
             for line in lines:
                 yield line
             after = lines[-1]["serial"]
 
     async def output(self) -> dict[str, Any]:
         """All that its command has written, as `stdout` and `stderr`, live while it runs."""
-        fields = await self._client.call(calls.output(self.id))
+        fields = await self._client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
             # Nodes of older versions have only these ends.
             with suppress(NotFound):
@@ -360,10 +360,10 @@ class Job(JobFields):
 
     async def why(self) -> list[str]:
         """Why it is not running, or how it ended."""
-        return await self._client.call(calls.why(self.id))
+        return await self._client.call(endpoints.why(self.id))
 
     async def _do(self, verb: str, **fields: object) -> Self:
-        return self._changed(await self._client.call(calls.verb(self.id, verb, fields)))
+        return self._changed(await self._client.call(endpoints.verb(self.id, verb, fields)))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
         self.fields.update(fields)

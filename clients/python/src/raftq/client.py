@@ -9,22 +9,22 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
-from . import calls
-from .call import Call
-from .credentials import Credentials
+from . import _endpoints as endpoints
+from ._output import LOOK_S, Following, Piece, Reading, is_whole
+from ._pickling import Remade
+from ._transport.credentials import Credentials
+from ._transport.nodes import Nodes
+from ._transport.request import Call
+from ._transport.session import Line
+from ._transport.tls import Path
 from .errors import ApiError, NotFound
 from .events import Events
 from .functions import A, AsyncFunction, Decorator, Function, Functions, Pending, chained
 from .job import JobFields, Waiting
-from .line import Line
-from .nodes import Nodes
-from .security import Path
-from .settings import Remade
-from .slots import loan
 from .spec import FunctionOptions, Priority, Spec
-from .stage import Stage
-from .streams import LOOK_S, Following, Piece, Reading, is_whole
+from .testing import Stage
 from .worker import Worker
+from .worker.slots import loan
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -106,22 +106,22 @@ class Client(Remade):
 
     def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
         """Any other route of docs/http.md: `client.request("GET", "/v1/stats")`."""
-        return self.call(calls.any_request(method, path, body, query))
+        return self.call(endpoints.any_request(method, path, body, query))
 
     def submit(self, **spec: Unpack[Spec]) -> Job:
         """Submits a job: `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`."""
-        return Job(self, *self.call(calls.submit(spec)))
+        return Job(self, *self.call(endpoints.submit(spec)))
 
     def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits all of these jobs or none, in one request of 10 000 at most.
 
         With `once` a job whose `unique` key has succeeded before is that job, and does not run again.
         """
-        return [Job(self, *one) for one in calls.all_or_error(self.call(calls.submit_all(specs, once)))]
+        return [Job(self, *one) for one in endpoints.all_or_error(self.call(endpoints.submit_all(specs, once)))]
 
     def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits jobs that are taken or refused each by itself, in one request of 10 000 at most."""
-        results = self.call(calls.submit_each(specs, once))
+        results = self.call(endpoints.submit_each(specs, once))
         return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
 
     def job(self, job_id: int) -> Job:
@@ -132,7 +132,7 @@ class Client(Remade):
         """Jobs by the parameters of a listing: `client.jobs(queue="mail", status="buried")`. Each has the fields of a summary."""
         after: str | None = None
         while True:
-            rows, after = self.call(calls.page({**query, "after": after or query.get("after")}))
+            rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
             for row in rows:
                 yield Job(self, row["id"], fields=row)
             if after is None:
@@ -144,29 +144,29 @@ class Client(Remade):
         Raises the first refusal, once all others are queued.
         """
         ids = [job if isinstance(job, int) else job.id for job in jobs]
-        refused = [error for call in calls.kick_all(ids) for error in self.call(call)]
+        refused = [error for call in endpoints.kick_all(ids) for error in self.call(call)]
         if refused:
             raise refused[0]
 
     def queues(self) -> list[dict[str, Any]]:
         """Each queue with its counts by status."""
-        return self.call(calls.queues())
+        return self.call(endpoints.queues())
 
     def pause(self, queue: str, seconds: float | None = None) -> None:
         """Lets no worker claim jobs of this queue: until it is resumed, or for so many seconds."""
-        self.call(calls.pause(queue, True, seconds))
+        self.call(endpoints.pause(queue, True, seconds))
 
     def resume(self, queue: str) -> None:
         """Ends a pause."""
-        self.call(calls.pause(queue, False))
+        self.call(endpoints.pause(queue, False))
 
     def enter_worker(self, name: str, **entry: object) -> None:
         """Enters a worker into the registry that `raftq workers` shows, or renews its entry before `ttl_ms` is over."""
-        self.call(calls.enter_worker(name, entry))
+        self.call(endpoints.enter_worker(name, entry))
 
     def remove_worker(self, name: str) -> None:
         """Takes it out of the registry."""
-        self.call(calls.remove_worker(name))
+        self.call(endpoints.remove_worker(name))
 
     def events(self, since: str | None = None) -> Events:
         """What happens in the cluster, for ever: from now on, or behind the event with the id `since`."""
@@ -256,7 +256,7 @@ class Job(JobFields):
 
     def refresh(self) -> Self:
         """Reads all fields anew."""
-        self.fields = self.client.call(calls.job(self.id))
+        self.fields = self.client.call(endpoints.job(self.id))
         return self
 
     def wait(self, timeout: float | None = None) -> Self:
@@ -283,7 +283,7 @@ class Job(JobFields):
 
     def rerun(self) -> Job:
         """Submits the job once more as a new one, even if it succeeded, and returns that."""
-        return Job(self.client, self.client.call(calls.rerun(self.id)))
+        return Job(self.client, self.client.call(endpoints.rerun(self.id)))
 
     def bury(self, reason: str | None = None) -> Self:
         """Puts a job that waits aside until it is kicked."""
@@ -299,22 +299,22 @@ class Job(JobFields):
 
     def edit(self, **patch: Any) -> Self:
         """Changes fields of a job that nobody holds. `None` takes a value away."""
-        return self._changed(self.client.call(calls.edit(self.id, patch)))
+        return self._changed(self.client.call(endpoints.edit(self.id, patch)))
 
     def delete(self) -> None:
         """Deletes a job that nobody holds."""
-        self.client.call(calls.delete(self.id))
+        self.client.call(endpoints.delete(self.id))
 
     def log(self) -> Iterator[dict[str, Any]]:
         """The lines of its log."""
         after = 0
-        while lines := self.client.call(calls.log(self.id, after)):
+        while lines := self.client.call(endpoints.log(self.id, after)):
             yield from lines
             after = lines[-1]["serial"]
 
     def output(self) -> dict[str, Any]:
         """All that its command has written, as `stdout` and `stderr`, live while it runs."""
-        fields = self.client.call(calls.output(self.id))
+        fields = self.client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
             # Nodes of older versions have only these ends.
             with suppress(NotFound):
@@ -351,10 +351,10 @@ class Job(JobFields):
 
     def why(self) -> list[str]:
         """Why it is not running, or how it ended."""
-        return self.client.call(calls.why(self.id))
+        return self.client.call(endpoints.why(self.id))
 
     def _do(self, verb: str, **fields: object) -> Self:
-        return self._changed(self.client.call(calls.verb(self.id, verb, fields)))
+        return self._changed(self.client.call(endpoints.verb(self.id, verb, fields)))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
         self.fields.update(fields)

@@ -7,13 +7,13 @@ import time
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from .clock import now
-from .connection import Connection
-from .credentials import Credentials
+from ._transport.clock import now
+from ._transport.connection import Connection
+from ._transport.credentials import Credentials
+from ._transport.http11 import Head, chunks, encode, read_head
+from ._transport.nodes import Nodes
+from ._transport.tls import Untrusted
 from .errors import ApiError, BadAnswer, Gone, Unreachable
-from .nodes import Nodes
-from .security import Untrusted
-from .wire import Head, chunks, encode, read_head
 
 # Nodes send their position at least every 15 s, so a stream that is silent for longer is broken.
 SILENCE_MAX_S = 45.0

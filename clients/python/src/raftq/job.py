@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from . import calls
-from .call import Call
-from .clock import now
+from . import _endpoints as endpoints
+from ._transport.clock import now
+from ._transport.request import Call
 from .errors import JobFailed
 
 ENDED = frozenset({"success", "error", "canceled"})
@@ -79,7 +79,7 @@ class Waiting:
     def call(self) -> Call[dict[str, Any] | None]:
         """The next call. The first one looks at once."""
         seconds = min(self._end - now(), self.POLL_S) if self._since else 0
-        return calls.wait(self._job.id, self._since, seconds)
+        return endpoints.wait(self._job.id, self._since, seconds)
 
     def ended(self, fields: dict[str, Any] | None) -> bool:
         """Whether the wait is over. Raises `JobFailed`."""

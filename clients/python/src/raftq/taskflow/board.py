@@ -20,16 +20,16 @@ from oslo_utils import uuidutils
 from taskflow import exceptions
 from taskflow.jobs import base
 
-from .. import calls
-from ..call import Call
+from .. import _endpoints as endpoints
+from .._transport.clock import now
+from .._transport.request import Call
 from ..client import Client
-from ..clock import now
 from ..errors import Error, NotFound
-from ..registry import Registry
-from ..reports import Reports
-from ..task import Task
-from .follower import EagerNotifier, Follower
+from ..worker.heartbeat import Registry
+from ..worker.lease_keeper import Reports
+from ..worker.task import Task
 from .job import CLAIMED, KIND, PRIORITIES, UNCLAIMED, RaftqJob
+from .watcher import EagerNotifier, Follower
 
 T = TypeVar("T")
 
@@ -75,7 +75,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
                 return
             self._connected = True
             try:
-                self._call(calls.any_request("GET", "/v1/drain", None, None))
+                self._call(endpoints.any_request("GET", "/v1/drain", None, None))
             except exceptions.JobFailure:
                 self._connected = False
                 raise
@@ -114,8 +114,8 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             "unique": posting["uuid"],
             "lost_limit": LOST_LIMIT,
         }
-        job_id, _ = self._call(calls.submit(spec))
-        row = self._call(calls.job(job_id))
+        job_id, _ = self._call(endpoints.submit(spec))
+        row = self._call(endpoints.job(job_id))
         return RaftqJob(self, row, self._persistence, book)
 
     def iterjobs(self, only_unclaimed: bool = False, ensure_fresh: bool = False) -> JobIterator:
@@ -128,7 +128,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         while True:
             left = max(min(end - now(), POLL_S), 0)
             query = {"queue": self.queue, "status": [*UNCLAIMED, *CLAIMED], "fields": "id", "limit": 1}
-            rows, _next = self._call(calls.page({**query, "wait_ms": int(left * 1000)}))
+            rows, _next = self._call(endpoints.page({**query, "wait_ms": int(left * 1000)}))
             if rows:
                 return self.iterjobs()
             if now() >= end:
@@ -136,7 +136,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     @property
     def job_count(self) -> int:
-        counts = [one["counts"] for one in self._call(calls.queues()) if one["name"] == self.queue]
+        counts = [one["counts"] for one in self._call(endpoints.queues()) if one["name"] == self.queue]
         return sum(one[status] for one in counts for status in (*UNCLAIMED, *CLAIMED))
 
     def find_owner(self, job: RaftqJob) -> str | None:
@@ -161,7 +161,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             "lease_ms": self._lease_ms if expiry is None else int(expiry * 1000),
         }
         sent = now()
-        (claimed,) = self._call(calls.claim(request))
+        (claimed,) = self._call(endpoints.claim(request))
         if not claimed.get("ok", True):
             gone = claimed["error"]["code"] in {"not_found", "finished"}
             raise (exceptions.NotFound if gone else exceptions.UnclaimableJob)(claimed["error"]["message"])
@@ -190,13 +190,13 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     def look(self, job: RaftqJob) -> dict[str, Any]:
         """The job as it is now. Raises `NotFound` if it was deleted."""
-        return self._call(calls.job(job.id))
+        return self._call(endpoints.job(job.id))
 
     def look_for_change(self, job: RaftqJob, since: int, seconds: float | None) -> dict[str, Any] | None:
         """The job as it is now, or as soon as it is newer than version `since`. `None` if it was deleted."""
         wait = POLL_S if seconds is None else min(seconds, POLL_S)
         try:
-            row = self._call(calls.wait(job.id, since, wait if since else 0))
+            row = self._call(endpoints.wait(job.id, since, wait if since else 0))
         except exceptions.NotFound:
             return None
         return row or {"status": "queued", "version": since}
@@ -210,7 +210,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             query["ids"] = list(ids)
         after: str | None = None
         while True:
-            rows, after = self._call(calls.page({**query, "after": after}))
+            rows, after = self._call(endpoints.page({**query, "after": after}))
             for row in rows:
                 if row.get("ops") and row["ops"][0]["kind"] == KIND:
                     yield RaftqJob(self, row, self._persistence)
@@ -223,7 +223,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             self._refuse(job, who)
             return
         # It is repeated as long as the lease holds: a job that was done should not be done again.
-        results, _ = self._call(calls.leases([task.item(fields)]), max(task.ends - now(), self._client.timeout))
+        results, _ = self._call(endpoints.leases([task.item(fields)]), max(task.ends - now(), self._client.timeout))
         self._reports.drop(task)
         self._claims.pop(job.id, None)
         if not results[0]["ok"]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from taskflow import exceptions, states
 from taskflow.jobs import base
 
-from ..clock import now
+from .._transport.clock import now
 
 if TYPE_CHECKING:
     from .board import RaftqJobBoard

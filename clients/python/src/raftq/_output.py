@@ -6,10 +6,10 @@ import codecs
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from .call import Call, raw
+from ._transport.http11 import Answer
+from ._transport.request import Call, raw
 from .errors import ApiError, Invalid, NotFound
 from .job import AT_REST
-from .wire import Answer
 
 PIECE = 1 << 20
 #: How long to wait before the next look at a command that has written nothing more.

@@ -8,14 +8,14 @@ import signal
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from ..._transport.clock import now
+from ..slots import Lend, Loan
 from .channel import Unread
-from .clock import now
-from .slots import Lend, Loan
 
 if TYPE_CHECKING:
-    from .processes import Child
-    from .task import Task
-    from .worker import Worker
+    from .. import Worker
+    from ..task import Task
+    from .pool import Child
 
 log = logging.getLogger("raftq")
 

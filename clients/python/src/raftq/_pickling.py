@@ -6,7 +6,7 @@ import functools
 import os
 from typing import Any
 
-from .security import Path
+from ._transport.tls import Path
 
 
 class Remade:

@@ -14,17 +14,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Union
 
-from .call import to_json
-from .clock import now
+from .._transport.clock import now
+from .._transport.request import to_json
+from ..spec import Priority, Spec, as_sent, body_of
 from .signals import Stopped
-from .spec import Priority, Spec, as_sent, body_of
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 log = logging.getLogger("raftq")
 
-PACKAGE = os.path.dirname(__file__)
+PACKAGE = os.path.dirname(os.path.dirname(__file__))
 
 # What a node takes of an error (4 KiB). A character may have four bytes.
 ERROR_BYTES_MAX = 4 << 10

@@ -6,9 +6,9 @@ import logging
 import threading
 from collections.abc import Callable
 
-from . import calls
-from .errors import Error, Forbidden, Unauthorized
-from .line import Closed, Line
+from .. import _endpoints as endpoints
+from .._transport.session import Closed, Line
+from ..errors import Error, Forbidden, Unauthorized
 from .task import Task
 
 log = logging.getLogger("raftq")
@@ -38,7 +38,7 @@ class Cancels:
             running = {task.id: task for task in self._held() if not (task.ended or task.is_canceled)}
             if before & running.keys():
                 try:
-                    for job in self._line.call(calls.canceling(self._worker), PAUSE_S):
+                    for job in self._line.call(endpoints.canceling(self._worker), PAUSE_S):
                         if job in running:
                             running[job].is_canceled = True
                 except Closed:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from .call import Call, get, same, segment, to_json, write
+from ._transport.request import Call, get, same, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import as_sent
 

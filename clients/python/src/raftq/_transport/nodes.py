@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from .clock import now
 from .credentials import Credentials
-from .security import HTTP, HTTPS, Path, Security
+from .tls import HTTP, HTTPS, Path, Security
 
 DEFAULT = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"
 

@@ -16,9 +16,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from . import calls, leftovers
-from .client import Client
-from .errors import Error
+from .. import _endpoints as endpoints
+from ..client import Client
+from ..errors import Error
+from . import orphan_reaper
 
 if TYPE_CHECKING:
     from .task import Task
@@ -30,12 +31,12 @@ END_S = 0.5
 def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
     """Starts that process."""
     items = [task.item('"do":"release"').decode() for task in tasks]
-    package = str(Path(__file__).parents[1])
+    package = str(Path(__file__).parents[2])
     path = os.pathsep.join(filter(None, [package, os.environ.get("PYTHONPATH")]))
     environment = {**os.environ, "PYTHONPATH": path, "RAFTQ_CA": client.ca or ""}
     # The file may be gone by then, or named from another directory.
     environment.pop("RAFTQ_TOKEN_FILE", None)
-    environment.pop(leftovers.VARIABLE, None)
+    environment.pop(orphan_reaper.VARIABLE, None)
     # A session of its own: what is sent to the worker's process group is not meant for it.
     process = subprocess.Popen(
         [sys.executable, "-m", __name__, client.servers],
@@ -46,7 +47,7 @@ def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
         start_new_session=True,
     )
     if process.stdin is not None:
-        given = {"token": client.token, "items": items, "process": os.getpid(), "mark": leftovers.mine()}
+        given = {"token": client.token, "items": items, "process": os.getpid(), "mark": orphan_reaper.mine()}
         process.stdin.write(json.dumps(given).encode() + b"\n")
         process.stdin.flush()
     _kept.append(process)
@@ -59,7 +60,7 @@ _kept: list[subprocess.Popen[bytes]] = []
 def _has_ended(first: int) -> bool:
     """Waits until the first process has ended, or has become another program, which may go on with what it has started."""
     # Processes that it has forked may hold the pipe open.
-    while os.getppid() == first and not select.select([sys.stdin], [], [], leftovers.LOOK_S)[0]:
+    while os.getppid() == first and not select.select([sys.stdin], [], [], orphan_reaper.LOOK_S)[0]:
         pass
     end = time.monotonic() + END_S
     while os.getppid() == first and time.monotonic() < end:
@@ -71,9 +72,9 @@ def main() -> None:
     """The second process."""
     given = json.loads(sys.stdin.readline())
     if _has_ended(given["process"]):
-        leftovers.end_all(given["mark"])
+        orphan_reaper.end_all(given["mark"])
     try:
-        Client(sys.argv[1], token=given["token"]).call(calls.leases([item.encode() for item in given["items"]]))
+        Client(sys.argv[1], token=given["token"]).call(endpoints.leases([item.encode() for item in given["items"]]))
     except Error:
         sys.exit(1)
 

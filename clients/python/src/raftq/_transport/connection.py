@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 
 from .nodes import address
-from .security import Security, explained
+from .tls import Security, explained
 
 CONNECT_S = 1.0
 # A handshake takes a round trip and a millisecond of work. A node that takes longer is frozen.

@@ -20,22 +20,22 @@ from contextvars import ContextVar
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Union, cast, overload
 
-from . import calls
+from .. import _endpoints as endpoints
+from .._transport.request import encoder
+from ..errors import Forbidden, NotFound
+from ..job import AT_REST
+from ..spec import FunctionOptions, Spec
+from ..worker.task import NEVER_RUNS, Fail, Task, yields
 from . import options as own
-from .call import encoder
-from .errors import Forbidden, NotFound
-from .job import AT_REST
-from .kinds import COMMON, Workers, kind_of
-from .names import name_of, origin_of, why_unknown
+from .naming import name_of, origin_of, why_unknown
+from .routing import COMMON, Workers, kind_of
 from .schedules import FIELDS, schedule
-from .spec import FunctionOptions, Spec
-from .task import NEVER_RUNS, Fail, Task, yields
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
 
-    from . import aio
-    from .client import Client, Job
+    from .. import aio
+    from ..client import Client, Job
 
 else:
     ParamSpec = TypeVar  # Only type checkers look at it, and Python 3.9 has none.
@@ -300,7 +300,7 @@ class Functions:
         """The result of `job`."""
         if self._client.stage is not None:
             return job.wait(timeout).result
-        from . import aio  # noqa: PLC0415
+        from .. import aio  # noqa: PLC0415
 
         if self._aio is None:
             self._aio = aio.Client(**self._client.settings)
@@ -411,4 +411,4 @@ def _run_again_if_failed(job: Job) -> None:
     with suppress(Forbidden, NotFound):
         fields = job.refresh().fields
         if job.status == "buried" and fields["rerun_on_loss"] and fields["held_by"][0].startswith("buried;"):
-            job.client.call(calls.kick_if_buried(job.id))
+            job.client.call(endpoints.kick_if_buried(job.id))

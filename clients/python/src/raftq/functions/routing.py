@@ -13,8 +13,8 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from .clock import now
-from .errors import Error
+from .._transport.clock import now
+from ..errors import Error
 
 log = logging.getLogger("raftq")
 

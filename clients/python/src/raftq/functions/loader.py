@@ -14,11 +14,11 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from .functions import Function, clients_with_functions
-from .names import module_name
+from . import Function, clients_with_functions
+from .naming import module_name
 
 if TYPE_CHECKING:
-    from .client import Client
+    from ..client import Client
 
 log = logging.getLogger("raftq")
 

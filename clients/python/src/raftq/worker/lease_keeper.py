@@ -21,11 +21,11 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
-from . import calls
-from .call import to_json
-from .clock import now
-from .errors import ApiError, Error
-from .line import Closed, Line
+from .. import _endpoints as endpoints
+from .._transport.clock import now
+from .._transport.request import to_json
+from .._transport.session import Closed, Line
+from ..errors import ApiError, Error
 from .task import Task
 
 log = logging.getLogger("raftq")
@@ -221,7 +221,7 @@ class Reports:
         claim = self._claim(free) if free and not self._alone else None
         sent = now()
         try:
-            results, jobs = self._line.call(calls.leases([report.item for report in batch], claim), math.inf)
+            results, jobs = self._line.call(endpoints.leases([report.item for report in batch], claim), math.inf)
         except ApiError as error:
             if error.code not in PASSING and len(batch) == 1 and not claim:
                 self._answered(batch, [{"ok": False, "error": {"code": error.code, "message": error.message}}], [], sent)

@@ -10,8 +10,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from .spec import in_ms
-from .task import Fail, Task
+from ..spec import in_ms
+from ..worker.task import Fail, Task
 
 #: These are no fields of a job.
 OWN = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")

@@ -10,10 +10,10 @@ import json
 import math
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .call import Call
+from ._transport.request import Call
 from .errors import NotFound
 from .job import AT_REST
-from .task import Task, handled
+from .worker.task import Task, handled
 
 if TYPE_CHECKING:
     from collections.abc import Callable

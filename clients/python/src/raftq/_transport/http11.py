@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from .errors import BadAnswer
+from ..errors import BadAnswer
 
 # Nodes send a few hundred bytes of headers.
 HEAD_MAX = 64 << 10

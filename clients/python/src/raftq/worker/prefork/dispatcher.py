@@ -16,14 +16,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from .clock import now
-from .run import Run
-from .slots import LENT_MAX, TOO_DEEP, attempt
+from ..._transport.clock import now
+from ..slots import LENT_MAX, TOO_DEEP, attempt
+from .execution import Run
 
 if TYPE_CHECKING:
-    from .processes import Processes
-    from .task import Task
-    from .worker import Worker
+    from .. import Worker
+    from ..task import Task
+    from .pool import Processes
 
 log = logging.getLogger("raftq")
 

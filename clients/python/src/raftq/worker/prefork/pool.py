@@ -24,13 +24,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from . import guard
+from ...functions.loader import Wrong
+from .. import Worker
+from ..slots import LENT_MAX
+from ..task import Task
+from . import watchdog
 from .channel import Channel
-from .modules import Wrong
-from .run import LOOK_S, Run
-from .slots import LENT_MAX
-from .task import Task
-from .worker import Worker
+from .execution import LOOK_S, Run
 
 log = logging.getLogger("raftq")
 
@@ -49,7 +49,7 @@ class Child:
         """Starts it. It imports the modules first."""
         ours, theirs = socket.socketpair()
         with theirs:
-            command = [sys.executable, "-m", "raftq.child", str(theirs.fileno()), *modules]
+            command = [sys.executable, "-m", "raftq.worker.prefork.child", str(theirs.fileno()), *modules]
             # A session of its own: Ctrl-C is for the worker.
             self._process = subprocess.Popen(
                 command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, start_new_session=True
@@ -106,7 +106,7 @@ class Child:
 
     def end(self) -> int:
         """Ends it with all that it has started. Returns its exit code, or the negative number of a signal."""
-        guard.end_tree(self.id)
+        watchdog.end_tree(self.id)
         self._channel.close()
         return self._process.wait()
 
@@ -123,10 +123,10 @@ class Guard:
 
     def __init__(self, processes_max: int) -> None:
         with tempfile.TemporaryFile() as file:
-            file.truncate(processes_max * guard.ROW.size)
+            file.truncate(processes_max * watchdog.ROW.size)
             self._table = mmap.mmap(file.fileno(), 0)
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", guard.__file__, str(file.fileno())],
+                [sys.executable, "-I", "-S", watchdog.__file__, str(file.fileno())],
                 stdin=subprocess.PIPE,
                 pass_fds=[file.fileno()],
                 start_new_session=True,
@@ -141,12 +141,12 @@ class Guard:
 
     def allow(self, child: Child, until: float) -> None:
         """It may run until then, and no longer than this process."""
-        guard.ROW.pack_into(self._table, self._rows[child] * guard.ROW.size, child.id, until)
+        watchdog.ROW.pack_into(self._table, self._rows[child] * watchdog.ROW.size, child.id, until)
 
     def remove(self, child: Child) -> None:
         """It has ended."""
         row = self._rows.pop(child)
-        guard.ROW.pack_into(self._table, row * guard.ROW.size, 0, 0)
+        watchdog.ROW.pack_into(self._table, row * watchdog.ROW.size, 0, 0)
         self._free.append(row)
 
     def close(self) -> None:

@@ -19,14 +19,14 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
-from . import calls
-from .call import to_json
-from .cancels import Cancels
-from .clock import now
-from .errors import ApiError, Error, Forbidden
-from .line import Closed
-from .registry import Registry
-from .reports import PASSING, PAUSE_S, Reports
+from .. import _endpoints as endpoints
+from .._transport.clock import now
+from .._transport.request import to_json
+from .._transport.session import Closed
+from ..errors import ApiError, Error, Forbidden
+from .cancel_poller import Cancels
+from .heartbeat import Registry
+from .lease_keeper import PASSING, PAUSE_S, Reports
 from .signals import Stopped, StopSignals
 from .slots import Slots
 from .task import Task, handled, yields
@@ -34,7 +34,7 @@ from .task import Task, handled, yields
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from .client import Client
+    from ..client import Client
 
 log = logging.getLogger("raftq")
 
@@ -241,7 +241,7 @@ class Worker:
         running, unheard = self._reports.close(self._stopped_at + self.grace, self._client.timeout)
         if running:
             log.warning("jobs that still run are given back when this process has ended: %s", [task.id for task in running])
-            from .handover import release_after_exit  # noqa: PLC0415  It has a client, which has workers.
+            from .release_on_exit import release_after_exit  # noqa: PLC0415  It has a client, which has workers.
 
             release_after_exit(self._client, running)
         if unheard:
@@ -259,7 +259,7 @@ class Worker:
             jobs: list[dict[str, Any]] = []
             try:
                 reserved = self._line.call(
-                    calls.claim({**self._claim, "start": False, "max": slots, "wait_ms": WAIT_MS}), math.inf
+                    endpoints.claim({**self._claim, "start": False, "max": slots, "wait_ms": WAIT_MS}), math.inf
                 )
                 if reserved:
                     sent, jobs = self._started(reserved)
@@ -285,7 +285,7 @@ class Worker:
         while True:
             sent = now()
             try:
-                results, _ = self._line.call(calls.leases(items), math.inf)
+                results, _ = self._line.call(endpoints.leases(items), math.inf)
                 started = [one for one, result in zip(reserved, results) if result["ok"]]
                 for one in started:
                     one["op"]["attempts"] += 1  # A reserved job has not counted this one yet.
@@ -332,7 +332,7 @@ class Worker:
         if not self._unheard:
             return
         try:
-            rows, _ = self._client.call(calls.page({"worker": self.name, "fields": "id,ops"}))
+            rows, _ = self._client.call(endpoints.page({"worker": self.name, "fields": "id,ops"}))
             held = {task.lease for task in self._reports.held}
             # Another process may have the same name.
             ours = {"worker": self.name, "host": self._claim["worker"]["host"], "pid": os.getpid()}
@@ -343,7 +343,7 @@ class Worker:
                 if op.get("lease") and op["lease"] not in held and ours.items() <= op.items()
             ]
             if items:
-                self._client.call(calls.leases(items))
+                self._client.call(endpoints.leases(items))
         except Forbidden as error:
             log.info("jobs that were claimed at the last moment can't be looked for: %s", error)
         except Error as error:

@@ -20,16 +20,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ..._transport.clock import now
+from ...functions.loader import Wrong, load
+from ..signals import Stopped, forked
+from ..slots import TOO_DEEP, others
+from ..task import Fail, Task, explained, handled
 from .channel import Channel
-from .clock import now
-from .guard import descendants, reap
-from .modules import Wrong, load
-from .signals import Stopped, forked
-from .slots import TOO_DEEP, others
-from .task import Fail, Task, explained, handled
+from .watchdog import descendants, reap
 
 if TYPE_CHECKING:
-    from .functions import Functions
+    from ...functions import Functions
 
 try:
     # That of `signal` makes an enum of the answer, which takes longer than all else that is looked at after a function.

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterator
 from typing import Any
 
-from .call import to_json
+from ..._transport.request import to_json
 
 PIECE = 1 << 16
 

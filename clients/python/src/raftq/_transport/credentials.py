@@ -13,7 +13,7 @@ import time
 from collections.abc import Mapping
 
 from .clock import now
-from .security import Path
+from .tls import Path
 
 log = logging.getLogger("raftq")
 

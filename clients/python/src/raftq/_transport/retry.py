@@ -16,11 +16,11 @@ import random
 import uuid
 from typing import Any, Generic, TypeVar
 
-from . import errors
-from .call import Call
+from .. import errors
 from .clock import now
+from .http11 import Answer, encode, line_value
 from .nodes import Nodes, authority
-from .wire import Answer, encode, line_value
+from .request import Call
 
 T = TypeVar("T")
 

@@ -6,12 +6,12 @@ import socket
 import threading
 from typing import TypeVar
 
-from .attempts import Attempts, Broken, Keys
-from .call import Call
 from .clock import now
 from .connection import Connection
+from .http11 import Answer, Reader
 from .nodes import Nodes
-from .wire import Answer, Reader
+from .request import Call
+from .retry import Attempts, Broken, Keys
 
 T = TypeVar("T")
 

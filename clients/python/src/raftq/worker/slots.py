@@ -14,11 +14,11 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
-from .errors import ApiError
+from ..errors import ApiError
 
 if TYPE_CHECKING:
+    from . import Worker
     from .task import Task
-    from .worker import Worker
 
 log = logging.getLogger("raftq")
 

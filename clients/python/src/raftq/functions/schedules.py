@@ -8,11 +8,11 @@ import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from .call import segment, to_json
-from .errors import Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
+from .._transport.request import segment, to_json
+from ..errors import Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
 
 if TYPE_CHECKING:
-    from .client import Client
+    from ..client import Client
 
 log = logging.getLogger("raftq")
 
