@@ -18,9 +18,9 @@ from typing import Any
 import pytest
 from cluster import Cluster
 from conftest import LEASE_S, OUTLIVED_S, Run, eventually, until
+from raftq.slots import Loan
 
 import raftq
-from raftq.slots import Loan
 
 TASKS = """
 import asyncio, concurrent.futures, ctypes, datetime, multiprocessing, os, pathlib, signal, subprocess, sys, threading, time

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from cluster import ROOT
 from fake_node import Mock, Request, refusal
+from raftq.kinds import Workers, kind_of
 
 import raftq
 import raftq.aio
-from raftq.kinds import Workers, kind_of
 from raftq.spec import Backoff, Needs, Op, Spec
 
 NEW = {"kind": "python", "metadata": {"queues": ["mail"], "kinds": ["python", "python:tasks:send"]}}

@@ -12,9 +12,9 @@ from unittest.mock import Mock
 import pytest
 from cluster import Cluster
 from conftest import Run, until
+from raftq.run import Run as Function
 
 import raftq
-from raftq.run import Run as Function
 
 TASKS = """
 import os, time

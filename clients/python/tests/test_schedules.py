@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from conftest import Run
 from fake_node import Mock, Request, refusal
+from raftq.schedules import define_all
 
 import raftq
-from raftq.schedules import define_all
 
 MODULE = """
 import pathlib, raftq

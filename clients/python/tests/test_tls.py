@@ -18,10 +18,10 @@ from queue import SimpleQueue
 import pytest
 from cluster import Cluster, certs
 from package import PACKAGE
+from raftq.nodes import Nodes
 
 import raftq
 import raftq.aio
-from raftq.nodes import Nodes
 
 UNTRUSTED = "not signed by any CA that is trusted here; give the cluster's api-ca.pem as `ca`, or name it in RAFTQ_CA"
 

@@ -14,6 +14,10 @@ import importlib
 from types import ModuleType
 from typing import TYPE_CHECKING
 
+from . import _compat
+
+_compat.install()
+
 from .client import Client, Job
 from .errors import (
     Aborted,

@@ -9,12 +9,12 @@ from contextlib import closing
 
 from .client import Client
 from .errors import ApiError
-from .functions.loader import Wrong, load
-from .functions.schedules import define
+from .functions.loader import LoadError, load
+from .functions.schedules import sync_in_background
 from .worker import Worker, orphan_reaper
 from .worker.prefork import autoreload
-from .worker.prefork.dispatcher import Runs
-from .worker.prefork.pool import Processes, Replace
+from .worker.prefork.dispatcher import Dispatcher
+from .worker.prefork.pool import ProcessPool, RecyclePolicy
 
 log = logging.getLogger("raftq")
 
@@ -35,21 +35,21 @@ def main(arguments: list[str] | None = None) -> int:
     worker.add_argument("--reload", action="store_true", help="for development: start anew when a Python file here has changed")
     # What `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
-    given = parser.parse_args(arguments)
+    args = parser.parse_args(arguments)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     try:
-        if given.reload and not given.loaded:
+        if args.reload and not args.loaded:
             command, *options = sys.argv[1:] if arguments is None else arguments
             return autoreload.run([sys.executable, "-m", "raftq", command, "--loaded", *options])
-        if not given.threads:
-            _log_fast()
-            return _run_in_processes(given)
+        if not args.threads:
+            _reduce_logging_cost()
+            return _run_in_processes(args)
         if arguments is None:
-            orphan_reaper.mark(sys.argv[1:])
+            orphan_reaper.reexec_with_marker(sys.argv[1:])
             orphan_reaper.watch()
-        return _run_in_threads(given)
-    except Wrong as wrong:
-        parser.error(str(wrong))
+        return _run_in_threads(args)
+    except LoadError as error:
+        parser.error(str(error))
     except ApiError as error:
         log.error("the cluster refuses this worker: %s", error)
         return 2
@@ -57,42 +57,42 @@ def main(arguments: list[str] | None = None) -> int:
         return 130
 
 
-def _log_fast() -> None:
+def _reduce_logging_cost() -> None:
     """There is a line for each job. This process logs nothing else, and needs neither threads nor places in the code."""
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None  # noqa: SLF001  As the manual of logging says.
 
 
-def _run_in_processes(given: argparse.Namespace) -> int:
-    replace = Replace(given.jobs_per_process, given.ram_per_process)
-    with closing(Processes(given.modules, given.slots, replace)) as processes:
-        found = processes.found
+def _run_in_processes(args: argparse.Namespace) -> int:
+    replace = RecyclePolicy(args.jobs_per_process, args.ram_per_process)
+    with closing(ProcessPool(args.modules, args.slots, replace)) as pool:
+        found = pool.found
         client = Client(**found["client"])
-        with _worker(client, given, found["queues"], found["kinds"], in_processes=True) as worker:
-            define(client, found["schedules"])
-            Runs(processes, worker).run()
+        with _worker(client, args, found["queues"], found["kinds"], in_processes=True) as worker:
+            sync_in_background(client, found["schedules"])
+            Dispatcher(pool, worker).run()
             worker.check()
     return 0
 
 
-def _run_in_threads(given: argparse.Namespace) -> int:
-    client = load(given.modules)
+def _run_in_threads(args: argparse.Namespace) -> int:
+    client = load(args.modules)
     functions = client.functions
     if functions.limits:
         log.warning("a thread can't be stopped, so these have no time limit: %s", ", ".join(functions.limits))
-    with _worker(client, given, functions.queues, functions.kinds) as worker:
-        define(client, functions.schedules)
+    with _worker(client, args, functions.queues, functions.kinds) as worker:
+        sync_in_background(client, functions.schedules)
         worker.run(functions.run)
     return 0
 
 
 def _worker(
-    client: Client, given: argparse.Namespace, queues: list[str], kinds: list[str], *, in_processes: bool = False
+    client: Client, args: argparse.Namespace, queues: list[str], kinds: list[str], *, in_processes: bool = False
 ) -> Worker:
-    if given.queue:
-        queues = given.queue.split(",")
-    log.info("%s run jobs from %s", ", ".join(given.modules), ", ".join(queues))
-    return Worker(client, queues, kinds, given.slots, lease=None, grace=given.grace, name=given.name, in_processes=in_processes)
+    if args.queue:
+        queues = args.queue.split(",")
+    log.info("%s run jobs from %s", ", ".join(args.modules), ", ".join(queues))
+    return Worker(client, queues, kinds, args.slots, lease=None, grace=args.grace, name=args.name, in_processes=in_processes)
 
 
 def _megabytes(text: str) -> int:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ._transport.request import Call, get, same, segment, to_json, write
+from ._transport.request import Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
-from .spec import as_sent
+from .spec import serialize_spec
 
 Fields = dict[str, Any]
 #: The id of a submitted job, and whether a live job with the same `unique` key was there already.
@@ -18,35 +18,35 @@ WAIT_MS_MAX = 60_000
 PAGE = 1000
 
 
-def submit(spec: Mapping[str, Any]) -> Call[Submitted]:
-    return write("POST", "/v1/jobs", as_sent(spec), lambda answer: _submitted(answer["results"][0]))
+def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
+    return write("POST", "/v1/jobs", serialize_spec(spec), lambda response: _submitted(response["results"][0]))
 
 
-def submit_each(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Call[list[Submitted | ApiError]]:
+def submit_each(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Request[list[Submitted | ApiError]]:
     return _batch(specs, atomic=False, once=once)
 
 
-def submit_all(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Call[list[Submitted | ApiError]]:
+def submit_all(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Request[list[Submitted | ApiError]]:
     return _batch(specs, atomic=True, once=once)
 
 
-def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Call[list[Submitted | ApiError]]:
+def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Request[list[Submitted | ApiError]]:
     # Each is encoded as it comes: what makes them may go on with the same objects.
-    jobs = b",".join([to_json(as_sent(spec)) for spec in specs])
+    jobs = b",".join([to_json(serialize_spec(spec)) for spec in specs])
     # A node of an older version does not know `once`.
     body = b'{"jobs":[%b],"atomic":%b%b}' % (jobs, to_json(atomic), b',"once":true' if once else b"")
-    return Call("POST", "/v1/jobs", body, lambda answer: [_submitted_or_not(one) for one in answer["results"]], 0, False)
+    return Request("POST", "/v1/jobs", body, lambda response: [_submitted_or_error(one) for one in response["results"]], 0, False)
 
 
 def _submitted(result: Fields) -> Submitted:
     return result["id"], result["existed"]
 
 
-def _submitted_or_not(result: Fields) -> Submitted | ApiError:
+def _submitted_or_error(result: Fields) -> Submitted | ApiError:
     return _submitted(result) if result["ok"] else ApiError.of(result["error"])
 
 
-def all_or_error(results: list[Submitted | ApiError]) -> list[Submitted]:
+def raise_first_error(results: list[Submitted | ApiError]) -> list[Submitted]:
     """The results of an atomic batch. Raises the refusal of the job that is at fault."""
     refused = [result for result in results if isinstance(result, ApiError)]
     if refused:
@@ -54,120 +54,120 @@ def all_or_error(results: list[Submitted | ApiError]) -> list[Submitted]:
     return [result for result in results if not isinstance(result, ApiError)]
 
 
-def job(job_id: int) -> Call[Fields]:
-    return get(f"/v1/jobs/{job_id}", same)
+def job(job_id: int) -> Request[Fields]:
+    return get(f"/v1/jobs/{job_id}", identity)
 
 
-def wait(job_id: int, since: int, seconds: float) -> Call[Fields | None]:
+def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
     """The job once it is newer than version `since`, or `None`."""
     wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))
     query = {"since": since, "timeout_ms": wait_ms}
-    return get(f"/v1/jobs/{job_id}/wait", lambda answer: answer.get("job"), query, wait_ms / 1000)
+    return get(f"/v1/jobs/{job_id}/wait", lambda response: response.get("job"), query, wait_ms / 1000)
 
 
-def page(query: Mapping[str, Any]) -> Call[tuple[list[Fields], str | None]]:
+def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
     """One page of a listing, and where the next begins."""
     wait_s = query.get("wait_ms", 0) / 1000
-    return get("/v1/jobs", lambda answer: (answer["jobs"], answer["next"]), {"limit": PAGE, **query}, wait_s)
+    return get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **query}, wait_s)
 
 
-def canceling(worker: str) -> Call[list[int]]:
+def canceling(worker: str) -> Request[list[int]]:
     """The jobs that this worker holds and somebody has canceled, as the asked node knows it."""
     path = f"/v1/jobs?worker={segment(worker)}&status=canceling&fields=id&limit={PAGE}"
-    return Call("GET", path, None, lambda answer: [row["id"] for row in answer["jobs"]], 0, True)
+    return Request("GET", path, None, lambda response: [row["id"] for row in response["jobs"]], 0, True)
 
 
-def verb(job_id: int, name: str, fields: Mapping[str, Any]) -> Call[Fields]:
+def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fields]:
     """cancel, kick, bury, priority, archive."""
     return write("POST", f"/v1/jobs/{job_id}/{name}", fields, _changed)
 
 
-def kick_if_buried(job_id: int) -> Call[list[ApiError]]:
-    return write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": [job_id], "status": "buried"}}, _refusals)
+def kick_if_buried(job_id: int) -> Request[list[ApiError]]:
+    return write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": [job_id], "status": "buried"}}, _errors)
 
 
-def rerun(job_id: int) -> Call[int]:
-    return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda answer: int(answer["id"]))
+def rerun(job_id: int) -> Request[int]:
+    return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda response: int(response["id"]))
 
 
-def kick_all(ids: Iterable[int]) -> list[Call[list[ApiError]]]:
+def kick_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
     """Each call kicks up to a thousand jobs in one step, and gives what was refused."""
     # A job comes behind those that it waits for.
     ordered = sorted(set(ids))
-    pieces = [ordered[begin : begin + PAGE] for begin in range(0, len(ordered), PAGE)]
-    return [write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": piece}}, _refusals) for piece in pieces]
+    batches = [ordered[begin : begin + PAGE] for begin in range(0, len(ordered), PAGE)]
+    return [write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": batch}}, _errors) for batch in batches]
 
 
-def _refusals(answer: Fields) -> list[ApiError]:
-    return [ApiError.of(refusal) for refusal in answer["refusals"]]
+def _errors(response: Fields) -> list[ApiError]:
+    return [ApiError.of(refusal) for refusal in response["refusals"]]
 
 
-def edit(job_id: int, patch: Mapping[str, Any]) -> Call[Fields]:
-    return write("PATCH", f"/v1/jobs/{job_id}", as_sent(patch), _changed)
+def edit(job_id: int, patch: Mapping[str, Any]) -> Request[Fields]:
+    return write("PATCH", f"/v1/jobs/{job_id}", serialize_spec(patch), _changed)
 
 
-def delete(job_id: int) -> Call[Fields]:
+def delete(job_id: int) -> Request[Fields]:
     return write("DELETE", f"/v1/jobs/{job_id}", {}, _changed)
 
 
-def _changed(answer: Any) -> Fields:
-    fields: Fields = answer["job"]
+def _changed(response: Any) -> Fields:
+    fields: Fields = response["job"]
     return fields
 
 
-def log(job_id: int, after: int) -> Call[list[Fields]]:
-    return get(f"/v1/jobs/{job_id}/log", lambda answer: answer["log"], {"after": after, "limit": PAGE})
+def log(job_id: int, after: int) -> Request[list[Fields]]:
+    return get(f"/v1/jobs/{job_id}/log", lambda response: response["log"], {"after": after, "limit": PAGE})
 
 
-def output(job_id: int) -> Call[Fields]:
-    return get(f"/v1/jobs/{job_id}/output", same)
+def output(job_id: int) -> Request[Fields]:
+    return get(f"/v1/jobs/{job_id}/output", identity)
 
 
-def why(job_id: int) -> Call[list[str]]:
+def why(job_id: int) -> Request[list[str]]:
     return get(f"/v1/jobs/{job_id}/why", _reasons)
 
 
-def _reasons(answer: Fields) -> list[str]:
-    buried = [blocker["id"] for blocker in answer.get("blocked_by") or [] if blocker["status"] == "buried"]
-    return [*answer["why"], *(f"job {blocker} is buried; kick or cancel that one" for blocker in buried)]
+def _reasons(response: Fields) -> list[str]:
+    buried = [blocker["id"] for blocker in response.get("blocked_by") or [] if blocker["status"] == "buried"]
+    return [*response["why"], *(f"job {blocker} is buried; kick or cancel that one" for blocker in buried)]
 
 
-def queues() -> Call[list[Fields]]:
-    return get("/v1/queues", lambda answer: answer["queues"])
+def queues() -> Request[list[Fields]]:
+    return get("/v1/queues", lambda response: response["queues"])
 
 
-def pause(queue: str, paused: bool, seconds: float | None = None) -> Call[Any]:
+def pause(queue: str, paused: bool, seconds: float | None = None) -> Request[Any]:
     lasting = {} if seconds is None else {"for_ms": int(seconds * 1000)}
-    return write("PUT", f"/v1/queues/{segment(queue)}", {"paused": paused, **lasting}, same)
+    return write("PUT", f"/v1/queues/{segment(queue)}", {"paused": paused, **lasting}, identity)
 
 
-def enter_worker(name: str, entry: Mapping[str, Any]) -> Call[Any]:
-    return write("PUT", f"/v1/workers/{segment(name)}", entry, same)
+def enter_worker(name: str, entry: Mapping[str, Any]) -> Request[Any]:
+    return write("PUT", f"/v1/workers/{segment(name)}", entry, identity)
 
 
-def remove_worker(name: str) -> Call[Any]:
-    return write("DELETE", f"/v1/workers/{segment(name)}", {}, same)
+def remove_worker(name: str) -> Request[Any]:
+    return write("DELETE", f"/v1/workers/{segment(name)}", {}, identity)
 
 
-def any_request(method: str, path: str, body: object, query: Mapping[str, Any] | None) -> Call[Any]:
+def custom_request(method: str, path: str, body: object, query: Mapping[str, Any] | None) -> Request[Any]:
     if method == "GET":
-        return get(path, same, query)
-    return write(method, path, {} if body is None else body, same)
+        return get(path, identity, query)
+    return write(method, path, {} if body is None else body, identity)
 
 
-def _granted(answer: Any) -> list[Fields]:
-    jobs: list[Fields] = answer["jobs"]
+def _granted(response: Any) -> list[Fields]:
+    jobs: list[Fields] = response["jobs"]
     return jobs
 
 
-def claim(request: Mapping[str, Any]) -> Call[list[Fields]]:
+def claim(request: Mapping[str, Any]) -> Request[list[Fields]]:
     """Jobs for a worker, with their leases."""
     return write("POST", "/v1/claim", request, _granted, request.get("wait_ms", 0) / 1000)
 
 
-def leases(items: list[bytes], claim: bytes | None = None) -> Call[tuple[list[Fields], list[Fields]]]:
+def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], list[Fields]]]:
     """Calls under leases, and a claim for the next jobs, all of them JSON already. Gives the results and those jobs."""
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
     # Jobs that a task has submitted are kept while the queue takes none: the work that named them is done.
     headers = "raftq-keep-jobs: true\r\n" if b'"jobs":[' in body else ""
-    return Call("POST", "/v1/leases", body, lambda answer: (answer["results"], answer["jobs"]), 0, False, headers)
+    return Request("POST", "/v1/leases", body, lambda response: (response["results"], response["jobs"]), 0, False, headers)

@@ -9,7 +9,7 @@ from typing import Any
 from ._transport.tls import Path
 
 
-class Remade:
+class PicklableClient:
     """The base of both clients. One that is given to another process is made anew there: connections and locks stay here."""
 
     def __init__(

@@ -14,21 +14,21 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _endpoints as endpoints
-from ._output import LOOK_S, Following, Piece, Reading, is_whole
-from ._pickling import Remade
+from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
+from ._pickling import PicklableClient
 from ._transport.clock import now
-from ._transport.connection import CONNECT_S, GREET_S, PIECE
+from ._transport.connection import CHUNK_SIZE, CONNECT_S, HANDSHAKE_S
 from ._transport.credentials import Credentials
-from ._transport.http11 import Answer, Reader
-from ._transport.nodes import Nodes, address
-from ._transport.request import Call
-from ._transport.retry import Attempts, Broken, Keys
-from ._transport.tls import Path, explained
+from ._transport.http11 import Response, ResponseParser
+from ._transport.nodes import NodeSelector, address
+from ._transport.request import Request
+from ._transport.retry import IdempotencyKeys, RetryState, TransportFailure
+from ._transport.tls import Path, explain_tls_error
 from .errors import ApiError, NotFound
-from .events import PAUSE_S, SILENCE_MAX_S, Event, Parser, Route
-from .job import JobFields, Waiting
+from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
+from .job import JobFields, JobWaiter
 from .spec import Priority, Spec
-from .worker.slots import loan
+from .worker.slots import current_loan
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -38,43 +38,43 @@ T = TypeVar("T")
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-async def _connect(nodes: Nodes, node: str, seconds: float) -> _Streams:
+async def _connect(nodes: NodeSelector, node: str, seconds: float) -> _Streams:
     """Connects to `node`. Raises an `OSError` that says why it can't."""
     context = nodes.security.context
     host, port = address(node)
-    longest = CONNECT_S if context is None else min(CONNECT_S + GREET_S, seconds)
+    longest = CONNECT_S if context is None else min(CONNECT_S + HANDSHAKE_S, seconds)
     try:
         return await asyncio.wait_for(asyncio.open_connection(host, port, ssl=context), longest)
     except asyncio.TimeoutError:
         raise ConnectionError("no connection came about in time") from None
     except OSError as error:
-        raise explained(error, host) from None
+        raise explain_tls_error(error, host) from None
 
 
-class _Line:
+class _Session:
     """A connection that carries one call at a time, to whichever node leads."""
 
-    def __init__(self, nodes: Nodes, user: str | None) -> None:
+    def __init__(self, nodes: NodeSelector, user: str | None) -> None:
         self._nodes = nodes
         self._user = user
-        self._keys = Keys()
+        self._keys = IdempotencyKeys()
         self._node = ""
         self._streams: _Streams | None = None
 
-    async def call(self, call: Call[T], timeout: float) -> T:
-        attempts = Attempts(call, self._nodes, self._keys, self._user, timeout)
+    async def call(self, call: Request[T], timeout: float) -> T:
+        retry = RetryState(call, self._nodes, self._keys, self._user, timeout)
         while True:
-            data, seconds = attempts.request()
+            data, seconds = retry.request()
             try:
-                answer = await self._exchange(attempts.node, data, seconds)
-                pause = attempts.answered(answer)
-            except Broken as broken:
-                pause = attempts.broke(broken)
+                response = await self._exchange(retry.node, data, seconds)
+                pause = retry.on_response(response)
+            except TransportFailure as failure:
+                pause = retry.on_failure(failure)
             if pause is None:
-                return attempts.result(answer)
+                return retry.result(response)
             await asyncio.sleep(pause)
 
-    async def _exchange(self, node: str, data: bytes, seconds: float) -> Answer:
+    async def _exchange(self, node: str, data: bytes, seconds: float) -> Response:
         deadline = now() + seconds
         idle = self._streams is not None and self._node == node
         if not idle:
@@ -82,32 +82,32 @@ class _Line:
             try:
                 self._streams = await _connect(self._nodes, node, seconds)
             except OSError as error:
-                raise Broken(f"{node}: {error}", sent=False) from None
+                raise TransportFailure(f"{node}: {error}", sent=False) from None
             self._node = node
-        reader, answer, cause = Reader(), None, "it closed the connection"
+        reader, response, cause = ResponseParser(), None, "it closed the connection"
         try:
-            answer = await asyncio.wait_for(self._ask(reader, data), max(deadline - now(), 0.001))
+            response = await asyncio.wait_for(self._round_trip(reader, data), max(deadline - now(), 0.001))
         except asyncio.TimeoutError:
             cause, idle = "it does not answer", False
         except OSError as error:
             cause = str(error)
         finally:
             # A call that was broken off leaves an answer behind that belongs to nobody.
-            if answer is None or answer.closes:
+            if response is None or response.closes:
                 self.close()
-        if answer is None:
-            raise Broken(f"{node}: {cause}", sent=True, idle=idle and not reader.began)
-        return answer
+        if response is None:
+            raise TransportFailure(f"{node}: {cause}", sent=True, idle=idle and not reader.began)
+        return response
 
-    async def _ask(self, reader: Reader, data: bytes) -> Answer | None:
+    async def _round_trip(self, reader: ResponseParser, data: bytes) -> Response | None:
         if self._streams is None:
             return None
         source, target = self._streams
         target.write(data)
-        while part := await source.read(PIECE):
-            answer = reader.feed(part)
-            if answer is not None:
-                return answer
+        while part := await source.read(CHUNK_SIZE):
+            response = reader.feed(part)
+            if response is not None:
+                return response
         return None
 
     def close(self) -> None:
@@ -117,7 +117,7 @@ class _Line:
             self._streams = None
 
 
-class Client(Remade):
+class Client(PicklableClient):
     """A cluster: see `raftq.Client`. Several event loops may use it, one after the other or in threads of their own."""
 
     def __init__(
@@ -131,21 +131,21 @@ class Client(Remade):
         timeout: float = 10,
     ) -> None:
         self.timeout = timeout
-        self._nodes = Nodes(servers, ca, Credentials(token, token_file))
+        self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
         super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
         self._user = user
-        self._idle: dict[asyncio.AbstractEventLoop, deque[_Line]] = {}
+        self._idle: dict[asyncio.AbstractEventLoop, deque[_Session]] = {}
 
-    async def call(self, call: Call[T], timeout: float | None = None) -> T:
+    async def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends what a function of `raftq.calls` has made."""
-        idle = self._idle_lines()
-        line = idle.pop() if idle else _Line(self._nodes, self._user)
+        idle = self._idle_sessions()
+        session = idle.pop() if idle else _Session(self._nodes, self._user)
         try:
-            return await line.call(call, self.timeout if timeout is None else timeout)
+            return await session.call(call, self.timeout if timeout is None else timeout)
         finally:
-            idle.append(line)
+            idle.append(session)
 
-    def _idle_lines(self) -> deque[_Line]:
+    def _idle_sessions(self) -> deque[_Session]:
         """Those of the running event loop: a connection works only in the one that has opened it."""
         loop = asyncio.get_running_loop()
         if loop not in self._idle:
@@ -156,7 +156,7 @@ class Client(Remade):
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
         """Any other route of docs/http.md: `await client.request("GET", "/v1/stats")`."""
-        return await self.call(endpoints.any_request(method, path, body, query))
+        return await self.call(endpoints.custom_request(method, path, body, query))
 
     async def submit(self, **spec: Unpack[Spec]) -> Job:
         """Submits a job."""
@@ -167,7 +167,7 @@ class Client(Remade):
 
         With `once` a job whose `unique` key has succeeded before is that job, and does not run again.
         """
-        return [Job(self, *one) for one in endpoints.all_or_error(await self.call(endpoints.submit_all(specs, once)))]
+        return [Job(self, *one) for one in endpoints.raise_first_error(await self.call(endpoints.submit_all(specs, once)))]
 
     async def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits jobs that are taken or refused each by itself, in one request of 10 000 at most."""
@@ -220,22 +220,22 @@ class Client(Remade):
 
     async def events(self, since: str | None = None) -> AsyncIterator[Event]:
         """What happens in the cluster, for ever: from now on, or behind the event with the id `since`."""
-        parser, route = Parser(since, self._nodes.credentials), Route(self._nodes)
+        parser, failover = EventParser(since, self._nodes.credentials), StreamFailover(self._nodes)
         while True:
             writer = None
             try:
-                reader, writer = await _connect(self._nodes, route.node, SILENCE_MAX_S)
-                writer.write(parser.request(route.node))
-                while data := await asyncio.wait_for(reader.read(PIECE), SILENCE_MAX_S):
+                reader, writer = await _connect(self._nodes, failover.node, SILENCE_MAX_S)
+                writer.write(parser.request(failover.node))
+                while data := await asyncio.wait_for(reader.read(CHUNK_SIZE), SILENCE_MAX_S):
                     events = parser.feed(data)
-                    route.heard()
+                    failover.on_data()
                     for event in events:
                         yield event
                     if parser.has_ended:
                         break
-                route.lost(ConnectionError("the node ended the stream"))
+                failover.lost(ConnectionError("the node ended the stream"))
             except (OSError, ApiError, asyncio.TimeoutError) as error:
-                route.lost(error)
+                failover.lost(error)
             finally:
                 if writer is not None:
                     writer.transport.abort()
@@ -243,7 +243,7 @@ class Client(Remade):
 
     async def close(self) -> None:
         """Closes idle connections. The client may still be used."""
-        idle = self._idle_lines()
+        idle = self._idle_sessions()
         while idle:
             idle.pop().close()
 
@@ -271,13 +271,13 @@ class Job(JobFields):
 
         Raises `JobFailed` once it has failed, is buried or was canceled, and `TimeoutError` after `timeout` seconds.
         """
-        waiting = Waiting(self, timeout)
-        if not waiting.ended(await self._client.call(waiting.call(), waiting.left)):
-            with loan.get()():
-                while not waiting.ended(await self._client.call(waiting.call(), waiting.left)):
+        waiter = JobWaiter(self, timeout)
+        if not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
+            with current_loan.get()():
+                while not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
                     pass
-        if waiting.is_late:
-            raise TimeoutError(waiting.explained(await self.why() if self.status == "blocked" else []))
+        if waiter.is_late:
+            raise TimeoutError(waiter.timeout_message(await self.why() if self.status == "blocked" else []))
         return self
 
     async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
@@ -326,44 +326,44 @@ class Job(JobFields):
         for name in ("stdout", "stderr"):
             # Nodes of older versions have only these ends.
             with suppress(NotFound):
-                if not is_whole(fields, name):
+                if not is_complete(fields, name):
                     data = await self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])
                     fields[name] = data.decode(errors="replace")
         return fields
 
     async def output_bytes(self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None) -> bytes:
         """The same byte for byte, of `stdout` or `stderr`. With `op` and `attempt` that of an earlier attempt."""
-        reading = Reading(self.id, name, None if attempt is None else (op or 0, attempt))
+        reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt))
         data = bytearray()
         while True:
-            piece = await self._piece(reading)
-            news = reading.taken(piece)
-            data += news
-            if not news or reading.is_over(piece):
+            chunk = await self._fetch_chunk(reader)
+            new = reader.consume(chunk)
+            data += new
+            if not new or reader.is_over(chunk):
                 return bytes(data)
 
     async def follow(self, name: str = "stdout") -> AsyncIterator[str]:
         """The lines of `stdout` or `stderr` as they come, until the job has ended or is buried."""
-        following = Following(self.id, name, (await self.refresh()).fields)
-        while not following.is_over:
-            piece = await self._piece(following)
-            for line in following.lines(piece, (await self.refresh()).fields if following.needs_fields(piece) else None):
+        follower = OutputFollower(self.id, name, (await self.refresh()).fields)
+        while not follower.is_over:
+            chunk = await self._fetch_chunk(follower)
+            for line in follower.lines(chunk, (await self.refresh()).fields if follower.needs_fields(chunk) else None):
                 yield line
-            if following.pauses:
-                await asyncio.sleep(LOOK_S)
+            if follower.pauses:
+                await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def _piece(self, reading: Reading | Following) -> Piece:
+    async def _fetch_chunk(self, reader: OutputReader | OutputFollower) -> Chunk:
         try:
-            return await self._client.call(reading.call())
+            return await self._client.call(reader.call())
         except ApiError as error:
-            return reading.refused(error)
+            return reader.on_error(error)
 
     async def why(self) -> list[str]:
         """Why it is not running, or how it ended."""
         return await self._client.call(endpoints.why(self.id))
 
     async def _do(self, verb: str, **fields: object) -> Self:
-        return self._changed(await self._client.call(endpoints.verb(self.id, verb, fields)))
+        return self._changed(await self._client.call(endpoints.job_action(self.id, verb, fields)))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
         self.fields.update(fields)

@@ -10,21 +10,21 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _endpoints as endpoints
-from ._output import LOOK_S, Following, Piece, Reading, is_whole
-from ._pickling import Remade
+from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
+from ._pickling import PicklableClient
 from ._transport.credentials import Credentials
-from ._transport.nodes import Nodes
-from ._transport.request import Call
-from ._transport.session import Line
+from ._transport.nodes import NodeSelector
+from ._transport.request import Request
+from ._transport.session import Session
 from ._transport.tls import Path
 from .errors import ApiError, NotFound
-from .events import Events
-from .functions import A, AsyncFunction, Decorator, Function, Functions, Pending, chained
-from .job import JobFields, Waiting
+from .events import EventStream
+from .functions import A, AsyncFunction, Decorator, Function, FunctionRegistry, Pending, build_chain
+from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, Priority, Spec
-from .testing import Stage
+from .testing import FakeCluster
 from .worker import Worker
-from .worker.slots import loan
+from .worker.slots import current_loan
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Client(Remade):
+class Client(PicklableClient):
     """A cluster. Threads and processes may share it.
 
     `servers` are any of its nodes, `host:port` with commas. Without it the variable `RAFTQ_SERVER` counts, and then the three
@@ -60,30 +60,30 @@ class Client(Remade):
         encode: Callable[[Any], Any] | None = None,
     ) -> None:
         self.timeout = timeout
-        self._nodes = Nodes(servers, ca, Credentials(token, token_file))
+        self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
         super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
         self._user = user
-        self._idle: deque[Line] = deque()
+        self._idle: deque[Session] = deque()
         self._process = os.getpid()
-        self.functions = Functions(self, encode)
+        self.functions = FunctionRegistry(self, encode)
         #: What stands in for the cluster in a test.
-        self.stage: Stage | None = None
+        self.fake_cluster: FakeCluster | None = None
 
-    def call(self, call: Call[T], timeout: float | None = None) -> T:
+    def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends what a function of `raftq.calls` has made."""
-        if self.stage is not None:
-            return self.stage.answer(call)
+        if self.fake_cluster is not None:
+            return self.fake_cluster.respond(call)
         if self._process != os.getpid():
             # Connections and keys belong to the process that forked.
             self._idle, self._process = deque(), os.getpid()
         try:
-            line = self._idle.pop()
+            session = self._idle.pop()
         except IndexError:
-            line = self.line()
+            session = self.session()
         try:
-            return line.call(call, self.timeout if timeout is None else timeout)
+            return session.call(call, self.timeout if timeout is None else timeout)
         finally:
-            self._idle.append(line)
+            self._idle.append(session)
 
     @property
     def servers(self) -> str:
@@ -100,13 +100,13 @@ class Client(Remade):
         """The token that it shows to the nodes."""
         return self._nodes.credentials.token
 
-    def line(self) -> Line:
+    def session(self) -> Session:
         """A connection for a thread of its own."""
-        return Line(self._nodes, self._user)
+        return Session(self._nodes, self._user)
 
     def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
         """Any other route of docs/http.md: `client.request("GET", "/v1/stats")`."""
-        return self.call(endpoints.any_request(method, path, body, query))
+        return self.call(endpoints.custom_request(method, path, body, query))
 
     def submit(self, **spec: Unpack[Spec]) -> Job:
         """Submits a job: `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`."""
@@ -117,7 +117,7 @@ class Client(Remade):
 
         With `once` a job whose `unique` key has succeeded before is that job, and does not run again.
         """
-        return [Job(self, *one) for one in endpoints.all_or_error(self.call(endpoints.submit_all(specs, once)))]
+        return [Job(self, *one) for one in endpoints.raise_first_error(self.call(endpoints.submit_all(specs, once)))]
 
     def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits jobs that are taken or refused each by itself, in one request of 10 000 at most."""
@@ -168,9 +168,9 @@ class Client(Remade):
         """Takes it out of the registry."""
         self.call(endpoints.remove_worker(name))
 
-    def events(self, since: str | None = None) -> Events:
+    def events(self, since: str | None = None) -> EventStream:
         """What happens in the cluster, for ever: from now on, or behind the event with the id `since`."""
-        events = Events(self._nodes, since)
+        events = EventStream(self._nodes, since)
         events.begin()
         return events
 
@@ -208,7 +208,7 @@ class Client(Remade):
         Each gets the result of the one before as its only argument. Queue, retries and other options are those of the first.
         """
         spec = first.spec() if isinstance(first, Function) else first
-        return Pending(self.submit(**cast("Any", chained(spec, others))))
+        return Pending(self.submit(**cast("Any", build_chain(spec, others))))
 
     def around(self, hook: A) -> A:
         """Runs `hook` around each function of this client, in its worker.
@@ -228,12 +228,12 @@ class Client(Remade):
     @contextmanager
     def testing(self, *, run: bool = True) -> Iterator[list[Job]]:
         """Needs no cluster meanwhile: functions run where they are submitted, or are only collected. Gives the jobs."""
-        before = self.stage
-        self.stage = stage = Stage(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run)
+        before = self.fake_cluster
+        self.fake_cluster = fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run)
         try:
-            yield stage.jobs
+            yield fake.jobs
         finally:
-            self.stage = before
+            self.fake_cluster = before
 
     def close(self) -> None:
         """Closes idle connections. The client may still be used."""
@@ -264,13 +264,13 @@ class Job(JobFields):
 
         Raises `JobFailed` once it has failed, is buried or was canceled, and `TimeoutError` after `timeout` seconds.
         """
-        waiting = Waiting(self, timeout)
-        if not waiting.ended(self.client.call(waiting.call(), waiting.left)):
-            with loan.get()():
-                while not waiting.ended(self.client.call(waiting.call(), waiting.left)):
+        waiter = JobWaiter(self, timeout)
+        if not waiter.ended(self.client.call(waiter.call(), waiter.left)):
+            with current_loan.get()():
+                while not waiter.ended(self.client.call(waiter.call(), waiter.left)):
                     pass
-        if waiting.is_late:
-            raise TimeoutError(waiting.explained(self.why() if self.status == "blocked" else []))
+        if waiter.is_late:
+            raise TimeoutError(waiter.timeout_message(self.why() if self.status == "blocked" else []))
         return self
 
     def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
@@ -318,43 +318,43 @@ class Job(JobFields):
         for name in ("stdout", "stderr"):
             # Nodes of older versions have only these ends.
             with suppress(NotFound):
-                if not is_whole(fields, name):
+                if not is_complete(fields, name):
                     data = self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])
                     fields[name] = data.decode(errors="replace")
         return fields
 
     def output_bytes(self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None) -> bytes:
         """The same byte for byte, of `stdout` or `stderr`. With `op` and `attempt` that of an earlier attempt."""
-        reading = Reading(self.id, name, None if attempt is None else (op or 0, attempt))
+        reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt))
         data = bytearray()
         while True:
-            piece = self._piece(reading)
-            news = reading.taken(piece)
-            data += news
-            if not news or reading.is_over(piece):
+            chunk = self._fetch_chunk(reader)
+            new = reader.consume(chunk)
+            data += new
+            if not new or reader.is_over(chunk):
                 return bytes(data)
 
     def follow(self, name: str = "stdout") -> Iterator[str]:
         """The lines of `stdout` or `stderr` as they come, until the job has ended or is buried."""
-        following = Following(self.id, name, self.refresh().fields)
-        while not following.is_over:
-            piece = self._piece(following)
-            yield from following.lines(piece, self.refresh().fields if following.needs_fields(piece) else None)
-            if following.pauses:
-                time.sleep(LOOK_S)
+        follower = OutputFollower(self.id, name, self.refresh().fields)
+        while not follower.is_over:
+            chunk = self._fetch_chunk(follower)
+            yield from follower.lines(chunk, self.refresh().fields if follower.needs_fields(chunk) else None)
+            if follower.pauses:
+                time.sleep(POLL_INTERVAL_S)
 
-    def _piece(self, reading: Reading | Following) -> Piece:
+    def _fetch_chunk(self, reader: OutputReader | OutputFollower) -> Chunk:
         try:
-            return self.client.call(reading.call())
+            return self.client.call(reader.call())
         except ApiError as error:
-            return reading.refused(error)
+            return reader.on_error(error)
 
     def why(self) -> list[str]:
         """Why it is not running, or how it ended."""
         return self.client.call(endpoints.why(self.id))
 
     def _do(self, verb: str, **fields: object) -> Self:
-        return self._changed(self.client.call(endpoints.verb(self.id, verb, fields)))
+        return self._changed(self.client.call(endpoints.job_action(self.id, verb, fields)))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
         self.fields.update(fields)

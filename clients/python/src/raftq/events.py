@@ -10,16 +10,16 @@ from typing import Any, NamedTuple
 from ._transport.clock import now
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
-from ._transport.http11 import Head, chunks, encode, read_head
-from ._transport.nodes import Nodes
-from ._transport.tls import Untrusted
+from ._transport.http11 import ResponseHead, chunks, encode, read_head
+from ._transport.nodes import NodeSelector
+from ._transport.tls import UntrustedCertificate
 from .errors import ApiError, BadAnswer, Gone, Unreachable
 
 # Nodes send their position at least every 15 s, so a stream that is silent for longer is broken.
 SILENCE_MAX_S = 45.0
 PAUSE_S = 0.2
 # How long a stream looks for a node before it fails.
-PATIENCE_S = 60.0
+RECONNECT_WINDOW_S = 60.0
 
 
 class Event(NamedTuple):
@@ -33,7 +33,7 @@ class Event(NamedTuple):
     data: dict[str, Any]
 
 
-class Parser:
+class EventParser:
     """Makes events from the bytes of a stream, wherever they are cut."""
 
     def __init__(self, since: str | None, credentials: Credentials) -> None:
@@ -41,7 +41,7 @@ class Parser:
         #: Whether the response body has ended. The node may keep the connection open after that.
         self.has_ended = False
         self._headers = credentials.headers
-        self._head: Head | None = None
+        self._head: ResponseHead | None = None
         self._raw = bytearray()
         self._text = bytearray()
 
@@ -59,7 +59,7 @@ class Parser:
             if self._head is None:
                 return []
         if self._head.status != 200:
-            return self._refusal(self._head)
+            return self._raise_error(self._head)
         for chunk in chunks(self._raw):
             self._text += chunk
             self.has_ended |= not chunk
@@ -74,7 +74,7 @@ class Parser:
             return None  # A comment, or a position without an event.
         return Event(self.since or "", fields["event"], json.loads(fields["data"]))
 
-    def _refusal(self, head: Head) -> list[Event]:
+    def _raise_error(self, head: ResponseHead) -> list[Event]:
         if len(self._raw) < head.length:
             return []
         try:
@@ -83,17 +83,17 @@ class Parser:
             raise BadAnswer(f"status {head.status} without an error that raftq would give") from None
 
 
-class Route:
+class StreamFailover:
     """Which node to ask next for the events, and when to give up."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: NodeSelector) -> None:
         self._nodes = nodes
         self._silent_since = now()
         self._gone = 0
         self._untrusted = 0
         self.node = nodes.current
 
-    def heard(self) -> None:
+    def on_data(self) -> None:
         self._silent_since, self._gone, self._untrusted = now(), 0, 0
 
     def lost(self, error: Exception) -> None:
@@ -106,27 +106,27 @@ class Route:
                 raise error
         elif isinstance(error, ApiError):
             raise error
-        elif now() - self._silent_since > PATIENCE_S:
-            raise self._given_up(error) from None
-        elif isinstance(error, Untrusted):
+        elif now() - self._silent_since > RECONNECT_WINDOW_S:
+            raise self._final_error(error) from None
+        elif isinstance(error, UntrustedCertificate):
             # This does not pass by itself, but another node may have a better certificate.
             self._untrusted += 1
             if self._untrusted >= len(self._nodes):
-                raise self._given_up(error) from None
+                raise self._final_error(error) from None
         else:
             self._untrusted = 0
 
-    def _given_up(self, error: Exception) -> Unreachable:
+    def _final_error(self, error: Exception) -> Unreachable:
         return Unreachable(f"no node gives events ({self._nodes.named}): {error}")
 
 
-class Events(Iterator[Event]):
+class EventStream(Iterator[Event]):
     """All events from a position on. `close` may come from another thread."""
 
-    def __init__(self, nodes: Nodes, since: str | None) -> None:
-        self._parser = Parser(since, nodes.credentials)
+    def __init__(self, nodes: NodeSelector, since: str | None) -> None:
+        self._parser = EventParser(since, nodes.credentials)
         self._nodes = nodes
-        self._route = Route(nodes)
+        self._failover = StreamFailover(nodes)
         self._connection: Connection | None = None
         self._waiting: list[Event] = []
         self.closed = False
@@ -161,22 +161,22 @@ class Events(Iterator[Event]):
         except (OSError, ApiError) as error:
             self._drop()
             if not self.closed:
-                self._route.lost(error)
+                self._failover.lost(error)
                 time.sleep(PAUSE_S)
             return []
 
     def _read(self) -> list[Event]:
         connection = self._connection
         if connection is None:
-            connection = self._connection = Connection(self._route.node, self._nodes.security, SILENCE_MAX_S)
+            connection = self._connection = Connection(self._failover.node, self._nodes.security, SILENCE_MAX_S)
             if self.closed:
                 connection.close()
-            connection.send(self._parser.request(self._route.node), SILENCE_MAX_S)
+            connection.send(self._parser.request(self._failover.node), SILENCE_MAX_S)
         data = b"" if self._parser.has_ended else connection.receive(SILENCE_MAX_S)
         if not data:
             raise ConnectionError("the node ended the stream")
         events = self._parser.feed(data)
-        self._route.heard()
+        self._failover.on_data()
         return events
 
     def _drop(self) -> None:

@@ -7,12 +7,12 @@ from typing import Any
 
 from . import _endpoints as endpoints
 from ._transport.clock import now
-from ._transport.request import Call
+from ._transport.request import Request
 from .errors import JobFailed
 
 ENDED = frozenset({"success", "error", "canceled"})
 # A buried job has not ended, but nothing happens to it until somebody kicks it.
-AT_REST = ENDED | {"buried"}
+SETTLED = ENDED | {"buried"}
 
 
 class JobFields:
@@ -32,7 +32,7 @@ class JobFields:
     @property
     def result(self) -> Any:
         """What its last op left. Raises `JobFailed` if the job failed."""
-        if self.status in AT_REST and self.status != "success":
+        if self.status in SETTLED and self.status != "success":
             raise JobFailed(self.id, self.fields)
         return self.results[-1] if self.results else None
 
@@ -55,13 +55,13 @@ class JobFields:
         return hash(self.id)
 
 
-class Waiting:
+class JobWaiter:
     """Waits until a job has succeeded. A client sends `call` and hands in what it gives, until `ended` says so."""
 
     # So long a node may wait in one call. A node that was frozen meanwhile is noticed after that.
     POLL_S = 20.0
     # The last look gets that much, even if no time is left.
-    LOOK_S = 1.0
+    MIN_TIMEOUT_S = 1.0
 
     def __init__(self, job: JobFields, timeout: float | None) -> None:
         self._job = job
@@ -74,9 +74,9 @@ class Waiting:
     @property
     def left(self) -> float:
         """How many seconds the next call may take."""
-        return max(self._end - now(), self.LOOK_S)
+        return max(self._end - now(), self.MIN_TIMEOUT_S)
 
-    def call(self) -> Call[dict[str, Any] | None]:
+    def call(self) -> Request[dict[str, Any] | None]:
         """The next call. The first one looks at once."""
         seconds = min(self._end - now(), self.POLL_S) if self._since else 0
         return endpoints.wait(self._job.id, self._since, seconds)
@@ -85,12 +85,12 @@ class Waiting:
         """Whether the wait is over. Raises `JobFailed`."""
         if fields is not None:
             self._job.fields, self._since = fields, fields["version"]
-            if self._job.status in AT_REST:
+            if self._job.status in SETTLED:
                 _ = self._job.result
                 return True
         self.is_late = now() >= self._end
         return self.is_late
 
-    def explained(self, why: list[str]) -> str:
+    def timeout_message(self, why: list[str]) -> str:
         """What to say when the time is up. It may wait for a job that needs somebody's help."""
         return "; ".join([f"job {self._job.id} is {self._job.status} after {self._timeout} s", *why])

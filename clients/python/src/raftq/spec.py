@@ -116,20 +116,20 @@ class Spec(Options, Work, _Named, total=False):
     environment: dict[str, str]
 
 
-def as_sent(spec: Mapping[str, Any]) -> dict[str, Any]:
+def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     """The spec as JSON has it: bytes become base64, and times milliseconds."""
-    sent = in_ms(spec)
+    sent = times_to_ms(spec)
     body = sent.get("body")
     if isinstance(body, (bytes, bytearray)):
         sent["body"] = {"base64": b64encode(body).decode()}
     elif isinstance(body, (dict, list)) and "base64" not in body:
         raise TypeError("`body` is text or bytes; give JSON as `args`, with a `kind`")
     if sent.get("ops"):
-        sent["ops"] = [as_sent(op) for op in sent["ops"]]
+        sent["ops"] = [serialize_spec(op) for op in sent["ops"]]
     return sent
 
 
-def in_ms(fields: Mapping[str, Any]) -> dict[str, Any]:
+def times_to_ms(fields: Mapping[str, Any]) -> dict[str, Any]:
     """The fields with each `timedelta` and `datetime` as a number."""
     for name, value in fields.items():
         if isinstance(value, datetime) and name.endswith("_ms") and name != "run_at_ms":
@@ -141,7 +141,7 @@ def _ms(time: timedelta | datetime) -> int:
     return round((time.total_seconds() if isinstance(time, timedelta) else time.timestamp()) * 1000)
 
 
-def body_of(sent: Any) -> str | bytes | None:
+def decode_body(sent: Any) -> str | bytes | None:
     """The inverse, for one body."""
     if isinstance(sent, dict):
         return b64decode(sent["base64"])

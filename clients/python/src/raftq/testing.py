@@ -10,25 +10,25 @@ import json
 import math
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._transport.request import Call
+from ._transport.request import Request
 from .errors import NotFound
-from .job import AT_REST
-from .worker.task import Task, handled
+from .job import SETTLED
+from .worker.task import Task, invoke_handler
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from .client import Job
-    from .functions import Functions
+    from .functions import FunctionRegistry
 
 T = TypeVar("T")
 Fields = dict[str, Any]
 
 
-class Stage:
+class FakeCluster:
     """The jobs of one test. With `run` those of `functions` run where they are submitted."""
 
-    def __init__(self, functions: Functions, make: Callable[[Fields], Job], *, run: bool) -> None:
+    def __init__(self, functions: FunctionRegistry, make: Callable[[Fields], Job], *, run: bool) -> None:
         self._functions = functions
         self._make = make
         self._run = run
@@ -37,12 +37,12 @@ class Stage:
         #: The numbers of those that have deleted themselves.
         self.removed: set[int] = set()
 
-    def answer(self, call: Call[T]) -> T:
+    def respond(self, call: Request[T]) -> T:
         """What a node would answer."""
-        result: T = call.read(self._answer(call))
+        result: T = call.read(self._route_request(call))
         return result
 
-    def _answer(self, call: Call[Any]) -> Any:
+    def _route_request(self, call: Request[Any]) -> Any:
         path, _, query = call.path.partition("?")
         route, *rest = path[len("/v1/") :].split("/")
         if call.method == "POST" and path == "/v1/jobs":
@@ -51,7 +51,7 @@ class Stage:
         if call.method == "GET" and path == "/v1/workers":
             return {"workers": []}
         if call.method == "GET" and route == "jobs" and rest:
-            return self._shown(int(rest[0]), rest[1:], query)
+            return self._job_response(int(rest[0]), rest[1:], query)
         raise NotImplementedError(f"{call.method} {path} needs a cluster, and this is a test without one")
 
     def submit(self, spec: Fields) -> Fields:
@@ -63,15 +63,15 @@ class Stage:
         self.jobs.append(self._make(fields))
         if self._run and all(self._functions.knows(op.get("args")) for op in ops):
             for op in ops:
-                Attempts(self, fields, op).run(self._functions)
+                FakeExecution(self, fields, op).run(self._functions)
         return {"ok": True, "id": fields["id"], "existed": False}
 
-    def _shown(self, number: int, what: list[str], query: str) -> Any:
+    def _job_response(self, number: int, what: list[str], query: str) -> Any:
         if not 1 <= number <= len(self.jobs) or number in self.removed:
             raise NotFound(f"there is no job {number}")
         fields = self.jobs[number - 1].fields
         if what == ["wait"]:
-            if fields["status"] not in AT_REST:
+            if fields["status"] not in SETTLED:
                 raise RuntimeError(f"job {number} is {fields['status']}, and nothing runs it in this test")
             return {"job": fields}
         if what == ["log"]:
@@ -79,16 +79,16 @@ class Stage:
         return fields
 
 
-class Attempts:
+class FakeExecution:
     """Runs an op until it has ended, and is the holder of its tasks, as a worker is."""
 
-    def __init__(self, stage: Stage, fields: Fields, op: Fields) -> None:
-        self._stage = stage
+    def __init__(self, cluster: FakeCluster, fields: Fields, op: Fields) -> None:
+        self._cluster = cluster
         self._fields = fields
         self._op = op
-        self._told: Fields = {}
+        self._outcome: Fields = {}
 
-    def run(self, functions: Functions) -> None:
+    def run(self, functions: FunctionRegistry) -> None:
         """Tries again at once where a worker would wait."""
         while self._fields["status"] == "queued":
             self._op["attempts"] += 1
@@ -96,32 +96,32 @@ class Attempts:
             self._fields["results"] = [op["result"] for op in ops[: ops.index(self._op)]]
             task = Task({"job": self._fields, "op": self._op, "lease": self._op["attempts"], "lease_ms": 0}, math.inf, self)
             with task:
-                task.result = handled(functions.run, task)
-            self._end(self._told)
-            if self._told["do"] == "release":
+                task.result = invoke_handler(functions.run, task)
+            self._end(self._outcome)
+            if self._outcome["do"] == "release":
                 return
         if self._fields["status"] == "success":
             if self._op is not self._fields["ops"][-1]:
                 self._fields["status"] = "queued"
-            elif self._told.get("remove"):
-                self._stage.removed.add(self._fields["id"])
+            elif self._outcome.get("remove"):
+                self._cluster.removed.add(self._fields["id"])
 
-    def _end(self, told: Fields) -> None:
+    def _end(self, reported: Fields) -> None:
         """Does to the job what the cluster would do."""
-        if told.get("outcome") == "success":
-            self._fields["status"], self._op["result"] = "success", told.get("result")
-            for spec in told.get("jobs", ()):
-                self._stage.submit(spec)
-        elif told["do"] != "release":
-            reason = self._fields["fail_reason"] = told.get("fail_reason") or told.get("reason") or "buried"
-            self._op["history"].append({"fail_reason": reason, "error": told.get("error"), "ended_at": self._op["attempts"]})
-            is_last = told["do"] == "bury" or not told.get("retryable", True)
+        if reported.get("outcome") == "success":
+            self._fields["status"], self._op["result"] = "success", reported.get("result")
+            for spec in reported.get("jobs", ()):
+                self._cluster.submit(spec)
+        elif reported["do"] != "release":
+            reason = self._fields["fail_reason"] = reported.get("fail_reason") or reported.get("reason") or "buried"
+            self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
+            is_last = reported["do"] == "bury" or not reported.get("retryable", True)
             if is_last or self._op["attempts"] > self._fields.get("retries", 0):
                 self._fields["status"] = {"error": "error"}.get(self._fields.get("on_failure", ""), "buried")
 
     def end(self, task: Task, item: bytes) -> None:
         self.news(task)
-        self._told = json.loads(item)
+        self._outcome = json.loads(item)
 
     def news(self, task: Task) -> None:
         for name, text in task.take_news():

@@ -8,12 +8,12 @@ import threading
 from collections.abc import Iterator
 
 from .nodes import address
-from .tls import Security, explained
+from .tls import TlsConfig, explain_tls_error
 
 CONNECT_S = 1.0
 # A handshake takes a round trip and a millisecond of work. A node that takes longer is frozen.
-GREET_S = 2.0
-PIECE = 1 << 16
+HANDSHAKE_S = 2.0
+CHUNK_SIZE = 1 << 16
 
 
 class Connection:
@@ -22,7 +22,7 @@ class Connection:
     The socket is closed when nobody uses it. Its number may soon be that of another socket, and OpenSSL would read there.
     """
 
-    def __init__(self, node: str, security: Security, seconds: float) -> None:
+    def __init__(self, node: str, security: TlsConfig, seconds: float) -> None:
         """Connects to `node`. Raises an `OSError` that says why it can't."""
         self._socket = _connect(node, security, seconds)
         self._used = threading.Lock()
@@ -35,7 +35,7 @@ class Connection:
     def receive(self, seconds: float) -> bytes:
         """What has arrived. That is nothing if the connection has ended."""
         with self._use(seconds):
-            return self._socket.recv(PIECE)
+            return self._socket.recv(CHUNK_SIZE)
 
     def close(self) -> None:
         """Ends the connection, also while another thread waits for an answer."""
@@ -63,13 +63,13 @@ class Connection:
                 self._used.release()
 
 
-def _connect(node: str, security: Security, seconds: float) -> socket.socket:
+def _connect(node: str, security: TlsConfig, seconds: float) -> socket.socket:
     host, port = address(node)
     opened = socket.create_connection((host, port), CONNECT_S)
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if security.context is None:
         return opened
-    opened.settimeout(max(min(seconds, GREET_S), 0.001))
+    opened.settimeout(max(min(seconds, HANDSHAKE_S), 0.001))
     try:
         return security.context.wrap_socket(opened, server_hostname=host)
     except socket.timeout:
@@ -77,4 +77,4 @@ def _connect(node: str, security: Security, seconds: float) -> socket.socket:
         raise ConnectionError("no TLS connection came about in time") from None
     except OSError as error:
         opened.close()
-        raise explained(error, host) from None
+        raise explain_tls_error(error, host) from None

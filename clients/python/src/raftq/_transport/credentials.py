@@ -60,7 +60,7 @@ class Credentials:
         token = self.token
         return f"authorization: Bearer {token}\r\nraftq-forward: 0\r\n" if token else ""
 
-    def heard(self, headers: Mapping[str, str]) -> None:
+    def warn_of_expiry(self, headers: Mapping[str, str]) -> None:
         """Warns once a day if an answer says that the token ends soon."""
         ends = headers.get("raftq-token-expires", "")
         if ends.isdecimal() and (self._reminded_at is None or now() - self._reminded_at > REMIND_S):
@@ -86,7 +86,7 @@ def _checked(text: str, source: str) -> str:
     return token
 
 
-def _is_open(file: Path) -> bool:
+def _is_world_readable(file: Path) -> bool:
     """Whether everybody may read this file, and enter the directories on the way."""
     with contextlib.suppress(OSError):
         path = pathlib.Path(os.path.realpath(file))
@@ -102,7 +102,7 @@ def _warn_once(file: str) -> None:
 
 
 def _read(file: Path) -> str:
-    if _is_open(file):
+    if _is_world_readable(file):
         _warn_once(os.path.abspath(file))
     try:
         return pathlib.Path(file).read_text("utf-8")

@@ -11,7 +11,7 @@ from ..errors import BadAnswer
 HEAD_MAX = 64 << 10
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """A whole answer."""
 
     status: int
@@ -32,14 +32,14 @@ def encode(method: str, path: str, node: str, headers: str, body: bytes | None) 
     return f"{head}content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n".encode("latin-1") + body
 
 
-def line_value(text: str) -> str:
+def header_value(text: str) -> str:
     """`text` for a header. One that would begin another header is refused."""
     if not (text.isascii() and text.isprintable()):
         raise ValueError(f"{text!r} can't stand in a header; use printable ASCII")
     return text
 
 
-class Head(NamedTuple):
+class ResponseHead(NamedTuple):
     """Status and headers of an answer."""
 
     status: int
@@ -57,7 +57,7 @@ class Head(NamedTuple):
         return int(length)
 
 
-def read_head(data: bytearray) -> Head | None:
+def read_head(data: bytearray) -> ResponseHead | None:
     """Takes the head of an answer out of `data`, if all of it is there."""
     end = data.find(b"\r\n\r\n")
     if end < 0:
@@ -70,19 +70,19 @@ def read_head(data: bytearray) -> Head | None:
     if not version.startswith("HTTP/1.") or not rest[:3].isdecimal():
         raise BadAnswer(f"this is no HTTP: {first[:80]!r}")
     pairs = (line.partition(":") for line in lines)
-    return Head(int(rest[:3]), {name.strip().lower(): value.strip() for name, _, value in pairs})
+    return ResponseHead(int(rest[:3]), {name.strip().lower(): value.strip() for name, _, value in pairs})
 
 
-class Reader:
+class ResponseParser:
     """Collects one answer from the pieces in which it arrives."""
 
     def __init__(self) -> None:
         self.began = False
         self._data = bytearray()
-        self._head: Head | None = None
+        self._head: ResponseHead | None = None
         self._body = bytearray()
 
-    def feed(self, data: bytes) -> Answer | None:
+    def feed(self, data: bytes) -> Response | None:
         """Takes what has arrived. Returns the answer once it is whole."""
         self.began = True
         self._data += data
@@ -96,7 +96,7 @@ class Reader:
         else:
             whole = len(self._data) >= self._head.length
             self._body = self._data
-        return Answer(status, headers, bytes(self._body)) if whole else None
+        return Response(status, headers, bytes(self._body)) if whole else None
 
     def _read_chunks(self) -> bool:
         for chunk in chunks(self._data):

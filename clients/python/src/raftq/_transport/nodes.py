@@ -8,14 +8,14 @@ from collections.abc import Iterable
 
 from .clock import now
 from .credentials import Credentials
-from .tls import HTTP, HTTPS, Path, Security
+from .tls import HTTP, HTTPS, Path, TlsConfig
 
 DEFAULT = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"
 
 # A cluster has at most seven members. A wrong server must not make the list grow forever.
 KNOWN_MAX = 32
 # How long a leader is not tried again that could not be reached, as long as other nodes name it.
-OUT_OF_REACH_S = 30.0
+UNREACHABLE_S = 30.0
 
 
 def authority(text: str) -> str:
@@ -36,7 +36,7 @@ def address(node: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-class Nodes:
+class NodeSelector:
     """The known nodes of one cluster, shared by all connections of a client."""
 
     def __init__(
@@ -51,7 +51,7 @@ class Nodes:
         self._known = list(dict.fromkeys(authority(part) for part in listed))
         if not self._known:
             raise ValueError("no server is named; give host:port")
-        self.security = Security(listed, ca)
+        self.security = TlsConfig(listed, ca)
         self.credentials = credentials or Credentials()
         self.named = ",".join(self.security.scheme + node for node in self._known)
         self._at = 0
@@ -59,7 +59,7 @@ class Nodes:
         #: Whether any node has ever answered.
         self.reached = False
         #: The leader that other nodes named and that could not be reached, and when.
-        self.out_of_reach: tuple[str, float] | None = None
+        self.unreachable_leader: tuple[str, float] | None = None
 
     def __len__(self) -> int:
         return len(self._known)
@@ -68,10 +68,10 @@ class Nodes:
     def current(self) -> str:
         return self._known[self._at]
 
-    def is_out_of_reach(self, leader: str) -> bool:
+    def is_unreachable(self, leader: str) -> bool:
         """Whether `leader` could not be reached lately."""
-        known = self.out_of_reach
-        return known is not None and known[0] == leader and now() - known[1] < OUT_OF_REACH_S
+        known = self.unreachable_leader
+        return known is not None and known[0] == leader and now() - known[1] < UNREACHABLE_S
 
     def after(self, node: str) -> str:
         """The next node in the list."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
-from .http11 import Answer
+from .http11 import Response
 
 T = TypeVar("T")
 
@@ -26,7 +26,7 @@ def to_json(value: object) -> bytes:
     return _encode(value).encode()
 
 
-class _Call(NamedTuple):
+class _Request(NamedTuple):
     method: str
     path: str
     body: bytes | None
@@ -42,7 +42,7 @@ class _Call(NamedTuple):
     is_raw: bool = False
 
 
-class Call(_Call, Generic[T]):
+class Request(_Request, Generic[T]):
     """A request whose answer gives a `T`."""
 
     __slots__ = ()
@@ -52,24 +52,24 @@ class Call(_Call, Generic[T]):
         return self.method != "GET"
 
 
-def same(answer: Any) -> Any:
+def identity(response: Any) -> Any:
     """The answer as it came."""
-    return answer
+    return response
 
 
-def get(path: str, read: Callable[[Any], T], query: Mapping[str, Any] | None = None, wait: float = 0) -> Call[T]:
+def get(path: str, read: Callable[[Any], T], query: Mapping[str, Any] | None = None, wait: float = 0) -> Request[T]:
     """A read."""
-    return Call("GET", path + _query(query), None, read, wait, False)
+    return Request("GET", path + _query(query), None, read, wait, False)
 
 
-def raw(path: str, read: Callable[[Answer], T], query: Mapping[str, Any], headers: str) -> Call[T]:
+def get_raw(path: str, read: Callable[[Response], T], query: Mapping[str, Any], headers: str) -> Request[T]:
     """A read of something that is no JSON."""
-    return Call("GET", path + _query(query), None, read, 0, False, headers, True)
+    return Request("GET", path + _query(query), None, read, 0, False, headers, True)
 
 
-def write(method: str, path: str, body: object, read: Callable[[Any], T], wait: float = 0) -> Call[T]:
+def write(method: str, path: str, body: object, read: Callable[[Any], T], wait: float = 0) -> Request[T]:
     """A write. It gets an idempotency key when it is sent."""
-    return Call(method, path, to_json(body), read, wait, False)
+    return Request(method, path, to_json(body), read, wait, False)
 
 
 def segment(name: str) -> str:

@@ -8,45 +8,45 @@ from typing import TypeVar
 
 from .clock import now
 from .connection import Connection
-from .http11 import Answer, Reader
-from .nodes import Nodes
-from .request import Call
-from .retry import Attempts, Broken, Keys
+from .http11 import Response, ResponseParser
+from .nodes import NodeSelector
+from .request import Request
+from .retry import IdempotencyKeys, RetryState, TransportFailure
 
 T = TypeVar("T")
 
 
-class Closed(Exception):
+class SessionClosed(Exception):
     """Another thread has closed the line while a call was under way."""
 
 
-class Line:
+class Session:
     """For one thread at a time. Only `close` may come from another one."""
 
-    def __init__(self, nodes: Nodes, user: str | None) -> None:
+    def __init__(self, nodes: NodeSelector, user: str | None) -> None:
         self._nodes = nodes
         self._user = user
-        self._keys = Keys()
+        self._keys = IdempotencyKeys()
         self._connection: Connection | None = None
         self._node = ""
         self._closed = threading.Event()
 
-    def call(self, call: Call[T], timeout: float) -> T:
+    def call(self, call: Request[T], timeout: float) -> T:
         """Sends `call`, follows the leader, and repeats it under one key until there is an answer or the time is up."""
-        attempts = Attempts(call, self._nodes, self._keys, self._user, timeout)
+        retry = RetryState(call, self._nodes, self._keys, self._user, timeout)
         while True:
-            data, seconds = attempts.request()
+            data, seconds = retry.request()
             try:
-                answer = self._exchange(attempts.node, data, seconds)
-                pause = attempts.answered(answer)
-            except Broken as broken:
+                response = self._exchange(retry.node, data, seconds)
+                pause = retry.on_response(response)
+            except TransportFailure as failure:
                 if self._closed.is_set():
-                    raise Closed from None
-                pause = attempts.broke(broken)
+                    raise SessionClosed from None
+                pause = retry.on_failure(failure)
             if pause is None:
-                return attempts.result(answer)
+                return retry.result(response)
             if pause and self._closed.wait(pause):
-                raise Closed
+                raise SessionClosed
 
     def close(self) -> None:
         """Ends the call that is under way, if there is one, and all later ones."""
@@ -61,11 +61,11 @@ class Line:
         """Sleeps until the time is up or the line is closed."""
         self._closed.wait(seconds)
 
-    def _exchange(self, node: str, data: bytes, seconds: float) -> Answer:
+    def _exchange(self, node: str, data: bytes, seconds: float) -> Response:
         deadline = now() + seconds
         if self._connection is None or self._node != node:
-            return self._ask(self._connect(node, seconds), data, deadline, idle=False)
-        return self._ask(self._connection, data, deadline, idle=True)
+            return self._round_trip(self._connect(node, seconds), data, deadline, idle=False)
+        return self._round_trip(self._connection, data, deadline, idle=True)
 
     def _connect(self, node: str, seconds: float) -> Connection:
         self._drop()
@@ -73,21 +73,21 @@ class Line:
         try:
             opened = Connection(node, self._nodes.security, seconds)
         except OSError as error:
-            raise Broken(f"{node}: {error}", sent=False) from None
+            raise TransportFailure(f"{node}: {error}", sent=False) from None
         self._connection, self._node = opened, node
         if self._closed.is_set():
             opened.close()
         return opened
 
-    def _ask(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Answer:
-        reader, keep, cause = Reader(), False, "it closed the connection"
+    def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
+        reader, keep, cause = ResponseParser(), False, "it closed the connection"
         try:
             connection.send(data, deadline - now())
             while part := connection.receive(deadline - now()):
-                answer = reader.feed(part)
-                if answer is not None:
-                    keep = not answer.closes
-                    return answer
+                response = reader.feed(part)
+                if response is not None:
+                    keep = not response.closes
+                    return response
         except socket.timeout:
             cause, idle = "it does not answer", False
         except OSError as error:
@@ -97,7 +97,7 @@ class Line:
             if not keep:
                 connection.close()
                 self._connection = None
-        raise Broken(f"{self._node}: {cause}", sent=True, idle=idle and not reader.began)
+        raise TransportFailure(f"{self._node}: {cause}", sent=True, idle=idle and not reader.began)
 
     def _drop(self) -> None:
         connection = self._connection

@@ -15,7 +15,7 @@ HTTPS = "https://"
 
 # What OpenSSL calls the reasons to refuse a certificate.
 NOT_YET_VALID = 9
-ENDED = 10
+EXPIRED = 10
 #: No CA that is known here has signed it, or one of the same name with another key.
 UNKNOWN_CA = frozenset({2, 7, 18, 19, 20, 21})
 OTHER_HOST = frozenset({62, 64})
@@ -24,11 +24,11 @@ OTHER_HOST = frozenset({62, 64})
 NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "TLSV1_ALERT_PROTOCOL_VERSION", "UNSUPPORTED_PROTOCOL", "RECORD_LAYER_FAILURE"})
 
 
-class Untrusted(ConnectionError):
+class UntrustedCertificate(ConnectionError):
     """A node has shown a certificate that is not accepted. It has got no request."""
 
 
-class Security:
+class TlsConfig:
     """A client speaks TLS with all nodes or with none, because the cluster tells it the other members without a scheme.
 
     It does if a server is named with `https://`, or if there is a CA and no server is named with `http://`. Without a CA, it
@@ -71,16 +71,16 @@ def _context(ca: str | None) -> ssl.SSLContext:
     return context
 
 
-def explained(error: OSError, host: str) -> OSError:
+def explain_tls_error(error: OSError, host: str) -> OSError:
     """Replaces an error of OpenSSL by a sentence about `host` that says what to do. Others stay as they are."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return Untrusted(_of_certificate(error, host))
+        return UntrustedCertificate(_explain_certificate(error, host))
     if isinstance(error, ssl.SSLError) and error.reason in NO_TLS:
         return ConnectionError("it does not speak TLS 1.2; give that node a [tls] section, or ask without https:// and CA")
     return error
 
 
-def _of_certificate(error: ssl.SSLCertVerificationError, host: str) -> str:
+def _explain_certificate(error: ssl.SSLCertVerificationError, host: str) -> str:
     if error.verify_code in UNKNOWN_CA:
         return (
             "its certificate is not signed by any CA that is trusted here; "
@@ -88,7 +88,7 @@ def _of_certificate(error: ssl.SSLCertVerificationError, host: str) -> str:
         )
     if error.verify_code in OTHER_HOST:
         return f"its certificate is not for {host}; ask by a name that it has, or make one with --host {host}"
-    if error.verify_code == ENDED:
+    if error.verify_code == EXPIRED:
         return "its certificate has ended, or its CA; renew it with `raftq certs renew`, or set this machine's clock"
     if error.verify_code == NOT_YET_VALID:
         return "its certificate is not valid yet; look at the clocks of this machine and of the one that made it"

@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Union, cast, 
 from .. import _endpoints as endpoints
 from .._transport.request import encoder
 from ..errors import Forbidden, NotFound
-from ..job import AT_REST
+from ..job import SETTLED
 from ..spec import FunctionOptions, Spec
-from ..worker.task import NEVER_RUNS, Fail, Task, yields
-from . import options as own
-from .naming import name_of, origin_of, why_unknown
-from .routing import COMMON, Workers, kind_of
+from ..worker.task import NEVER_RUNS, Fail, Task, is_generator_function
+from . import options as function_options
+from .naming import origin_of, qualified_name, unimportable_reason
+from .routing import GENERIC_KIND, WorkerDirectory, kind_of
 from .schedules import FIELDS, schedule
 
 if TYPE_CHECKING:
@@ -44,8 +44,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 #: What runs around each function: a generator function with one `yield`, or what makes a context manager.
-Around = Callable[[Task], Union[Iterator[None], AbstractContextManager[Any]]]
-A = TypeVar("A", bound=Around)
+Middleware = Callable[[Task], Union[Iterator[None], AbstractContextManager[Any]]]
+A = TypeVar("A", bound=Middleware)
 
 # A claim names no more kinds, and one of them is the common one.
 FUNCTIONS_MAX = 999
@@ -90,7 +90,7 @@ class Function(Generic[P, T]):
     ) -> None:
         """`origin` is the function that `using` was called on, and with what."""
         self.name = name
-        self.options: Mapping[str, Any] = own.checked(options)
+        self.options: Mapping[str, Any] = function_options.validate(options)
         self.client = client
         self.body = body
         if self.options.keys() & set(FIELDS):
@@ -109,7 +109,7 @@ class Function(Generic[P, T]):
         """
         job = self.client.submit(**cast("Any", self.spec(*args, **kwargs)))
         if job.existed and self.options.get("unique_call"):
-            _run_again_if_failed(job)
+            _retry_if_failed(job)
         return Pending(job)
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
@@ -124,16 +124,16 @@ class Function(Generic[P, T]):
         self._check(args, kwargs)
         kind = self.client.functions.workers.kind_for(self.name, self.options.get("queue", "default"))
         spec = self._spec(kind, args, kwargs)
-        own.write_expiry(self.options, spec["args"])
+        function_options.write_expiry(self.options, spec["args"])
         if self.options.get("unique_call"):
-            spec.setdefault("unique", own.key_of(self._signature, spec["args"]))
+            spec.setdefault("unique", function_options.key_of(self._signature, spec["args"]))
         return cast("Spec", spec)
 
     def call_after(self) -> dict[str, Any]:
         """The call with the result of the function before, in a chain."""
         self._check_name()
         self._check((None,), {})
-        return {**self._spec(COMMON, (), {})["args"], "takes_result": True}
+        return {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
 
     @property
     def schedule(self) -> dict[str, Any] | None:
@@ -141,14 +141,14 @@ class Function(Generic[P, T]):
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
-        return schedule(when, self._spec(COMMON, (), {}))
+        return schedule(when, self._spec(GENERIC_KIND, (), {}))
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # The arguments are copied: the program may change them before the job is submitted.
         call: dict[str, Any] = {"function": self.name, **self.client.functions.plain({"args": args, "kwargs": kwargs})}
         options = {"name": _job_name(self.name), **self.options}
-        own.write(options, call)
-        for name in (*own.OWN, *FIELDS):
+        function_options.write(options, call)
+        for name in (*function_options.CLIENT_OPTIONS, *FIELDS):
             options.pop(name, None)
         return {**options, "kind": kind, "args": call}
 
@@ -166,7 +166,7 @@ class Function(Generic[P, T]):
         return None
 
     def _check_name(self) -> None:
-        why = why_unknown(self.name)
+        why = unimportable_reason(self.name)
         if why is not None:
             raise ValueError(why)
 
@@ -188,15 +188,15 @@ class Function(Generic[P, T]):
         return f"<function {self.name} of raftq>"
 
 
-def chained(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]) -> dict[str, Any]:
+def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]) -> dict[str, Any]:
     """A job that calls one function after the other. Each of `others` gets the result of the one before."""
     whole = {name: value for name, value in first.items() if name not in ("kind", "args")}
     calls = [first["args"], *(function.call_after() for function in others)]
     names = [call["function"] for call in calls]
     if whole["name"] == _job_name(names[0]):
         whole["name"] = _job_name(" | ".join(names))
-    if others and isinstance(whole.get("unique"), own.CallKey):
-        whole["unique"] = own.key_of_chain(whole["unique"], names[1:])
+    if others and isinstance(whole.get("unique"), function_options.CallKey):
+        whole["unique"] = function_options.key_of_chain(whole["unique"], names[1:])
     calls[:-1] = [{**call, "hands_on": True} for call in calls[:-1]]
     # Workers of version 0.5 take the common kind, and know no chains.
     return {**whole, "ops": [{"kind": kind_of(name), "args": call} for name, call in zip(names, calls)]}
@@ -248,13 +248,13 @@ class Pending(Generic[T]):
 
     def ready(self) -> bool:
         """Whether it has ended, well or badly."""
-        return self.status in AT_REST
+        return self.status in SETTLED
 
     def __repr__(self) -> str:
         return f"<result of {self.job!r}>"
 
 
-class Functions:
+class FunctionRegistry:
     """The functions of one client, by name."""
 
     def __init__(self, client: Client, encode: Callable[[Any], Any] | None) -> None:
@@ -264,17 +264,17 @@ class Functions:
         self._aio: aio.Client | None = None
         self._known: dict[str, Function[..., Any]] = {}
         self._origins: dict[str, list[str]] = {}
-        self._around: list[Callable[[Task], AbstractContextManager[Any]]] = []
-        self.workers = Workers(lambda: client.request("GET", "/v1/workers")["workers"])
+        self._middleware: list[Callable[[Task], AbstractContextManager[Any]]] = []
+        self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
         """Makes a function known as `name`, or else as `module:function`."""
 
         def decorate(body: Callable[..., Any]) -> Any:
-            if yields(body):
-                raise TypeError(f"{name or name_of(body)} {NEVER_RUNS}")
+            if is_generator_function(body):
+                raise TypeError(f"{name or qualified_name(body)} {NEVER_RUNS}")
             kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
-            function: Function[..., Any] = kind(self._client, name or name_of(body), body, options)
+            function: Function[..., Any] = kind(self._client, name or qualified_name(body), body, options)
             origin = origin_of(body)
             # A module that is loaded again, a cell of a notebook, or a program that imports itself defines the same one again.
             if self._origins.setdefault(function.name, origin) != origin:
@@ -289,7 +289,7 @@ class Functions:
     def around(self, hook: A) -> A:
         """Runs `hook` around each function."""
         made: Any = contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook
-        self._around.append(made)
+        self._middleware.append(made)
         return hook
 
     def plain(self, value: Any) -> Any:
@@ -298,7 +298,7 @@ class Functions:
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
         """The result of `job`."""
-        if self._client.stage is not None:
+        if self._client.fake_cluster is not None:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
 
@@ -323,7 +323,7 @@ class Functions:
         """The kinds of jobs that run them."""
         if len(self._known) > FUNCTIONS_MAX:
             raise ValueError(f"a worker runs at most {FUNCTIONS_MAX} functions; start several with fewer modules each")
-        return [COMMON, *sorted(map(kind_of, self._known))]
+        return [GENERIC_KIND, *sorted(map(kind_of, self._known))]
 
     @property
     def limits(self) -> dict[str, float]:
@@ -343,17 +343,19 @@ class Functions:
         name = str(call.get("function"))
         function = self._known.get(name)
         if function is None:
-            return self._pass_on(task, name)
-        own.refuse_late(call)
+            return self._defer_unknown(task, name)
+        function_options.reject_expired(call)
         task.retry_on = function.options.get("retry_on", BaseException)
         before = _running.set(task)
         try:
             with ExitStack() as stack:
-                for hook in self._around:
-                    stack.enter_context(_Around(hook(task)))
-                result = function.body(*own.arguments(call, task), **call.get("kwargs", {}))
+                for hook in self._middleware:
+                    stack.enter_context(_Middleware(hook(task)))
+                result = function.body(*function_options.arguments(call, task), **call.get("kwargs", {}))
                 # Another decorator may hide it. One that runs it gives no generator.
-                if isinstance(result, (GeneratorType, AsyncGeneratorType)) and yields(inspect.unwrap(function.body)):
+                if isinstance(result, (GeneratorType, AsyncGeneratorType)) and is_generator_function(
+                    inspect.unwrap(function.body)
+                ):
                     raise Fail("TypeError", f"{name} {NEVER_RUNS}", retryable=False)
                 task.result = _awaited(result) if inspect.iscoroutine(result) else result
             task.is_removed = bool(call.get("remove", function.options.get("remove")))
@@ -369,12 +371,12 @@ class Functions:
                 raise Fail("result", f"the next function can't get this result: {error}", retryable=False) from error
             return result  # The task says why it is no JSON.
 
-    def _pass_on(self, task: Task, name: str) -> None:
+    def _defer_unknown(self, task: Task, name: str) -> None:
         """A job of the common kind comes to any worker, also to those of other applications.
 
         The right one may be about to start.
         """
-        if task.attempt < ELSEWHERE_MAX or self.workers.may_know(name):
+        if task.attempt < ELSEWHERE_MAX or self.workers.may_serve(name):
             return task.release(ELSEWHERE_S)
         if task.attempt < LATE_MAX and task.job.get("name") == _job_name(name):
             return task.release(LATE_S)
@@ -393,7 +395,7 @@ def _job_name(function: str) -> str:
     return function.encode()[:NAME_BYTES_MAX].decode("utf-8", "ignore")
 
 
-class _Around(AbstractContextManager[None]):
+class _Middleware(AbstractContextManager[None]):
     """What runs around a function. It may raise another exception in place of the function's, but can't make a success of it."""
 
     def __init__(self, hook: AbstractContextManager[Any]) -> None:
@@ -406,7 +408,7 @@ class _Around(AbstractContextManager[None]):
         self._hook.__exit__(kind, error, trace)
 
 
-def _run_again_if_failed(job: Job) -> None:
+def _retry_if_failed(job: Job) -> None:
     """A call that has failed keeps its key. What was set aside, or must not run twice, is left to people."""
     with suppress(Forbidden, NotFound):
         fields = job.refresh().fields

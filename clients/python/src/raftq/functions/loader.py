@@ -24,10 +24,10 @@ log = logging.getLogger("raftq")
 
 # Deep in a package there are also scripts, which run when they are imported. So only files with this are.
 DECORATES = re.compile(rb"^[ \t]*@.*task|\.task\(", re.MULTILINE)
-LEFT_OUT = re.compile(r"__main__|conftest|tests?|test_.*")
+EXCLUDED = re.compile(r"__main__|conftest|tests?|test_.*")
 
 
-class Wrong(Exception):
+class LoadError(Exception):
     """The worker can't run these modules, and says why."""
 
 
@@ -35,26 +35,26 @@ def load(names: Iterable[str]) -> Client:
     """Imports modules. Returns the client whose functions they have."""
     names = [module_name(name) for name in names]
     sys.path.insert(0, os.getcwd())
-    modules = [_imported(name) for name in names]
+    modules = [_import_required(name) for name in names]
     # A function may stand in a class or behind another decorator. Its client knows it all the same.
     found = {client for module in modules for client in _clients(module)} or clients_with_functions()
     if not found:
-        _import_below(modules)
+        _import_submodules(modules)
         found = clients_with_functions()
     known = clients_with_functions()
     for package in [module for module in modules if not _clients(module)]:
         for name in _with_functions(package):
-            _import_deep(name)
+            _import_optional(name)
     found = found or clients_with_functions()
     if clients_with_functions() - known - found:
         log.warning("some functions below %s use another client, and don't run here: start a worker for each", ", ".join(names))
     if len(found) == 1:
         return found.pop()
     why = "use several clients; start a worker for each" if found else "decorate no function with @client.task"
-    raise Wrong(f"{', '.join(names)} {why}")
+    raise LoadError(f"{', '.join(names)} {why}")
 
 
-def _imported(name: str) -> ModuleType:
+def _import_required(name: str) -> ModuleType:
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
@@ -62,7 +62,7 @@ def _imported(name: str) -> ModuleType:
             raise  # The module is there, and imports another one.
         where = f"neither in {os.getcwd()} nor where Python looks for others"
         advice = "start the worker in the directory of your program, or set PYTHONPATH"
-        raise Wrong(f"there is no module {error.name}, {where}: {advice}") from None
+        raise LoadError(f"there is no module {error.name}, {where}: {advice}") from None
 
 
 def _clients(module: ModuleType) -> set[Client]:
@@ -70,7 +70,7 @@ def _clients(module: ModuleType) -> set[Client]:
     return {value.client for value in vars(module).values() if isinstance(value, Function)}
 
 
-def _import_below(modules: Iterable[ModuleType]) -> None:
+def _import_submodules(modules: Iterable[ModuleType]) -> None:
     """Imports the modules of packages that have no functions themselves."""
     for module in modules:
         for found in pkgutil.iter_modules(getattr(module, "__path__", ())):
@@ -83,13 +83,13 @@ def _with_functions(package: ModuleType) -> Iterator[str]:
     for directory in getattr(package, "__path__", ()):
         for file in sorted(Path(directory).rglob("*.py")):
             parts = [part for part in file.relative_to(directory).with_suffix("").parts if part != "__init__"]
-            if all(part.isidentifier() and not LEFT_OUT.fullmatch(part) for part in parts):
+            if all(part.isidentifier() and not EXCLUDED.fullmatch(part) for part in parts):
                 with suppress(OSError):
                     if DECORATES.search(file.read_bytes()):
                         yield ".".join([package.__name__, *parts])
 
 
-def _import_deep(name: str) -> None:
+def _import_optional(name: str) -> None:
     """Nobody has named this module, so the others run without it."""
     try:
         importlib.import_module(name)

@@ -10,17 +10,17 @@ from contextlib import suppress
 from typing import Any
 
 # The program itself, and what `multiprocessing` makes of it in a process that is spawned.
-PROGRAMS = ("__main__", "__mp_main__")
+MAIN_MODULES = ("__main__", "__mp_main__")
 
 
-def name_of(body: Callable[..., Any]) -> str:
+def qualified_name(body: Callable[..., Any]) -> str:
     """`module:function`. The module is `__main__` if no worker can import it."""
     module: str | None = body.__module__
-    if module in PROGRAMS:
+    if module in MAIN_MODULES:
         module = _module_of(sys.modules.get(module), _file_of(body))
-    elif _is_typed_in(module, _file_of(body)):
+    elif _is_interactive(module, _file_of(body)):
         module = None
-    return f"{module or PROGRAMS[0]}:{body.__qualname__}"
+    return f"{module or MAIN_MODULES[0]}:{body.__qualname__}"
 
 
 def origin_of(body: Callable[..., Any]) -> list[str]:
@@ -28,7 +28,7 @@ def origin_of(body: Callable[..., Any]) -> list[str]:
 
     A decorator without `functools.wraps` gives all its functions one name. They differ in what it has wrapped.
     """
-    found = [name_of(body)]
+    found = [qualified_name(body)]
     for cell in getattr(body, "__closure__", None) or ():
         with suppress(ValueError):  # A function that calls itself is not there yet.
             if inspect.isfunction(cell.cell_contents):
@@ -36,10 +36,10 @@ def origin_of(body: Callable[..., Any]) -> list[str]:
     return found
 
 
-def why_unknown(name: str) -> str | None:
+def unimportable_reason(name: str) -> str | None:
     """Why no worker can know the function with this name, and what to do. `None` if one may."""
     module, _, function = name.partition(":")
-    if module != PROGRAMS[0]:
+    if module != MAIN_MODULES[0]:
         return None
     file = getattr(sys.modules.get(module), "__file__", None)
     why = f"no worker can import {function}, because it is not in a module"
@@ -60,7 +60,7 @@ def _module_of(program: Any, file: str | None) -> str | None:
     file = os.path.abspath(file or getattr(program, "__file__", None) or "")
     spec = getattr(program, "__spec__", None)
     # Otherwise the program is a profiler or debugger, and runs the file.
-    if spec is not None and os.path.abspath(spec.origin or "") == file and spec.name != PROGRAMS[0]:
+    if spec is not None and os.path.abspath(spec.origin or "") == file and spec.name != MAIN_MODULES[0]:
         return str(spec.name)  # It was started with `python -m`.
     directory, file = os.path.split(file)
     name, ending = os.path.splitext(file)
@@ -73,7 +73,7 @@ def _file_of(body: Callable[..., Any]) -> str | None:
     return None if code is None else str(code.co_filename)
 
 
-def _is_typed_in(module: str | None, file: str | None) -> bool:
+def _is_interactive(module: str | None, file: str | None) -> bool:
     """Whether somebody has typed the function into a shell, such as Django's. A module may make some while it is imported."""
     spec = getattr(sys.modules.get(module or ""), "__spec__", None)
     return module is None or (file is not None and file.startswith("<") and not getattr(spec, "_initializing", True))

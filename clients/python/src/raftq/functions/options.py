@@ -10,18 +10,18 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from ..spec import in_ms
+from ..spec import times_to_ms
 from ..worker.task import Fail, Task
 
 #: These are no fields of a job.
-OWN = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")
+CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")
 
-Call = dict[str, Any]
+Invocation = dict[str, Any]
 
 
-def checked(options: Mapping[str, Any]) -> dict[str, Any]:
+def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     """A copy: the program may go on with the same lists. Raises `ValueError` or `TypeError` if it can't work."""
-    own = copy.deepcopy(in_ms(options))
+    own = copy.deepcopy(times_to_ms(options))
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
         raise ValueError(f"timeout_s is {limit!r}; give seconds")
@@ -34,14 +34,14 @@ def checked(options: Mapping[str, Any]) -> dict[str, Any]:
     return own
 
 
-def write(options: Mapping[str, Any], call: Call) -> None:
+def write(options: Mapping[str, Any], call: Invocation) -> None:
     """Adds to a call what its worker has to know."""
     for name in ("timeout_s", "remove"):
         if options.get(name) is not None:
             call[name] = options[name]
 
 
-def write_expiry(options: Mapping[str, Any], call: Call) -> None:
+def write_expiry(options: Mapping[str, Any], call: Invocation) -> None:
     """The same for a call that is submitted now."""
     if options.get("expire_ms") is not None:
         call["expires_at"] = round(time.time() * 1000) + options["expire_ms"]
@@ -53,7 +53,7 @@ class CallKey(str):
     __slots__ = ()
 
 
-def key_of(signature: inspect.Signature | None, call: Call) -> CallKey:
+def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:
     """The same for calls that mean the same, whether an argument has its name or not."""
     args, kwargs = call["args"], call["kwargs"]
     if signature is not None:
@@ -71,13 +71,13 @@ def _key(what: Any) -> CallKey:
     return CallKey(hashlib.sha256(json.dumps(what, sort_keys=True).encode()).hexdigest())
 
 
-def arguments(call: Call, task: Task) -> list[Any]:
+def arguments(call: Invocation, task: Task) -> list[Any]:
     """Those of the call. In a chain, the result of the function before comes first."""
     args = list(call.get("args", ()))
     return [task.job["results"][-1], *args] if call.get("takes_result") else args
 
 
-def refuse_late(call: Call) -> None:
+def reject_expired(call: Invocation) -> None:
     """Raises `Fail` if the time of a call is over."""
     if time.time() * 1000 > call.get("expires_at", float("inf")):
         raise Fail("expired", "the function did not begin within its expire_ms: submit a new call", retryable=False)

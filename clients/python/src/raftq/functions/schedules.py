@@ -30,13 +30,13 @@ def schedule(when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
     return {**whole, "spec": {**spec, "args": {**spec["args"], "definition": mark}}}
 
 
-def define(client: Client, schedules: Mapping[str, dict[str, Any]]) -> None:
+def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> None:
     """Defines those that are not there, or are others. A worker need not wait for that."""
     if schedules:
-        threading.Thread(target=define_all, args=(client, dict(schedules)), name="raftq schedules", daemon=True).start()
+        threading.Thread(target=sync_schedules, args=(client, dict(schedules)), name="raftq schedules", daemon=True).start()
 
 
-def define_all(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
+def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
     """The same, and waits for it."""
     pause = threading.Event()
     while schedules:

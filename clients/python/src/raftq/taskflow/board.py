@@ -22,14 +22,14 @@ from taskflow.jobs import base
 
 from .. import _endpoints as endpoints
 from .._transport.clock import now
-from .._transport.request import Call
+from .._transport.request import Request
 from ..client import Client
 from ..errors import Error, NotFound
-from ..worker.heartbeat import Registry
-from ..worker.lease_keeper import Reports
+from ..worker.heartbeat import Heartbeat
+from ..worker.lease_keeper import LeaseKeeper
 from ..worker.task import Task
 from .job import CLAIMED, KIND, PRIORITIES, UNCLAIMED, RaftqJob
-from .watcher import EagerNotifier, Follower
+from .watcher import BoardWatcher, EagerNotifier
 
 T = TypeVar("T")
 
@@ -61,9 +61,9 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         self._connected = False
         #: The leases that this board holds, by job, and for whom.
         self._claims: dict[int, tuple[str, Task]] = {}
-        self._reports: Reports
-        self._registry: Registry
-        self._follower: Follower | None = None
+        self._lease_keeper: LeaseKeeper
+        self._heartbeat: Heartbeat
+        self._watcher: BoardWatcher | None = None
 
     @property
     def connected(self) -> bool:
@@ -75,13 +75,13 @@ class RaftqJobBoard(base.NotifyingJobBoard):
                 return
             self._connected = True
             try:
-                self._call(endpoints.any_request("GET", "/v1/drain", None, None))
+                self._call(endpoints.custom_request("GET", "/v1/drain", None, None))
             except exceptions.JobFailure:
                 self._connected = False
                 raise
-            self._registry = Registry(self._client)
-            self._reports = Reports(self._client.line(), lambda _: None, lambda *_: None)
-            self._reports.start()
+            self._heartbeat = Heartbeat(self._client)
+            self._lease_keeper = LeaseKeeper(self._client.session(), lambda _: None, lambda *_: None)
+            self._lease_keeper.start()
             if len(self.notifier):
                 self._follow()
 
@@ -90,11 +90,11 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         with self._lock:
             if not self._connected:
                 return
-            if self._follower is not None:
-                self._follower.close()
-                self._follower = None
-            self._registry.close()
-            self._reports.close(0, 0)
+            if self._watcher is not None:
+                self._watcher.close()
+                self._watcher = None
+            self._heartbeat.close()
+            self._lease_keeper.close(0, 0)
             self._claims.clear()
             self._connected = False
 
@@ -165,10 +165,10 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         if not claimed.get("ok", True):
             gone = claimed["error"]["code"] in {"not_found", "finished"}
             raise (exceptions.NotFound if gone else exceptions.UnclaimableJob)(claimed["error"]["message"])
-        task = Task(claimed, sent, self._reports)
+        task = Task(claimed, sent, self._lease_keeper)
         self._claims[job.id] = who, task
         if expiry is None:
-            self._reports.hold(task)
+            self._lease_keeper.hold(task)
 
     @base.check_who  # type: ignore[untyped-decorator]
     def consume(self, job: RaftqJob, who: str) -> None:
@@ -186,7 +186,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
     def register_entity(self, entity: Any) -> None:
         """`raftq workers` shows it."""
         metadata = entity.metadata
-        self._registry.enter(entity.name, kind=entity.kind, host=metadata.get("hostname"), pid=metadata.get("pid"))
+        self._heartbeat.enter(entity.name, kind=entity.kind, host=metadata.get("hostname"), pid=metadata.get("pid"))
 
     def look(self, job: RaftqJob) -> dict[str, Any]:
         """The job as it is now. Raises `NotFound` if it was deleted."""
@@ -220,16 +220,16 @@ class RaftqJobBoard(base.NotifyingJobBoard):
     def _end(self, job: RaftqJob, who: str, fields: str) -> None:
         owner, task = self._claims.get(job.id, (None, None))
         if task is None or owner != who:
-            self._refuse(job, who)
+            self._raise_not_owner(job, who)
             return
         # It is repeated as long as the lease holds: a job that was done should not be done again.
         results, _ = self._call(endpoints.leases([task.item(fields)]), max(task.ends - now(), self._client.timeout))
-        self._reports.drop(task)
+        self._lease_keeper.drop(task)
         self._claims.pop(job.id, None)
         if not results[0]["ok"]:
-            self._refuse(job, who)
+            self._raise_not_owner(job, who)
 
-    def _refuse(self, job: RaftqJob, who: str) -> None:
+    def _raise_not_owner(self, job: RaftqJob, who: str) -> None:
         owner = self.find_owner(job)
         if owner is None:
             raise exceptions.NotFound(f"nobody has claimed job {job.uuid}, or it is not on the board")
@@ -237,14 +237,14 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     def _follow(self) -> None:
         with self._lock:
-            if not self._connected or self._follower is not None:
+            if not self._connected or self._watcher is not None:
                 return
             try:
-                self._follower = Follower(self._client, lambda ids: list(self._fetch_jobs(ids)), self.notifier.notify)
+                self._watcher = BoardWatcher(self._client, lambda ids: list(self._fetch_jobs(ids)), self.notifier.notify)
             except Error as error:
                 raise exceptions.JobFailure(f"raftq: {error}") from error
 
-    def _call(self, call: Call[T], timeout: float | None = None) -> T:
+    def _call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends a call. What goes wrong becomes an exception of TaskFlow."""
         if not self._connected:
             raise exceptions.JobFailure(f"the job board {self.name} is not connected")

@@ -16,7 +16,7 @@ from ..events import PAUSE_S
 
 if TYPE_CHECKING:
     from ..client import Client
-    from ..events import Event, Events
+    from ..events import Event, EventStream
     from .job import RaftqJob
 
 log = logging.getLogger("raftq")
@@ -38,7 +38,7 @@ class EagerNotifier(notifier.Notifier):
         self._begin()
 
 
-class Follower:
+class BoardWatcher:
     """One thread that follows the events of the cluster, and calls the listeners.
 
     An event names a job and not its queue. So this knows the jobs of the board, and looks at each new one.
@@ -50,7 +50,7 @@ class Follower:
         self._listed = listed
         self._notify = notify
         self._known: dict[int, RaftqJob] = {}
-        self._events: Events = client.events()
+        self._events: EventStream = client.events()
         self._closed = threading.Event()
         self._known = {job.id: job for job in listed(None)}
         self._thread = threading.Thread(target=self._run, name="raftq board", daemon=True)
@@ -64,15 +64,15 @@ class Follower:
         while not self._closed.is_set():
             try:
                 while batch := self._events.batch():
-                    self._tell(batch)
+                    self._dispatch(batch)
             except Gone:
-                self._begin_anew()
+                self._restart()
             except Error as error:
                 log.warning("a job board hears no news now: %s", error)
                 self._closed.wait(RETRY_S)
 
-    def _tell(self, batch: list[Event]) -> None:
-        posted = {job.id: job for job in self._look([event.data["job"] for event in batch if _is_posting(event)])}
+    def _dispatch(self, batch: list[Event]) -> None:
+        posted = {job.id: job for job in self._fetch([event.data["job"] for event in batch if _is_posting(event)])}
         self._known.update(posted)
         for event in batch:
             job_id = event.data.get("job", 0)
@@ -81,7 +81,7 @@ class Follower:
             elif event.kind == "removed" or event.data.get("status") in ENDED:
                 self._remove(job_id)
 
-    def _look(self, ids: list[int] | None) -> list[RaftqJob]:
+    def _fetch(self, ids: list[int] | None) -> list[RaftqJob]:
         """Asks until the cluster answers: an event comes only once."""
         # A listing takes that many ids.
         parts = [None] if ids is None else [ids[at : at + 1000] for at in range(0, len(ids), 1000)]
@@ -95,10 +95,10 @@ class Follower:
                 self._closed.wait(PAUSE_S)
         return found
 
-    def _begin_anew(self) -> None:
+    def _restart(self) -> None:
         """This process was away for so long that no node has all events since."""
         self._events = self._client.events()
-        listed = {job.id: job for job in self._look(None)}
+        listed = {job.id: job for job in self._fetch(None)}
         for job_id in [job_id for job_id in self._known if job_id not in listed]:
             self._remove(job_id)
         for job_id, job in listed.items():

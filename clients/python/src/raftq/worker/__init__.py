@@ -22,14 +22,14 @@ from typing import TYPE_CHECKING, Any
 from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.request import to_json
-from .._transport.session import Closed
+from .._transport.session import SessionClosed
 from ..errors import ApiError, Error, Forbidden
-from .cancel_poller import Cancels
-from .heartbeat import Registry
-from .lease_keeper import PASSING, PAUSE_S, Reports
+from .cancel_poller import CancelPoller
+from .heartbeat import Heartbeat
+from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
 from .signals import Stopped, StopSignals
-from .slots import Slots
-from .task import Task, handled, yields
+from .slots import SlotThreads
+from .task import Task, invoke_handler, is_generator_function
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -41,7 +41,7 @@ log = logging.getLogger("raftq")
 # Short enough that a frozen leader is noticed soon, long enough to cost nothing.
 WAIT_MS = 10_000
 # A loop that waits for so long has perhaps not ended its tasks.
-PATIENCE_S = 10.0
+STALL_WARNING_S = 10.0
 # A node takes no more jobs in one claim.
 SLOTS_MAX = 1000
 
@@ -96,23 +96,23 @@ class Worker:
         self.ring: Callable[[], None] = lambda: None
         #: Numbers of slots for which the next long poll asks, and `None` at the end.
         self._free: SimpleQueue[int | None] = SimpleQueue()
-        self._line = client.line()
-        self._reports = Reports(client.line(), self._next_claim, self._granted)
+        self._session = client.session()
+        self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._granted)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
-        self._refusal: ApiError | None = None
+        self._rejection: ApiError | None = None
         self._stopped_at = math.inf
         #: Whether a claim was broken off.
-        self._unheard = False
+        self._claim_interrupted = False
         self._has_warned = False
-        self._registry = Registry(client)
+        self._heartbeat = Heartbeat(client)
         #: The slots come one by one, and processes that are no part of this one are ended by `ends_at`.
         self._in_processes = in_processes
         self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None)
-        self._cancels = Cancels(client.line(), self.name, lambda: self._reports.held)
+        self._cancel_poller = CancelPoller(client.session(), self.name, lambda: self._lease_keeper.held)
 
     def __enter__(self) -> Self:
         self._signals.install()
-        self._registry.enter(
+        self._heartbeat.enter(
             self.name,
             kind="python",
             slots=self.slots,
@@ -122,9 +122,9 @@ class Worker:
         )
         if not self._in_processes:
             self._free.put(self.slots)
-        self._reports.start()
+        self._lease_keeper.start()
         self._claims.start()
-        self._cancels.start()
+        self._cancel_poller.start()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -137,16 +137,16 @@ class Worker:
         task = self._take()
         if task is None:
             self._ready.put(None)  # For the other threads.
-            if self._refusal is not None:
-                raise self._refusal
+            if self._rejection is not None:
+                raise self._rejection
             raise StopIteration
         return task
 
     def _take(self) -> Task | None:
         if not self._has_warned:
             with suppress(Empty):
-                return self._ready.get(timeout=PATIENCE_S)
-            open_tasks = [task.id for task in self._reports.held if not task.ended]
+                return self._ready.get(timeout=STALL_WARNING_S)
+            open_tasks = [task.id for task in self._lease_keeper.held if not task.ended]
             if len(open_tasks) >= self.slots:
                 self._has_warned = True
                 log.warning("no job is taken until one of these has ended: %s; put `with task:` around the work", open_tasks)
@@ -165,14 +165,14 @@ class Worker:
 
         What `handle` returns is the result of the job.
         """
-        if yields(handle) or inspect.iscoroutinefunction(handle):
+        if is_generator_function(handle) or inspect.iscoroutinefunction(handle):
             raise TypeError(f"a call of {handle!r} would run none of its code: give a function without `yield` and `async`")
 
-        def carry_out(task: Task) -> None:
+        def execute(task: Task) -> None:
             with task:
-                task.result = handled(handle, task)
+                task.result = invoke_handler(handle, task)
 
-        slots = Slots(self, carry_out)
+        slots = SlotThreads(self, execute)
         if self.slots == 1:
             slots.run_here()
         else:
@@ -181,19 +181,19 @@ class Worker:
 
     def check(self) -> None:
         """Raises what the cluster has said against this worker's claims, if it has refused one."""
-        if self._refusal is not None:
-            raise self._refusal
+        if self._rejection is not None:
+            raise self._rejection
 
     def open_slot(self) -> None:
         """Takes one more task at a time."""
         try:
-            self._reports.surplus.pop()
+            self._lease_keeper.surplus.pop()
         except IndexError:
             self._free.put(1)
 
     def close_slot(self) -> None:
         """Takes one task less at a time, from the next one on that ends."""
-        self._reports.surplus.append(None)
+        self._lease_keeper.surplus.append(None)
 
     @property
     def ends_at(self) -> float:
@@ -207,13 +207,13 @@ class Worker:
     def stop(self) -> None:
         """Takes no more jobs, and gives those back that nobody has begun. The loops over this worker end."""
         self._stopped_at = min(self._stopped_at, now())
-        self._take_no_more()
+        self._stop_claiming()
 
-    def _take_no_more(self) -> None:
+    def _stop_claiming(self) -> None:
         self.stopping = True
-        self._line.close()
+        self._session.close()
         self._free.put(None)
-        self._give_back()
+        self._release_ready()
 
     def close(self) -> None:
         """Stops, and waits until the cluster knows how the tasks ended.
@@ -234,11 +234,11 @@ class Worker:
 
     def _finish(self) -> None:
         self._claims.join()
-        self._give_back()
-        self._cancels.close()
-        self._registry.close()
-        self._release_unheard()
-        running, unheard = self._reports.close(self._stopped_at + self.grace, self._client.timeout)
+        self._release_ready()
+        self._cancel_poller.close()
+        self._heartbeat.close()
+        self._release_interrupted_claim()
+        running, unheard = self._lease_keeper.close(self._stopped_at + self.grace, self._client.timeout)
         if running:
             log.warning("jobs that still run are given back when this process has ended: %s", [task.id for task in running])
             from .release_on_exit import release_after_exit  # noqa: PLC0415  It has a client, which has workers.
@@ -247,7 +247,7 @@ class Worker:
         if unheard:
             log.warning("the cluster has not heard how these jobs ended, so they run again: %s", [task.id for task in unheard])
 
-    def _give_back(self) -> None:
+    def _release_ready(self) -> None:
         for task in self.take_ready():
             task.release()
         self._ready.put(None)
@@ -258,21 +258,21 @@ class Worker:
             sent = 0.0
             jobs: list[dict[str, Any]] = []
             try:
-                reserved = self._line.call(
+                reserved = self._session.call(
                     endpoints.claim({**self._claim, "start": False, "max": slots, "wait_ms": WAIT_MS}), math.inf
                 )
                 if reserved:
                     sent, jobs = self._started(reserved)
-            except Closed:
-                self._unheard = True
+            except SessionClosed:
+                self._claim_interrupted = True
                 return
             except Error as error:
-                if isinstance(error, ApiError) and error.code not in PASSING:
-                    self._refusal = error
+                if isinstance(error, ApiError) and error.code not in TRANSIENT_CODES:
+                    self._rejection = error
                     # The token may have ended. Tasks that run have all the time they need.
-                    return self._take_no_more()
+                    return self._stop_claiming()
                 log.warning("the cluster gives no jobs now, they are asked for again: %s", error)
-                self._line.pause(PAUSE_S)
+                self._session.pause(PAUSE_S)
             self._granted(jobs, sent, slots)
 
     def _started(self, reserved: list[dict[str, Any]]) -> tuple[float, list[dict[str, Any]]]:
@@ -285,15 +285,15 @@ class Worker:
         while True:
             sent = now()
             try:
-                results, _ = self._line.call(endpoints.leases(items), math.inf)
+                results, _ = self._session.call(endpoints.leases(items), math.inf)
                 started = [one for one, result in zip(reserved, results) if result["ok"]]
                 for one in started:
                     one["op"]["attempts"] += 1  # A reserved job has not counted this one yet.
                 return sent, started
             except ApiError as error:
-                if error.code not in PASSING or now() + PAUSE_S > ends:
+                if error.code not in TRANSIENT_CODES or now() + PAUSE_S > ends:
                     raise
-            self._line.pause(PAUSE_S)
+            self._session.pause(PAUSE_S)
 
     def _free_slots(self) -> int:
         """Waits until a slot is free, and takes all that are. 0 once the worker is stopped."""
@@ -314,26 +314,26 @@ class Worker:
         for claimed in jobs:
             if not claimed.get("ok", True):
                 continue
-            task = Task(claimed, sent, self._reports)
+            task = Task(claimed, sent, self._lease_keeper)
             if task.lost:
                 log.warning("job %s came too late: this process was frozen, or the cluster was away", task.id)
                 continue
             slots -= 1
-            self._reports.hold(task)
+            self._lease_keeper.hold(task)
             self._ready.put(task)
         self.ring()
         if slots:
             self._free.put(slots)
         if self.stopping:
-            self._give_back()
+            self._release_ready()
 
-    def _release_unheard(self) -> None:
+    def _release_interrupted_claim(self) -> None:
         """A claim that is broken off may have been granted all the same. Those jobs go back too."""
-        if not self._unheard:
+        if not self._claim_interrupted:
             return
         try:
             rows, _ = self._client.call(endpoints.page({"worker": self.name, "fields": "id,ops"}))
-            held = {task.lease for task in self._reports.held}
+            held = {task.lease for task in self._lease_keeper.held}
             # Another process may have the same name.
             ours = {"worker": self.name, "host": self._claim["worker"]["host"], "pid": os.getpid()}
             items = [

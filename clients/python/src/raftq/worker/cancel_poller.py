@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable
 
 from .. import _endpoints as endpoints
-from .._transport.session import Closed, Line
+from .._transport.session import Session, SessionClosed
 from ..errors import Error, Forbidden, Unauthorized
 from .task import Task
 
@@ -17,11 +17,11 @@ log = logging.getLogger("raftq")
 PAUSE_S = 0.4
 
 
-class Cancels:
+class CancelPoller:
     """Asks for the canceled jobs of a worker as long as it has tasks that take longer than a moment."""
 
-    def __init__(self, line: Line, worker: str, held: Callable[[], list[Task]]) -> None:
-        self._line = line
+    def __init__(self, session: Session, worker: str, held: Callable[[], list[Task]]) -> None:
+        self._session = session
         self._worker = worker
         self._held = held
         self._thread = threading.Thread(target=self._run, name="raftq cancels", daemon=True)
@@ -30,18 +30,18 @@ class Cancels:
         self._thread.start()
 
     def close(self) -> None:
-        self._line.close()
+        self._session.close()
 
     def _run(self) -> None:
         before: set[int] = set()
-        while not self._line.is_closed:
+        while not self._session.is_closed:
             running = {task.id: task for task in self._held() if not (task.ended or task.is_canceled)}
             if before & running.keys():
                 try:
-                    for job in self._line.call(endpoints.canceling(self._worker), PAUSE_S):
+                    for job in self._session.call(endpoints.canceling(self._worker), PAUSE_S):
                         if job in running:
                             running[job].is_canceled = True
-                except Closed:
+                except SessionClosed:
                     return
                 except (Forbidden, Unauthorized) as error:
                     log.info("canceled jobs are heard of by touches only: %s", error)
@@ -49,4 +49,4 @@ class Cancels:
                 except Error:
                     pass  # A touch tells it as well.
             before = set(running)
-            self._line.pause(PAUSE_S)
+            self._session.pause(PAUSE_S)

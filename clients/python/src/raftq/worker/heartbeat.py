@@ -17,20 +17,20 @@ log = logging.getLogger("raftq")
 TTL_S = 60.0
 
 
-class Registry:
+class Heartbeat:
     """Renews entries until it is closed. Nothing depends on them, so a cluster that does not take them is no error."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._entries: dict[str, dict[str, Any]] = {}
-        self._news = threading.Event()
+        self._changed = threading.Event()
         self._closed = False
         self._thread: threading.Thread | None = None
 
     def enter(self, name: str, **entry: object) -> None:
         """`entry` has the fields of docs/workers.md, Registration."""
         self._entries[name] = {**entry, "ttl_ms": int(TTL_S * 1000)}
-        self._news.set()
+        self._changed.set()
         if self._thread is None:
             self._thread = threading.Thread(target=self._renew, name="raftq registry", daemon=True)
             self._thread.start()
@@ -38,16 +38,16 @@ class Registry:
     def close(self) -> None:
         """Removes the entries."""
         self._closed = True
-        self._news.set()
+        self._changed.set()
         if self._thread is not None:
             self._thread.join(self._client.timeout)
 
     def _renew(self) -> None:
         while not self._closed:
-            self._news.clear()
+            self._changed.clear()
             for name, entry in list(self._entries.items()):
                 self._try(self._client.enter_worker, name, **entry)
-            self._news.wait(TTL_S / 3)
+            self._changed.wait(TTL_S / 3)
         for name in self._entries:
             self._try(self._client.remove_worker, name)
 

@@ -24,20 +24,20 @@ from typing import Any, NamedTuple
 from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.request import to_json
-from .._transport.session import Closed, Line
+from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
 from .task import Task
 
 log = logging.getLogger("raftq")
 
 # News of a task (progress, log lines) is told no more often than this.
-NEWS_S = 1.0
+UPDATE_INTERVAL_S = 1.0
 # After a refusal that passes by itself, such as a full disk.
 PAUSE_S = 1.0
 # Short tasks that came together end together, and then share a call. So the first one waits until no other has ended for the
 # first of these times, unless they came longer ago than the second.
-NEXT_END_S = 0.001
-TOGETHER_S = 0.005
+COHORT_GAP_S = 0.001
+COHORT_WINDOW_S = 0.005
 ITEMS_MAX = 1000
 BYTES_MAX = 8 << 20
 
@@ -50,12 +50,12 @@ OUTCOMES = {
 }
 
 # The lease is no longer ours.
-LOST = frozenset({"stale_lease", "not_claimed", "not_found", "finished"})
+LEASE_LOST_CODES = frozenset({"stale_lease", "not_claimed", "not_found", "finished"})
 # Nothing was done, and it may be done later. What else passes by itself the line repeats.
-PASSING = frozenset({"no_space", "unavailable"})
+TRANSIENT_CODES = frozenset({"no_space", "unavailable"})
 
 
-class Report(NamedTuple):
+class LeaseCall(NamedTuple):
     """One lease call."""
 
     task: Task
@@ -66,30 +66,30 @@ class Report(NamedTuple):
     slots: int
 
 
-class Reports:
+class LeaseKeeper:
     """Holds the leases of a worker's tasks until they have ended."""
 
     def __init__(
         self,
-        line: Line,
+        session: Session,
         claim: Callable[[int], bytes | None],
         granted: Callable[[list[dict[str, Any]], float, int], None],
     ) -> None:
-        self._line = line
+        self._session = session
         #: The claim for so many more tasks, or `None` if no more are wanted.
         self._claim = claim
         #: Takes claimed jobs, when the claim was sent, and how many slots have become free.
         self._granted = granted
         #: Tasks to hold, reports to send, when to touch next, and `None` to wake the thread.
-        self._mail: SimpleQueue[Any] = SimpleQueue()
+        self._inbox: SimpleQueue[Any] = SimpleQueue()
         self._held: dict[int, Task] = {}
-        self._outbox: deque[Report] = deque()
+        self._outbox: deque[LeaseCall] = deque()
         #: So many reports are sent alone, because a request with all of them was refused.
-        self._alone = 0
+        self._isolated = 0
         self._next_touch = math.inf
         #: The claim that brought the last tasks, when they came, and how many of them go on.
-        self._claimed_at = self._came_at = 0.0
-        self._together = 0
+        self._claimed_at = self._cohort_at = 0.0
+        self._cohort = 0
         #: One for each slot that is not used again once its task has ended.
         self.surplus: deque[None] = deque()
         self._closing = False
@@ -100,33 +100,33 @@ class Reports:
 
     def hold(self, task: Task) -> None:
         """Keeps the lease of `task` from now on."""
-        self._mail.put(task)
+        self._inbox.put(task)
 
     def drop(self, task: Task) -> None:
         """Keeps the lease no longer."""
         task.left = True
-        self._mail.put(task)
+        self._inbox.put(task)
 
     def end(self, task: Task, item: bytes) -> None:
         """Tells how `task` ended, and before that what else it has told."""
         if log.isEnabledFor(logging.INFO):
-            outcome = next(word for sign, word in OUTCOMES.items() if sign in item)
+            outcome = next(verb for sign, verb in OUTCOMES.items() if sign in item)
             log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.began)
         if task.has_news:
-            self._mail.put(Report(task, task.touch(), False, 0))
+            self._inbox.put(LeaseCall(task, task.touch(), False, 0))
         slots = 1
         if self.surplus:
             with contextlib.suppress(IndexError):
                 self.surplus.pop()
                 slots = 0
-        self._mail.put(Report(task, item, True, slots))
+        self._inbox.put(LeaseCall(task, item, True, slots))
 
     def news(self, task: Task) -> None:
         """`task` has something to tell with its next touch, which comes soon."""
-        soon = max(now(), task.told_at + NEWS_S)
+        soon = max(now(), task.told_at + UPDATE_INTERVAL_S)
         if task.touch_at > soon:
             task.touch_at = soon
-            self._mail.put(soon)
+            self._inbox.put(soon)
 
     def look(self, task: Task) -> None:
         """The answers to touches tell it by themselves."""
@@ -147,18 +147,18 @@ class Reports:
         for task in running:
             self.drop(task)
         self._closing = True
-        self._mail.put(None)
+        self._inbox.put(None)
         self._thread.join(timeout)
-        self._line.close()
+        self._session.close()
         self._thread.join()
         return running, self.held
 
     def _run(self) -> None:
-        while self._held or not self._closing or not self._mail.empty():
+        while self._held or not self._closing or not self._inbox.empty():
             try:
                 self._collect()
                 self._send()
-            except Closed:
+            except SessionClosed:
                 return
             except Error as error:
                 log.warning("the cluster takes no reports now, they are sent again: %s", error)
@@ -173,43 +173,43 @@ class Reports:
         try:
             if not self._outbox:
                 left = self._next_touch - now()
-                self._take(self._mail.get(timeout=None if left == math.inf else max(left, 0)))
+                self._take(self._inbox.get(timeout=None if left == math.inf else max(left, 0)))
             while True:
-                waits = self._outbox and self._together and now() < self._came_at + TOGETHER_S
-                self._take(self._mail.get(timeout=NEXT_END_S) if waits else self._mail.get_nowait())
+                waits = self._outbox and self._cohort and now() < self._cohort_at + COHORT_WINDOW_S
+                self._take(self._inbox.get(timeout=COHORT_GAP_S) if waits else self._inbox.get_nowait())
         except Empty:
             pass
         if now() >= self._next_touch:
             self._touch_due()
 
-    def _take(self, letter: Any) -> None:
-        if isinstance(letter, Report):
-            if letter.ends and letter.task.began == self._claimed_at:
-                self._together -= 1
-            if letter.task.gone:
-                self._held.pop(letter.task.lease, None)
-                self._granted([], 0, letter.slots)
+    def _take(self, message: Any) -> None:
+        if isinstance(message, LeaseCall):
+            if message.ends and message.task.began == self._claimed_at:
+                self._cohort -= 1
+            if message.task.gone:
+                self._held.pop(message.task.lease, None)
+                self._granted([], 0, message.slots)
             else:
-                self._outbox.append(letter)
-        elif isinstance(letter, float):
-            self._next_touch = min(self._next_touch, letter)
-        elif isinstance(letter, Task) and letter.left:
-            self._held.pop(letter.lease, None)
-        elif isinstance(letter, Task) and not letter.gone:
-            self._held[letter.lease] = letter
-            if letter.began != self._claimed_at:
-                self._claimed_at, self._came_at, self._together = letter.began, now(), 0
-            self._together += 1
-            self._next_touch = min(self._next_touch, letter.touch_at)
+                self._outbox.append(message)
+        elif isinstance(message, float):
+            self._next_touch = min(self._next_touch, message)
+        elif isinstance(message, Task) and message.left:
+            self._held.pop(message.lease, None)
+        elif isinstance(message, Task) and not message.gone:
+            self._held[message.lease] = message
+            if message.began != self._claimed_at:
+                self._claimed_at, self._cohort_at, self._cohort = message.began, now(), 0
+            self._cohort += 1
+            self._next_touch = min(self._next_touch, message.touch_at)
 
     def _touch_due(self) -> None:
-        moment = now()
+        current = now()
         self._next_touch = math.inf
         for task in [task for task in self._held.values() if not task.ended]:
             if task.lost:
                 self._lose(task, "its lease ended before the cluster heard of it")
-            elif task.touch_at <= moment:
-                self._outbox.append(Report(task, task.touch(), False, 0))
+            elif task.touch_at <= current:
+                self._outbox.append(LeaseCall(task, task.touch(), False, 0))
             else:
                 self._next_touch = min(self._next_touch, task.touch_at)
 
@@ -217,67 +217,67 @@ class Reports:
         batch = self._next_batch()
         if not batch:
             return
-        free = sum(report.slots for report in batch)
-        claim = self._claim(free) if free and not self._alone else None
+        free = sum(call.slots for call in batch)
+        claim = self._claim(free) if free and not self._isolated else None
         sent = now()
         try:
-            results, jobs = self._line.call(endpoints.leases([report.item for report in batch], claim), math.inf)
+            results, jobs = self._session.call(endpoints.leases([call.item for call in batch], claim), math.inf)
         except ApiError as error:
-            if error.code not in PASSING and len(batch) == 1 and not claim:
-                self._answered(batch, [{"ok": False, "error": {"code": error.code, "message": error.message}}], [], sent)
+            if error.code not in TRANSIENT_CODES and len(batch) == 1 and not claim:
+                self._on_response(batch, [{"ok": False, "error": {"code": error.code, "message": error.message}}], [], sent)
                 return
             self._outbox.extendleft(reversed(batch))
-            if error.code in PASSING:
+            if error.code in TRANSIENT_CODES:
                 raise
-            self._alone = len(batch)
+            self._isolated = len(batch)
         except Error:
             self._outbox.extendleft(reversed(batch))
             raise
         else:
-            self._answered(batch, results, jobs, sent)
+            self._on_response(batch, results, jobs, sent)
 
-    def _next_batch(self) -> list[Report]:
+    def _next_batch(self) -> list[LeaseCall]:
         """As many reports as fit into a request."""
-        batch: list[Report] = []
+        batch: list[LeaseCall] = []
         size = 0
-        while self._outbox and len(batch) < (1 if self._alone else ITEMS_MAX) and size < BYTES_MAX:
+        while self._outbox and len(batch) < (1 if self._isolated else ITEMS_MAX) and size < BYTES_MAX:
             batch.append(self._outbox.popleft())
             size += len(batch[-1].item)
         return batch
 
-    def _answered(self, batch: list[Report], results: list[Any], jobs: list[Any], sent: float) -> None:
-        self._alone = max(self._alone - 1, 0)
-        for report, result in zip(batch, results):
+    def _on_response(self, batch: list[LeaseCall], results: list[Any], jobs: list[Any], sent: float) -> None:
+        self._isolated = max(self._isolated - 1, 0)
+        for call, result in zip(batch, results):
             if not result["ok"]:
-                self._refused(report, result["error"])
-            elif report.ends:
-                self._held.pop(report.task.lease, None)
+                self._on_rejected(call, result["error"])
+            elif call.ends:
+                self._held.pop(call.task.lease, None)
             else:
-                report.task.is_canceled |= result["cancel"] != "none"
-                report.task.renewed(sent, result["lease_ms"])
-                self._next_touch = min(self._next_touch, report.task.touch_at)
-        free = sum(report.slots for report in batch)
+                call.task.is_canceled |= result["cancel"] != "none"
+                call.task.renewed(sent, result["lease_ms"])
+                self._next_touch = min(self._next_touch, call.task.touch_at)
+        free = sum(call.slots for call in batch)
         if free:
             self._granted(jobs, sent, free)
 
-    def _refused(self, report: Report, error: dict[str, Any]) -> None:
-        task = report.task
-        if error["code"] in LOST:
+    def _on_rejected(self, call: LeaseCall, error: dict[str, Any]) -> None:
+        task = call.task
+        if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
         log.error("the cluster refuses a report of job %s: %s", task.id, error["message"])
-        if not report.ends:
+        if not call.ends:
             # Log lines, progress or checkpoint were at fault. They are gone, and the lease was not renewed.
             if not task.ended:
-                self._outbox.append(Report(task, task.touch(), False, 0))
+                self._outbox.append(LeaseCall(task, task.touch(), False, 0))
             return
         # Without what the work has left it did not succeed. Somebody has to see that.
-        told = to_json(
+        reported = to_json(
             {"do": "finish", "outcome": "failure", "fail_reason": "refused", "retryable": False, "error": error["message"]}
         )
-        plain = task.item(told[1:-1].decode())
-        if report.item == plain:
+        plain = task.item(reported[1:-1].decode())
+        if call.item == plain:
             return self._lose(task, error["message"])
-        self._outbox.append(Report(task, plain, True, 0))
+        self._outbox.append(LeaseCall(task, plain, True, 0))
         return
 
     def _lose(self, task: Task, why: str) -> None:

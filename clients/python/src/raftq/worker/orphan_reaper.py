@@ -19,20 +19,20 @@ from contextlib import suppress
 
 VARIABLE = "RAFTQ_STARTED_BY"
 
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 PAUSE_S = 0.005
 # A process in the middle of a system call may take its time.
 KILL_S = 5.0
 
 
-def mark(arguments: list[str]) -> None:
+def reexec_with_marker(arguments: list[str]) -> None:
     """Begins `raftq-python` anew with the variable, if it hasn't one of its own: a forked process shows what was there first."""
-    if not mine().startswith(f"{os.getpid()}-"):
+    if not current_marker().startswith(f"{os.getpid()}-"):
         environment = {**os.environ, VARIABLE: f"{os.getpid()}-{uuid.uuid4().hex}"}
         os.execve(sys.executable, [sys.executable, "-m", "raftq", *arguments], environment)  # noqa: S606  No shell is needed.
 
 
-def mine() -> str:
+def current_marker() -> str:
     """The value of the variable here. Empty if there is none."""
     return os.environ.get(VARIABLE, "")
 
@@ -40,15 +40,15 @@ def mine() -> str:
 def watch() -> None:
     """Starts the process that waits for the end of this one, however that comes."""
     environment = {name: value for name, value in os.environ.items() if name != VARIABLE}
-    command = [sys.executable, "-I", "-S", __file__, str(os.getpid()), mine()]
-    _kept.append(subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, start_new_session=True))
+    command = [sys.executable, "-I", "-S", __file__, str(os.getpid()), current_marker()]
+    _processes.append(subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, start_new_session=True))
 
 
 #: A process that is forgotten while it runs is a warning of Python.
-_kept: list[subprocess.Popen[bytes]] = []
+_processes: list[subprocess.Popen[bytes]] = []
 
 
-def end_all(value: str) -> None:
+def kill_marked(value: str) -> None:
     """Ends the processes that have this value."""
     end = time.monotonic() + KILL_S
     while value and time.monotonic() < end and (left := list(_marked(value))):
@@ -74,8 +74,8 @@ def main() -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     while os.getppid() == int(sys.argv[1]):
-        time.sleep(LOOK_S)
-    end_all(sys.argv[2])
+        time.sleep(POLL_INTERVAL_S)
+    kill_marked(sys.argv[2])
 
 
 if __name__ == "__main__":

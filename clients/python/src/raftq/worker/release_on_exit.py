@@ -47,20 +47,20 @@ def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
         start_new_session=True,
     )
     if process.stdin is not None:
-        given = {"token": client.token, "items": items, "process": os.getpid(), "mark": orphan_reaper.mine()}
+        given = {"token": client.token, "items": items, "process": os.getpid(), "mark": orphan_reaper.current_marker()}
         process.stdin.write(json.dumps(given).encode() + b"\n")
         process.stdin.flush()
-    _kept.append(process)
+    _processes.append(process)
 
 
 #: The pipes stay open until this process ends, or becomes another program.
-_kept: list[subprocess.Popen[bytes]] = []
+_processes: list[subprocess.Popen[bytes]] = []
 
 
-def _has_ended(first: int) -> bool:
+def _wait_for_exit(first: int) -> bool:
     """Waits until the first process has ended, or has become another program, which may go on with what it has started."""
     # Processes that it has forked may hold the pipe open.
-    while os.getppid() == first and not select.select([sys.stdin], [], [], orphan_reaper.LOOK_S)[0]:
+    while os.getppid() == first and not select.select([sys.stdin], [], [], orphan_reaper.POLL_INTERVAL_S)[0]:
         pass
     end = time.monotonic() + END_S
     while os.getppid() == first and time.monotonic() < end:
@@ -71,8 +71,8 @@ def _has_ended(first: int) -> bool:
 def main() -> None:
     """The second process."""
     given = json.loads(sys.stdin.readline())
-    if _has_ended(given["process"]):
-        orphan_reaper.end_all(given["mark"])
+    if _wait_for_exit(given["process"]):
+        orphan_reaper.kill_marked(given["mark"])
     try:
         Client(sys.argv[1], token=given["token"]).call(endpoints.leases([item.encode() for item in given["items"]]))
     except Error:

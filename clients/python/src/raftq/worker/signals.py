@@ -27,7 +27,7 @@ class StopSignals:
         self._stop = stop
         self._grace = grace
         self._hurry = hurry
-        self._box: SimpleQueue[int | None] = SimpleQueue()
+        self._inbox: SimpleQueue[int | None] = SimpleQueue()
         self._interrupts = False
         self._disarmed = False
         self._before: Any = None
@@ -39,20 +39,20 @@ class StopSignals:
         self._thread = threading.Thread(target=self._watch, name="raftq signals", daemon=True)
         self._thread.start()
         self._before = signal.signal(signal.SIGTERM, self._handle)
-        forked.append(self._forget)
+        fork_callbacks.append(self._forget)
 
     def disarm(self) -> None:
         """The main thread is no longer interrupted: it is about to end by itself."""
         self._disarmed = True
         if self._thread is not None:
-            self._box.put(None)
+            self._inbox.put(None)
             self._thread.join()
 
     def restore(self) -> None:
         """Signals do again what they did before."""
         if self._thread is not None:
             self._thread = None
-            forked.remove(self._forget)
+            fork_callbacks.remove(self._forget)
             signal.signal(signal.SIGTERM, self._before)
 
     def _forget(self) -> None:
@@ -62,14 +62,14 @@ class StopSignals:
         if self._interrupts and not self._disarmed:
             self._interrupts = False
             raise Stopped(0)
-        self._box.put(number)
+        self._inbox.put(number)
 
     def _watch(self) -> None:
-        if self._box.get() is None:
+        if self._inbox.get() is None:
             return
         self._stop()
         try:
-            if self._box.get(timeout=self._grace) is None:
+            if self._inbox.get(timeout=self._grace) is None:
                 return
         except Empty:
             pass
@@ -80,13 +80,13 @@ class StopSignals:
 
 
 #: What processes do first that are forked from this one. They have nothing to do with the worker.
-forked: list[Callable[[], None]] = []
+fork_callbacks: list[Callable[[], None]] = []
 _masks = threading.local()
 
 
 def _before_fork() -> None:
     # A SIGTERM for the new process must not come before it has its own handler.
-    _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM} if forked else ())
+    _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM} if fork_callbacks else ())
 
 
 def _after_fork() -> None:
@@ -94,8 +94,8 @@ def _after_fork() -> None:
 
 
 def _after_fork_in_child() -> None:
-    while forked:
-        forked.pop()()
+    while fork_callbacks:
+        fork_callbacks.pop()()
     _after_fork()
 
 

@@ -29,7 +29,7 @@ TOO_DEEP = f"{LENT_MAX} tasks of this worker wait for other jobs already: submit
 Lend = Callable[[], AbstractContextManager[None]]
 
 
-class Loan:
+class SlotLoan:
     """The slot of a task. It is lent once, for however many jobs the task waits at the same time."""
 
     def __init__(self, lend: Lend) -> None:
@@ -74,17 +74,17 @@ class Loan:
 
 
 #: For threads without a task of their own. In a process that runs one function, they belong to that.
-others = Loan(nullcontext)
+default_loan = SlotLoan(nullcontext)
 #: The loan of the task that is under way.
-loan: ContextVar[Loan] = ContextVar("loan", default=others)
+current_loan: ContextVar[SlotLoan] = ContextVar("loan", default=default_loan)
 
 
-class Slots:
+class SlotThreads:
     """Gives the tasks of `worker` to `carry_out`."""
 
-    def __init__(self, worker: Worker, carry_out: Callable[[Task], None]) -> None:
+    def __init__(self, worker: Worker, execute: Callable[[Task], None]) -> None:
         self._worker = worker
-        self._carry_out = carry_out
+        self._execute = execute
         self._lent = 0
         self._lock = threading.Lock()
         self._threads: list[threading.Thread] = []
@@ -130,11 +130,11 @@ class Slots:
         thread.start()
 
     def _work(self, back: threading.Event | None = None) -> None:
-        before = loan.set(Loan(self.lent))
+        before = current_loan.set(SlotLoan(self.lent))
         process = os.getpid()
         try:
             for task in self._worker:
-                attempt(self._carry_out, task)
+                run_guarded(self._execute, task)
                 if os.getpid() != process:
                     os._exit(0)  # The function has forked, and returned in both processes. This is not the worker.
                 if back is not None and back.is_set():
@@ -142,13 +142,13 @@ class Slots:
         except ApiError:
             pass  # A refused claim is raised once, by the worker.
         finally:
-            loan.reset(before)
+            current_loan.reset(before)
 
 
-def attempt(carry_out: Callable[[Task], None], task: Task) -> None:
+def run_guarded(execute: Callable[[Task], None], task: Task) -> None:
     """A task that can't be carried out does not keep the others from it."""
     try:
-        carry_out(task)
+        execute(task)
     except Exception:
         log.exception("job %s can't be carried out here, and goes back", task.id)
         if not task.ended:

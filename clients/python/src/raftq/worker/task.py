@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Union
 
 from .._transport.clock import now
 from .._transport.request import to_json
-from ..spec import Priority, Spec, as_sent, body_of
+from ..spec import Priority, Spec, decode_body, serialize_spec
 from .signals import Stopped
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ REASON_BYTES_MAX = 200
 # A job keeps 2 MiB in all.
 LOG_BYTES_MAX = 1 << 20
 # What a node takes as JSON. A checkpoint has room for 256 KiB in base64.
-NEWS_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
+UPDATE_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
 LEVELS_MAX = 100
 
 NEVER_RUNS = "has a `yield`, so a call would run none of its code: return a list instead"
@@ -53,7 +53,7 @@ class Fail(Exception):
         self.delay: float | None = None if delay is None else _seconds(delay)
 
 
-class Holder(Protocol):
+class LeaseHolder(Protocol):
     """Whoever keeps the lease of a task, and tells the cluster about it."""
 
     def end(self, task: Task, item: bytes) -> None:
@@ -97,7 +97,7 @@ class Task:
         "touch_at",
     )
 
-    def __init__(self, claimed: dict[str, Any], sent: float, holder: Holder) -> None:
+    def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder) -> None:
         #: All that the claim has brought.
         self.claimed = claimed
         self._holder = holder
@@ -141,7 +141,7 @@ class Task:
 
     @property
     def body(self) -> str | bytes | None:
-        return body_of(self.claimed["op"].get("body"))
+        return decode_body(self.claimed["op"].get("body"))
 
     @property
     def attempt(self) -> int:
@@ -184,8 +184,8 @@ class Task:
     def _keep(self, name: str, value: Any) -> None:
         """A node would refuse the whole touch for one value that is too large, and so all else that the task has told."""
         text = to_json(value)
-        if len(text) > NEWS_BYTES_MAX[name]:
-            why = f"it has {len(text)} bytes, and may have {NEWS_BYTES_MAX[name]}"
+        if len(text) > UPDATE_BYTES_MAX[name]:
+            why = f"it has {len(text)} bytes, and may have {UPDATE_BYTES_MAX[name]}"
         elif _is_too_deep(value):
             why = f"it is more than {LEVELS_MAX} levels deep"
         else:
@@ -198,11 +198,11 @@ class Task:
 
     def log(self, text: object) -> None:
         """Adds a line to the job's log."""
-        self.tell("log", to_json({"text": _start(str(text), ERROR_BYTES_MAX)}).decode())
+        self.tell("log", to_json({"text": _head(str(text), ERROR_BYTES_MAX)}).decode())
 
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Ends the task well. `jobs` are submitted in the same moment. With `remove` nothing is left of the job."""
-        specs = [as_sent(spec) for spec in jobs]
+        specs = [serialize_spec(spec) for spec in jobs]
         if result is None and not specs and not remove:
             return self._send('"do":"finish","outcome":"success"')
         fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result}
@@ -215,7 +215,7 @@ class Task:
     def fail(self, reason: str, error: str = "", *, retryable: bool = True, delay: float | None = None) -> None:
         """Ends the task badly. What becomes of the job stands in docs/jobs.md, Failures and retries."""
         fields = {"do": "finish", "outcome": "failure", "fail_reason": _printable(reason) or "failed"}
-        fields["error"] = _end(str(error), ERROR_BYTES_MAX)
+        fields["error"] = _tail(str(error), ERROR_BYTES_MAX)
         more: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
             more["delay_ms"] = _ms(delay)
@@ -223,17 +223,17 @@ class Task:
 
     def release(self, delay: float = 0, priority: Priority | None = None) -> None:
         """Puts the job back into its queue, with a new priority if there is one. That uses no retry."""
-        self._end({"do": "release", "delay_ms": _ms(delay), **_new(priority)})
+        self._end({"do": "release", "delay_ms": _ms(delay), **_priority_field(priority)})
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job aside until somebody kicks it, with a new priority if there is one."""
-        self._end({"do": "bury", "reason": _start(str(reason), ERROR_BYTES_MAX) or None, **_new(priority)})
+        self._end({"do": "bury", "reason": _head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
-        ends = error is not None and _ends_program(error)
+        ends = error is not None and _is_shutdown(error)
         if self.ended:
             if error is not None and not ends:
                 log.warning("job %s had ended before this error: %r", self.id, error, exc_info=error)
@@ -248,10 +248,10 @@ class Task:
     def _succeed(self) -> None:
         try:
             self.succeed(self.result, remove=self.is_removed)
-        except Exception as wrong:  # noqa: BLE001  The encoder raises whatever an object of the user's raises.
+        except Exception as cause:  # noqa: BLE001  The encoder raises whatever an object of the user's raises.
             # The work has been done. A failure would do it again.
-            log.warning("job %s has succeeded, but its result is no JSON and not kept: %s", self.id, wrong)
-            self.log(f"the result is no JSON, and was not kept: {wrong}")
+            log.warning("job %s has succeeded, but its result is no JSON and not kept: %s", self.id, cause)
+            self.log(f"the result is no JSON, and was not kept: {cause}")
             self.succeed(remove=self.is_removed)
 
     def _fail(self, error: BaseException) -> None:
@@ -263,7 +263,7 @@ class Task:
         else:
             retryable = isinstance(error, self.retry_on)
         log.warning("job %s failed: %r", self.id, error, exc_info=error)
-        return self.fail(type(error).__name__, explained(error), retryable=retryable)
+        return self.fail(type(error).__name__, format_traceback(error), retryable=retryable)
 
     def renewed(self, sent: float, lease_ms: int) -> None:
         """The lease holds from `sent` on, when the call was sent that renewed it. The cluster counts from later."""
@@ -328,7 +328,7 @@ class Task:
         return f"<task {self.id} {self.kind}>"
 
 
-def handled(handle: Callable[[Task], object], task: Task) -> object:
+def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
     """What `handle` returns. `sys.exit` in a job ends the job and not the worker."""
     try:
         return handle(task)
@@ -338,15 +338,15 @@ def handled(handle: Callable[[Task], object], task: Task) -> object:
         why = f"the job called sys.exit({error.code!r})"
         raise Fail("SystemExit", why, retryable=isinstance(error, task.retry_on)) from None
     except GeneratorExit as error:
-        raise Fail("GeneratorExit", explained(error), retryable=isinstance(error, task.retry_on)) from None
+        raise Fail("GeneratorExit", format_traceback(error), retryable=isinstance(error, task.retry_on)) from None
 
 
-def yields(function: object) -> bool:
+def is_generator_function(function: object) -> bool:
     """Whether a call only makes a generator."""
     return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 
 
-def _ends_program(error: BaseException) -> bool:
+def _is_shutdown(error: BaseException) -> bool:
     """Whether an exception is meant for the program around a task, and not for the task."""
     if isinstance(error, KeyboardInterrupt):
         return threading.current_thread() is threading.main_thread()
@@ -357,15 +357,15 @@ def _ends_program(error: BaseException) -> bool:
     return isinstance(error, (SystemExit, GeneratorExit))
 
 
-def explained(error: BaseException) -> str:
+def format_traceback(error: BaseException) -> str:
     """The traceback through the user's code, or as much as can be said of an exception that breaks when it is printed."""
     try:
         whole = traceback.TracebackException.from_exception(error)
         theirs = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
         whole.stack = traceback.StackSummary.from_list(theirs)
         return "".join(whole.format())
-    except Exception as wrong:  # noqa: BLE001  Its `__str__` is the user's.
-        return f"{type(error).__name__}, which can't be printed: {type(wrong).__name__}"
+    except Exception as cause:  # noqa: BLE001  Its `__str__` is the user's.
+        return f"{type(error).__name__}, which can't be printed: {type(cause).__name__}"
 
 
 def _is_too_deep(value: Any) -> bool:
@@ -388,7 +388,7 @@ def _newest(lines: list[str]) -> list[str]:
     return lines
 
 
-def _new(priority: Priority | None) -> dict[str, Any]:
+def _priority_field(priority: Priority | None) -> dict[str, Any]:
     return {} if priority is None else {"priority": priority}
 
 
@@ -403,12 +403,12 @@ def _ms(time: Any) -> int:
 
 def _printable(reason: str) -> str:
     """A reason as a node takes it: a few words on one line."""
-    return _start("".join(letter if letter.isprintable() else " " for letter in str(reason)), REASON_BYTES_MAX)
+    return _head("".join(character if character.isprintable() else " " for character in str(reason)), REASON_BYTES_MAX)
 
 
-def _start(text: str, size: int) -> str:
+def _head(text: str, size: int) -> str:
     return text.encode("utf-8", "replace")[:size].decode("utf-8", "ignore")
 
 
-def _end(text: str, size: int) -> str:
+def _tail(text: str, size: int) -> str:
     return text.encode("utf-8", "replace")[-size:].decode("utf-8", "ignore")

@@ -13,7 +13,7 @@ from typing import NoReturn
 
 log = logging.getLogger("raftq")
 
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 
 
 def run(command: list[str]) -> int:
@@ -27,7 +27,7 @@ def run(command: list[str]) -> int:
                 while not (changed := before ^ files()):
                     if worker.poll() == 0:
                         return 0
-                    time.sleep(LOOK_S)
+                    time.sleep(POLL_INTERVAL_S)
             finally:
                 worker.terminate()
         log.info("%s has changed, so the worker starts anew", min(changed)[0])

@@ -10,10 +10,10 @@ from typing import Any
 
 from ..._transport.request import to_json
 
-PIECE = 1 << 16
+CHUNK_SIZE = 1 << 16
 
 
-class Unread(EOFError):
+class UnreadMessage(EOFError):
     """The other side is gone, and has not read the last message to its end. Not every system tells that."""
 
 
@@ -59,9 +59,9 @@ class Channel:
 
     def _read(self) -> None:
         try:
-            part = self._socket.recv(PIECE)
+            part = self._socket.recv(CHUNK_SIZE)
         except ConnectionResetError:
-            raise Unread from None
+            raise UnreadMessage from None
         except ConnectionError:
             part = b""
         if not part:

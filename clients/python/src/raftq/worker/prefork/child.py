@@ -21,15 +21,15 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..._transport.clock import now
-from ...functions.loader import Wrong, load
-from ..signals import Stopped, forked
-from ..slots import TOO_DEEP, others
-from ..task import Fail, Task, explained, handled
+from ...functions.loader import LoadError, load
+from ..signals import Stopped, fork_callbacks
+from ..slots import TOO_DEEP, default_loan
+from ..task import Fail, Task, format_traceback, invoke_handler
 from .channel import Channel
 from .watchdog import descendants, reap
 
 if TYPE_CHECKING:
-    from ...functions import Functions
+    from ...functions import FunctionRegistry
 
 try:
     # That of `signal` makes an enum of the answer, which takes longer than all else that is looked at after a function.
@@ -40,29 +40,29 @@ except ImportError:
 T = TypeVar("T")
 
 # What a function has left running gets TERM after the first time, and KILL after the second.
-DYING_S = 0.05
-LEFT_S = 5.0
+EXIT_WAIT_S = 0.05
+TERM_WAIT_S = 5.0
 
 # Of Linux: processes whose parents have ended become children of this one, and so end with their function.
 PR_SET_CHILD_SUBREAPER = 36
 
 
-class Child:
+class ChildRunner:
     """Runs the functions that the worker names. It is the holder of their tasks, as a worker is."""
 
-    def __init__(self, channel: Channel, functions: Functions) -> None:
+    def __init__(self, channel: Channel, functions: FunctionRegistry) -> None:
         self._channel = channel
         self._functions = functions
         self._process = os.getpid()
         self._task: Task | None = None
-        self._looks = False
+        self._polls_cancellation = False
         #: How the task has ended. The worker reports that when the function has returned.
         self._item = ""
         #: Threads of a function may tell something at the same time.
         self._lock = threading.Lock()
         #: The main thread is in the middle of a message, and a signal has to wait.
         self._is_busy = False
-        self._is_called = False
+        self._signal_pending = False
         #: What the modules have started is there for all functions.
         self._own = descendants(self._process)
         self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
@@ -70,68 +70,68 @@ class Child:
     def run(self) -> None:
         """Ends with the worker."""
         signal.signal(signal.SIGTERM, self._signal)
-        forked.append(self._leave)
-        others.lend = self._lent
+        fork_callbacks.append(self._after_fork)
+        default_loan.lend = self._lent
         with suppress(EOFError, OSError):
             while True:
-                message = self._undisturbed(self._channel.receive)
+                message = self._deferring_signals(self._channel.receive)
                 if message and message[0] == "run":
                     self._run(message[1])
 
     def _run(self, claimed: dict[str, Any]) -> None:
         # The worker watches the lease.
         task = Task(claimed, math.inf, self)
-        self._looks = False
+        self._polls_cancellation = False
         self._item = where = ""
         try:
             self._task = task
             with task:
                 task.result = self._call(task)
         except Stopped as stopped:
-            where = explained(stopped)
+            where = format_traceback(stopped)
         self._task = None
         if not self._has_alarm:
             signal.alarm(0)  # One that the function has left would hit the next one.
-        others.close()
+        default_loan.close()
         if getsignal(signal.SIGTERM) != self._signal:
             signal.signal(signal.SIGTERM, self._signal)
         self._flush()
-        self._undisturbed(self._channel.send, "done", self._item, where, self._end_left_processes())
+        self._deferring_signals(self._channel.send, "done", self._item, where, self._terminate_orphans())
 
     def _call(self, task: Task) -> Any:
         try:
-            return handled(self._functions.run, task)
+            return invoke_handler(self._functions.run, task)
         except KeyboardInterrupt as error:
             # Nobody presses Ctrl-C here, so the function has raised it.
-            raise Fail("KeyboardInterrupt", explained(error), retryable=isinstance(error, task.retry_on)) from None
+            raise Fail("KeyboardInterrupt", format_traceback(error), retryable=isinstance(error, task.retry_on)) from None
 
     def end(self, task: Task, item: bytes) -> None:
         self._item = item.decode()
 
     def news(self, task: Task) -> None:
         for name, text in task.take_news():
-            self._tell("news", task.lease, name, text)
+            self._notify("news", task.lease, name, text)
 
     def look(self, task: Task) -> None:
-        if task is self._task and not self._looks:
+        if task is self._task and not self._polls_cancellation:
             # From now on the function is trusted to end by itself.
-            self._looks = True
-            self._tell("looks", task.lease)
+            self._polls_cancellation = True
+            self._notify("looks", task.lease)
 
     @contextmanager
     def _lent(self) -> Iterator[None]:
         """The function waits for another job, which needs its slot."""
         lease = 0 if self._task is None else self._task.lease
-        self._tell("waits", lease)
+        self._notify("waits", lease)
         try:
             yield
         finally:
-            self._tell("goes on", lease)
+            self._notify("goes on", lease)
 
-    def _tell(self, *message: Any) -> None:
+    def _notify(self, *message: Any) -> None:
         # The processes of a function have its task as well, but only the function itself speaks for it.
         if os.getpid() == self._process:
-            self._undisturbed(self._send, *message)
+            self._deferring_signals(self._send, *message)
 
     def _send(self, *message: Any) -> None:
         with self._lock:
@@ -139,11 +139,11 @@ class Child:
 
     def _signal(self, *_: object) -> None:
         if self._is_busy:
-            self._is_called = True
+            self._signal_pending = True
         else:
-            self._hear()
+            self._handle_messages()
 
-    def _undisturbed(self, act: Callable[..., T], *args: Any) -> T:
+    def _deferring_signals(self, act: Callable[..., T], *args: Any) -> T:
         """Uses the channel. A signal that comes meanwhile counts after that."""
         if threading.current_thread() is not threading.main_thread():
             return act(*args)
@@ -152,32 +152,32 @@ class Child:
             return act(*args)
         finally:
             self._is_busy = False
-            if self._is_called:
-                self._is_called = False
-                self._hear()
+            if self._signal_pending:
+                self._signal_pending = False
+                self._handle_messages()
 
-    def _hear(self) -> None:
+    def _handle_messages(self) -> None:
         """Reads what the worker has written while a function runs."""
         task = self._task
         if task is None:
             return
-        while message := self._undisturbed(self._channel.receive, 0):
-            word, lease = message
+        while message := self._deferring_signals(self._channel.receive, 0):
+            verb, lease = message
             if lease != task.lease:
                 continue
-            task.is_canceled |= word == "cancel"
-            if word == "stop" and not task.ended:
-                self._tell("heard", lease)
+            task.is_canceled |= verb == "cancel"
+            if verb == "stop" and not task.ended:
+                self._notify("heard", lease)
                 raise Stopped("the worker has ended this function")
-            if word == "refuse":
+            if verb == "refuse":
                 raise RuntimeError(TOO_DEEP)
 
-    def _leave(self) -> None:
+    def _after_fork(self) -> None:
         """In a process that a function has forked: SIGTERM ends it, and the worker does not wait for it."""
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._channel.close()
 
-    def _end_left_processes(self) -> bool:
+    def _terminate_orphans(self) -> bool:
         """Ends what the function has left running. Returns whether there was anything."""
         try:
             # This asks the kernel only whether there is any.
@@ -187,27 +187,27 @@ class Child:
         except AttributeError:  # macOS before Python 3.13
             pass
         # Some are about to end by themselves.
-        if not self._are_left(DYING_S):
+        if not self._orphans_remain_after(EXIT_WAIT_S):
             reap(self._own)
             return False
-        for process in self._left():
+        for process in self._orphans():
             with suppress(OSError):
                 os.kill(process, signal.SIGTERM)
         # The worker kills what is there after that.
-        self._are_left(LEFT_S)
+        self._orphans_remain_after(TERM_WAIT_S)
         return True
 
-    def _are_left(self, seconds: float) -> bool:
+    def _orphans_remain_after(self, seconds: float) -> bool:
         """Whether there is any after this time."""
         end = now() + seconds
-        while self._left():
+        while self._orphans():
             if now() >= end:
                 return True
             time.sleep(0.005)
         return False
 
-    def _left(self) -> set[int]:
-        return descendants(self._process) - self._own - _helpers()
+    def _orphans(self) -> set[int]:
+        return descendants(self._process) - self._own - _multiprocessing_helpers()
 
     @staticmethod
     def _flush() -> None:
@@ -216,7 +216,7 @@ class Child:
                 stream.flush()
 
 
-def _helpers() -> set[int]:
+def _multiprocessing_helpers() -> set[int]:
     """Processes that `multiprocessing` starts once, and uses until this one ends."""
     places = (
         ("multiprocessing.resource_tracker", "_resource_tracker", "_pid"),
@@ -225,7 +225,7 @@ def _helpers() -> set[int]:
     return {getattr(getattr(sys.modules.get(module), name, None), field, None) or 0 for module, name, field in places}
 
 
-def _adopt() -> None:
+def _become_subreaper() -> None:
     """Makes this process the parent of those that lose theirs, where the system can do that."""
     with suppress(Exception):
         import ctypes  # noqa: PLC0415  Not every Python has it.
@@ -239,19 +239,19 @@ def main() -> None:
     end = socket.socket(fileno=int(number))
     end.set_inheritable(False)
     channel = Channel(end)
-    _adopt()
+    _become_subreaper()
     # Ctrl-C is for the worker. What a function starts reacts to it as ever.
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     try:
         client = load(names)
-    except Wrong as wrong:
-        channel.send("wrong", str(wrong))
+    except LoadError as error:
+        channel.send("wrong", str(error))
         return
     functions = client.functions
     found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
     found["schedules"] = functions.schedules
     channel.send("ready", found)
-    Child(channel, functions).run()
+    ChildRunner(channel, functions).run()
 
 
 if __name__ == "__main__":

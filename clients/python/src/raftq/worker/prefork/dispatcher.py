@@ -17,13 +17,13 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
-from ..slots import LENT_MAX, TOO_DEEP, attempt
-from .execution import Run
+from ..slots import LENT_MAX, TOO_DEEP, run_guarded
+from .execution import Execution
 
 if TYPE_CHECKING:
     from .. import Worker
     from ..task import Task
-    from .pool import Processes
+    from .pool import ProcessPool
 
 log = logging.getLogger("raftq")
 
@@ -31,30 +31,30 @@ log = logging.getLogger("raftq")
 SPARE = 4
 
 
-class Runs:
+class Dispatcher:
     """The functions that run for `worker`."""
 
-    def __init__(self, processes: Processes, worker: Worker) -> None:
-        self._processes = processes
+    def __init__(self, processes: ProcessPool, worker: Worker) -> None:
+        self._pool = processes
         self._worker = worker
         #: By the number of the socket to their process.
-        self._runs: dict[int, Run] = {}
+        self._executions: dict[int, Execution] = {}
         #: Tasks for which there is no process yet.
         self._waiting: deque[Task] = deque()
         #: One for each thread that starts or ends a process.
-        self._aside: deque[None] = deque()
+        self._background: deque[None] = deque()
         self._lent = 0
-        self._bell, self._rope = socket.socketpair()
-        self._rope.setblocking(False)
+        self._wake_receiver, self._wake_sender = socket.socketpair()
+        self._wake_sender.setblocking(False)
         self._poll = select.poll()
-        self._poll.register(self._bell, select.POLLIN)
+        self._poll.register(self._wake_receiver, select.POLLIN)
         self._thread = threading.Thread(target=self._run, name="raftq functions", daemon=True)
 
     def run(self) -> None:
         """Returns when the worker has stopped and all functions have ended."""
-        self._worker.ring = self._ring
+        self._worker.ring = self._wake
         for _ in range(self._worker.slots):
-            self._begin_aside(lambda: self._processes.open(self._worker))
+            self._in_background(lambda: self._pool.open(self._worker))
         self._thread.start()
         try:
             self._thread.join()
@@ -64,70 +64,70 @@ class Runs:
             self._thread.join()
             raise
 
-    def _ring(self) -> None:
+    def _wake(self) -> None:
         """Wakes the thread. Any other may call this."""
         with suppress(OSError):  # It has been rung often enough, or nobody is there any more.
-            self._rope.send(b"!")
+            self._wake_sender.send(b"!")
 
     def _run(self) -> None:
-        with self._bell, self._rope:
-            while self._runs or self._aside or self._waiting or not self._worker.stopping:
+        with self._wake_receiver, self._wake_sender:
+            while self._executions or self._background or self._waiting or not self._worker.stopping:
                 self._wait()
-                for run in [run for run in self._runs.values() if run.is_over]:
-                    self._end(run)
+                for execution in [execution for execution in self._executions.values() if execution.is_over]:
+                    self._end(execution)
                 self._take()
 
     def _wait(self) -> None:
         """Waits until something happens, and sees to it."""
-        look_at = min([run.look_at for run in self._runs.values()], default=math.inf)
+        look_at = min([execution.check_at for execution in self._executions.values()], default=math.inf)
         for number, _ in self._poll.poll(None if look_at == math.inf else max(look_at - now(), 0) * 1000):
-            if number in self._runs:
-                self._runs[number].hear()
+            if number in self._executions:
+                self._executions[number].read_messages()
             else:
-                self._bell.recv(1024)
-        moment = now()
-        if moment >= look_at:
-            for run in self._runs.values():
-                if moment >= run.look_at and not run.is_over:
-                    run.look()
+                self._wake_receiver.recv(1024)
+        current = now()
+        if current >= look_at:
+            for execution in self._executions.values():
+                if current >= execution.check_at and not execution.is_over:
+                    execution.check()
 
     def _take(self) -> None:
         """Begins with the tasks that have come."""
-        idle = self._processes.idle
+        idle = self._pool.idle
         for task in self._worker.take_ready():
             self._waiting.append(task)
             if len(self._waiting) > len(idle):  # Its slot is lent by a task that waits.
-                self._begin_aside(lambda: self._processes.start_again(self._worker))
+                self._in_background(lambda: self._pool.start_with_retry(self._worker))
         while self._waiting and (idle or self._worker.stopping):
-            attempt(self._begin, self._waiting.popleft())
+            run_guarded(self._begin, self._waiting.popleft())
 
     def _begin(self, task: Task) -> None:
         if self._worker.stopping:
             return task.release()
-        limit_s = self._processes.limit_s(task)
-        child = self._processes.idle.pop()
-        run = self._runs[child.fileno()] = Run(task, limit_s, child, self._worker, self._processes.allow, self._lend)
+        limit_s = self._pool.limit_s(task)
+        child = self._pool.idle.pop()
+        execution = self._executions[child.fileno()] = Execution(task, limit_s, child, self._worker, self._pool.allow, self._lend)
         self._poll.register(child, select.POLLIN)
-        return run.begin()
+        return execution.begin()
 
-    def _end(self, run: Run) -> None:
-        child = run.child
-        del self._runs[child.fileno()]
+    def _end(self, execution: Execution) -> None:
+        child = execution.child
+        del self._executions[child.fileno()]
         self._poll.unregister(child)
-        run.close()
-        if run.is_unread:
-            self._waiting.appendleft(run.task)
-            self._begin_aside(lambda: self._processes.replace_idle(child, self._worker))
+        execution.close()
+        if execution.is_unread:
+            self._waiting.appendleft(execution.task)
+            self._in_background(lambda: self._pool.replace_idle(child, self._worker))
             return
-        if not run.is_fit or self._processes.is_worn(child):
-            self._begin_aside(lambda: self._processes.replace(run, self._worker))
+        if not execution.is_reusable or self._pool.needs_recycling(child):
+            self._in_background(lambda: self._pool.replace(execution, self._worker))
             return
-        idle = self._processes.idle
+        idle = self._pool.idle
         idle.append(child)
-        run.report()
+        execution.report()
         if len(idle) > self._worker.slots + SPARE:  # Tasks have lent their slots, and have them back.
             spare = idle.pop(0)
-            self._begin_aside(lambda: self._processes.retire([spare]))
+            self._in_background(lambda: self._pool.retire([spare]))
 
     @contextmanager
     def _lend(self) -> Iterator[None]:
@@ -142,7 +142,7 @@ class Runs:
             self._worker.close_slot()
             self._lent -= 1
 
-    def _begin_aside(self, work: Callable[[], None]) -> None:
+    def _in_background(self, work: Callable[[], None]) -> None:
         """Does it in a thread of its own."""
 
         def run() -> None:
@@ -151,8 +151,8 @@ class Runs:
             except Exception:
                 log.exception("a process was not replaced")
             finally:
-                self._aside.pop()
-                self._ring()
+                self._background.pop()
+                self._wake()
 
-        self._aside.append(None)
+        self._background.append(None)
         threading.Thread(target=run, name="raftq process", daemon=True).start()

@@ -9,25 +9,25 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
-from ..slots import Lend, Loan
-from .channel import Unread
+from ..slots import Lend, SlotLoan
+from .channel import UnreadMessage
 
 if TYPE_CHECKING:
     from .. import Worker
     from ..task import Task
-    from .pool import Child
+    from .pool import ChildProcess
 
 log = logging.getLogger("raftq")
 
 # How often a function is looked after.
-LOOK_S = 0.2
+POLL_INTERVAL_S = 0.2
 # One that was interrupted has this time to clean up. One that can't be, because it holds the interpreter, is killed at once.
 CLEAN_UP_S = 5.0
-HEAR_S = 0.3
-REST_S = 1.0
+ACKNOWLEDGE_S = 0.3
+LEASE_MARGIN_S = 1.0
 
 
-class Run:
+class Execution:
     """A task in the hands of `child`.
 
     A function has to end if its job is canceled, its time is up, the worker stops, or the lease is lost. It is interrupted by an
@@ -36,7 +36,13 @@ class Run:
     """
 
     def __init__(
-        self, task: Task, limit_s: float, child: Child, worker: Worker, allow: Callable[[Child, float], None], lend: Lend
+        self,
+        task: Task,
+        limit_s: float,
+        child: ChildProcess,
+        worker: Worker,
+        allow: Callable[[ChildProcess, float], None],
+        lend: Lend,
     ) -> None:
         self.task = task
         self.child = child
@@ -48,49 +54,49 @@ class Run:
         self._reason = ""
         self._interrupt_at = self._kill_at = math.inf
         #: When to look after it again.
-        self.look_at = self._next_look(self._began)
-        self._looks = self._has_spoken = False
+        self.check_at = self._next_check(self._began)
+        self._polls_cancellation = self._has_sent = False
         #: How it ended by its own word, and where it was interrupted.
         self._item = ""
         self._where = ""
-        self._loan = Loan(lend)
+        self._loan = SlotLoan(lend)
         #: The log has a line about it. Short functions have only one when they end.
-        self._is_told = False
+        self._is_logged = False
         #: The function has ended, or has to be killed.
         self.is_over = False
         #: The process has closed its end, and is about to end by itself.
-        self.has_left = False
+        self.has_exited = False
         #: Whether the process can run another function.
-        self.is_fit = False
+        self.is_reusable = False
         #: The process has not got the task, so another one may.
         self.is_unread = False
 
     def begin(self) -> None:
         """Gives the task to the process."""
-        self._allow(self.child, self.task.ends - self._rest_s / 2)
+        self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
         try:
             self.child.send("run", self.task.claimed)
         except OSError:
             self.is_over = self.is_unread = True
         except ValueError:
-            self.is_over = self.has_left = True
+            self.is_over = self.has_exited = True
 
-    def hear(self) -> None:
+    def read_messages(self) -> None:
         """Takes what the process has written, or that it has ended."""
         try:
-            for word, *said in self.child.arrived():
-                if word == "done":
-                    self._item, self._where, has_left = said
-                    self.is_fit = not (self._reason or has_left)
+            for verb, *payload in self.child.arrived():
+                if verb == "done":
+                    self._item, self._where, has_left = payload
+                    self.is_reusable = not (self._reason or has_left)
                     self.is_over = True
                     return
-                self._hear(word, *said)
-        except Unread:
-            self.is_over = self.has_left = True
+                self._handle_message(verb, *payload)
+        except UnreadMessage:
+            self.is_over = self.has_exited = True
             # Only for these does anything follow the task.
-            self.is_unread |= not (self._reason or self._has_spoken)
+            self.is_unread |= not (self._reason or self._has_sent)
         except Exception:  # noqa: BLE001  The function can write anything there, and other functions go on.
-            self.is_over = self.has_left = True
+            self.is_over = self.has_exited = True
 
     def close(self) -> None:
         """The function is over."""
@@ -116,67 +122,67 @@ class Run:
         else:
             task.fail("exited", f"the function ended its process with exit code {code}")
 
-    def _hear(self, word: str, lease: int, *said: Any) -> None:
+    def _handle_message(self, verb: str, lease: int, *payload: Any) -> None:
         if lease != self.task.lease:
             return  # A thread of an earlier function goes on.
-        self._has_spoken = True
-        if word == "news":
-            self.task.tell(*said)
-        elif word == "looks":
-            self._looks = True
-        elif word == "heard" and self._reason != "lost":
+        self._has_sent = True
+        if verb == "news":
+            self.task.tell(*payload)
+        elif verb == "looks":
+            self._polls_cancellation = True
+        elif verb == "heard" and self._reason != "lost":
             self._kill_at = now() + CLEAN_UP_S
-        elif word == "waits":
+        elif verb == "waits":
             try:
                 self._loan.begin()
             except RuntimeError:
                 self.child.tell("refuse", self.task)
-        elif word == "goes on":
+        elif verb == "goes on":
             self._loan.end()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Does what the time has brought."""
-        if not self._is_told:
-            self._is_told = True
+        if not self._is_logged:
+            self._is_logged = True
             log.info("job %s (%s) runs in process %s", self.task.id, self.task.title, self.child.id)
-        moment = now()
-        if moment >= self._kill_at:
+        current = now()
+        if current >= self._kill_at:
             self.is_over = True
             return
-        self._allow(self.child, self.task.ends - self._rest_s / 2)
-        reason = self._why_end(moment)
+        self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
+        reason = self._stop_reason(current)
         if reason == "lost" != self._reason or not self._reason:
-            self._begin_end(reason, moment)
-        if moment >= self._interrupt_at:
+            self._begin_stop(reason, current)
+        if current >= self._interrupt_at:
             self._interrupt_at = math.inf
-            self._kill_at = moment + (self._rest_s / 3 if self._reason == "lost" else HEAR_S)
+            self._kill_at = current + (self._lease_margin_s / 3 if self._reason == "lost" else ACKNOWLEDGE_S)
             self.child.tell("stop", self.task)
-        self.look_at = self._next_look(moment)
+        self.check_at = self._next_check(current)
 
-    def _next_look(self, moment: float) -> float:
+    def _next_check(self, current: float) -> float:
         if self._reason:
-            return min(moment + LOOK_S, self._interrupt_at, self._kill_at)
-        return min(moment + LOOK_S, self._began + self._limit_s, self.task.ends - self._rest_s)
+            return min(current + POLL_INTERVAL_S, self._interrupt_at, self._kill_at)
+        return min(current + POLL_INTERVAL_S, self._began + self._limit_s, self.task.ends - self._lease_margin_s)
 
-    def _why_end(self, moment: float) -> str:
+    def _stop_reason(self, current: float) -> str:
         """Why the function has to end by now. Empty if it may go on."""
         task = self.task
-        if task.gone or moment >= task.ends - self._rest_s:
+        if task.gone or current >= task.ends - self._lease_margin_s:
             return "lost"
         if task.is_canceled:
             return "canceled"
-        if moment >= self._began + self._limit_s:
+        if current >= self._began + self._limit_s:
             return "time"
-        return "stopped" if moment >= self._worker.ends_at else ""
+        return "stopped" if current >= self._worker.ends_at else ""
 
     @property
-    def _rest_s(self) -> float:
+    def _lease_margin_s(self) -> float:
         """The last part of a lease. The function has to be dead when that ends."""
-        return min(REST_S, (self.task.ends - self.task.touch_at) / 4)
+        return min(LEASE_MARGIN_S, (self.task.ends - self.task.touch_at) / 4)
 
-    def _begin_end(self, reason: str, moment: float) -> None:
+    def _begin_stop(self, reason: str, current: float) -> None:
         self._reason = reason
         if reason == "canceled":
             self.child.tell("cancel", self.task)
         if reason:
-            self._interrupt_at = moment + (CLEAN_UP_S if reason == "canceled" and self._looks else 0)
+            self._interrupt_at = current + (CLEAN_UP_S if reason == "canceled" and self._polls_cancellation else 0)

@@ -24,13 +24,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...functions.loader import Wrong
+from ...functions.loader import LoadError
 from .. import Worker
 from ..slots import LENT_MAX
 from ..task import Task
 from . import watchdog
 from .channel import Channel
-from .execution import LOOK_S, Run
+from .execution import POLL_INTERVAL_S, Execution
 
 log = logging.getLogger("raftq")
 
@@ -42,7 +42,7 @@ SEND_S = 2
 RESTART_S = 2.0
 
 
-class Child:
+class ChildProcess:
     """A process that runs one function at a time, as its worker sees it."""
 
     def __init__(self, modules: list[str]) -> None:
@@ -71,24 +71,24 @@ class Child:
         try:
             while message is None:
                 if worker is not None and worker.stopping:
-                    raise Wrong("the worker stops")
-                message = self.receive(LOOK_S)
+                    raise LoadError("the worker stops")
+                message = self.receive(POLL_INTERVAL_S)
         except EOFError:
-            raise Wrong("the modules can't be imported") from None
-        word, said = message
-        if word != "ready":
-            raise Wrong(said)
-        found: dict[str, Any] = said
+            raise LoadError("the modules can't be imported") from None
+        verb, payload = message
+        if verb != "ready":
+            raise LoadError(payload)
+        found: dict[str, Any] = payload
         return found
 
     def fileno(self) -> int:
         """Readable when it has told something, or has ended."""
         return self._socket.fileno()
 
-    def tell(self, word: str, task: Task) -> None:
+    def tell(self, verb: str, task: Task) -> None:
         """Says something about the task that it runs. The signal makes it read that."""
         with suppress(OSError):
-            self.send(word, task.lease)
+            self.send(verb, task.lease)
             os.kill(self.id, signal.SIGTERM)
 
     def retire(self) -> None:
@@ -106,7 +106,7 @@ class Child:
 
     def end(self) -> int:
         """Ends it with all that it has started. Returns its exit code, or the negative number of a signal."""
-        watchdog.end_tree(self.id)
+        watchdog.kill_tree(self.id)
         self._channel.close()
         return self._process.wait()
 
@@ -118,7 +118,7 @@ class Child:
         return 0
 
 
-class Guard:
+class Watchdog:
     """The process that ends others if this one can't."""
 
     def __init__(self, processes_max: int) -> None:
@@ -132,18 +132,18 @@ class Guard:
                 start_new_session=True,
             )
         self._free = list(range(processes_max))
-        self._rows: dict[Child, int] = {}
+        self._rows: dict[ChildProcess, int] = {}
 
-    def enter(self, child: Child) -> None:
+    def enter(self, child: ChildProcess) -> None:
         """`child` may run as long as this process."""
         self._rows[child] = self._free.pop()
         self.allow(child, math.inf)
 
-    def allow(self, child: Child, until: float) -> None:
+    def allow(self, child: ChildProcess, until: float) -> None:
         """It may run until then, and no longer than this process."""
         watchdog.ROW.pack_into(self._table, self._rows[child] * watchdog.ROW.size, child.id, until)
 
-    def remove(self, child: Child) -> None:
+    def remove(self, child: ChildProcess) -> None:
         """It has ended."""
         row = self._rows.pop(child)
         watchdog.ROW.pack_into(self._table, row * watchdog.ROW.size, 0, 0)
@@ -155,45 +155,45 @@ class Guard:
         self._process.wait()
 
 
-class Replace(NamedTuple):
+class RecyclePolicy(NamedTuple):
     """When a process is replaced by a new one: after so many jobs, or above so much memory."""
 
     jobs: int | None = None
     ram_mb: int | None = None
 
 
-class Processes:
+class ProcessPool:
     """As many processes as there are slots. They are started once, and replaced if a function has left them unfit."""
 
-    def __init__(self, modules: list[str], slots: int, replace: Replace) -> None:
+    def __init__(self, modules: list[str], slots: int, replace: RecyclePolicy) -> None:
         """Starts the first one. Raises `Wrong`."""
         self._modules = modules
-        self._replace = replace
+        self._policy = replace
         # While one ends, another one may begin.
-        self._guard = Guard(2 * (slots + LENT_MAX))
-        self.allow = self._guard.allow
+        self._watchdog = Watchdog(2 * (slots + LENT_MAX))
+        self.allow = self._watchdog.allow
         #: Those that wait for a task. The last one is taken first, so the same few are busy.
-        self.idle: list[Child] = []
+        self.idle: list[ChildProcess] = []
         try:
             #: What the modules have.
             self.found = self._start()
-        except Wrong:
-            self._guard.close()
+        except LoadError:
+            self._watchdog.close()
             raise
         self._unopened = [None]
 
     def close(self) -> None:
         """Ends all processes."""
         self.retire(self.idle)
-        self._guard.close()
+        self._watchdog.close()
 
     def _start(self, worker: Worker | None = None) -> dict[str, Any]:
         """Starts a process, and waits until it is ready."""
-        child = Child(self._modules)
-        self._guard.enter(child)
+        child = ChildProcess(self._modules)
+        self._watchdog.enter(child)
         try:
             found = child.ready(worker)
-        except Wrong:
+        except LoadError:
             self._end(child)
             raise
         self.idle.append(child)
@@ -204,36 +204,36 @@ class Processes:
         try:
             self._unopened.pop()  # The first process is there already.
         except IndexError:
-            self.start_again(worker)
+            self.start_with_retry(worker)
         worker.open_slot()
 
-    def start_again(self, worker: Worker) -> None:
+    def start_with_retry(self, worker: Worker) -> None:
         """Starts one more, and repeats that until it works or `worker` stops."""
         while not worker.stopping:
             try:
                 self._start(worker)
                 return
-            except (Wrong, OSError) as wrong:
+            except (LoadError, OSError) as error:
                 if not worker.stopping:
-                    log.error("a process can't be started, and is tried again: %s", wrong)
+                    log.error("a process can't be started, and is tried again: %s", error)
                     time.sleep(RESTART_S)
 
-    def replace(self, run: Run, worker: Worker) -> None:
+    def replace(self, execution: Execution, worker: Worker) -> None:
         """Ends the process of `run`, which is over, and starts another one."""
         worker.close_slot()
-        if run.is_fit:
-            run.report()
-            self.retire([run.child])
+        if execution.is_reusable:
+            execution.report()
+            self.retire([execution.child])
         else:
-            if run.has_left:
-                run.child.wait(1)
-            run.report(self._end(run.child))
+            if execution.has_exited:
+                execution.child.wait(1)
+            execution.report(self._end(execution.child))
         self.open(worker)
 
-    def replace_idle(self, child: Child, worker: Worker) -> None:
+    def replace_idle(self, child: ChildProcess, worker: Worker) -> None:
         """Starts a process in place of one that has died or frozen between two functions. Its slot stays taken."""
         log.warning("process %s took no more jobs, and is replaced: it ended with %s", child.id, self._end(child))
-        self.start_again(worker)
+        self.start_with_retry(worker)
 
     def limit_s(self, task: Task) -> float:
         """How long the function may run: as the call says, or else its decorator."""
@@ -241,12 +241,12 @@ class Processes:
         limit = call.get("timeout_s", self.found["limits"].get(str(call.get("function"))))
         return limit if isinstance(limit, (int, float)) else math.inf
 
-    def is_worn(self, child: Child) -> bool:
+    def needs_recycling(self, child: ChildProcess) -> bool:
         child.jobs += 1
-        jobs, ram_mb = self._replace
+        jobs, ram_mb = self._policy
         return (jobs is not None and child.jobs >= jobs) or (ram_mb is not None and child.ram_mb > ram_mb)
 
-    def retire(self, children: list[Child]) -> None:
+    def retire(self, children: list[ChildProcess]) -> None:
         """Lets processes end in order that run no function."""
         for child in children:
             child.retire()
@@ -255,7 +255,7 @@ class Processes:
             child.wait(end - time.monotonic())
             self._end(child)
 
-    def _end(self, child: Child) -> int:
+    def _end(self, child: ChildProcess) -> int:
         code = child.end()
-        self._guard.remove(child)
+        self._watchdog.remove(child)
         return code

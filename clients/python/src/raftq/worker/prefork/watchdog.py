@@ -21,7 +21,7 @@ from contextlib import suppress
 
 #: A row of the table: the id of a process, 0 for none, and a time of `now`.
 ROW = struct.Struct("qd")
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 PAUSE_S = 0.002
 # A process of another user can't be ended, and must not hold up the rest.
 KILL_S = 5.0
@@ -76,7 +76,7 @@ def _processes() -> Iterator[tuple[int, int, int, bool]]:
                 yield int(name), int(parent), int(session), status in ("Z", "X")
 
 
-def end_tree(root: int) -> None:
+def kill_tree(root: int) -> None:
     """Ends `root` and all that it has started.
 
     It stands still meanwhile, so that it starts nothing new. It adopts the processes whose parents have ended, so none escapes.
@@ -103,10 +103,10 @@ def main() -> None:
         is_alone = False
         ended: set[int] = set()
         while not is_alone:
-            is_alone = bool(select.select([0], [], [], LOOK_S)[0])
+            is_alone = bool(select.select([0], [], [], POLL_INTERVAL_S)[0])
             for process, until in ROW.iter_unpack(table[:]):
                 if process and (is_alone or until <= now()) and process not in ended:
-                    end_tree(process)
+                    kill_tree(process)
                     ended.add(process)
 
 
