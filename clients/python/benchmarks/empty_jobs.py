@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""How many empty functions a second one worker runs: raftq on three nodes, beside RQ and Celery on one Redis.
+"""Measures one worker's throughput for empty functions: raftq with three nodes, compared with RQ and Celery on one Redis.
 
     python3 benchmarks/empty_jobs.py [JOBS]
 
-All workers run a function that does nothing, on this machine, and all servers listen on loopback. It needs a release build of
-raftq (`cargo build --release`, or RAFTQ_BIN), Debian's `redis-server`, and `pip install rq celery redis packaging`. It installs
-nothing: what is missing is said and left out.
+All workers and servers run on this machine, on loopback. The benchmark needs a release build of raftq (`cargo build --release`,
+or `RAFTQ_BIN`), `redis-server`, and `pip install rq celery redis packaging`. Missing components are reported and skipped.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from cluster import HOST, ROOT, Cluster, free_ports  # noqa: E402
 import raftq  # noqa: E402
 
 SLOTS = 8
-# A worker that does nothing for so long has a fault.
+# A worker that makes no progress for this long is considered broken.
 PATIENCE_S = 60.0
 
 client = raftq.Client()
@@ -46,7 +45,7 @@ def empty_rq() -> None:
 
 
 def __getattr__(name: str) -> Any:
-    """`empty_jobs.app` is Celery's, so that only those who ask for it need Celery."""
+    """Creates `empty_jobs.app` lazily, so that only the Celery benchmark needs Celery."""
     if name != "app":
         raise AttributeError(name)
     import celery  # noqa: PLC0415
@@ -57,13 +56,13 @@ def __getattr__(name: str) -> Any:
 
 
 class Process(NamedTuple):
-    """A worker or a server. What it says is shown only if it fails."""
+    """A worker or server process, whose error output is shown only on failure."""
 
     started: subprocess.Popen[bytes]
     said: IO[bytes]
 
     def check(self, *, is_late: bool) -> None:
-        """Raises an error if it has ended, or does nothing."""
+        """Raises an error if the process has exited or stalled."""
         if is_late or self.started.poll() is not None:
             self.said.seek(0)
             last = self.said.read().decode(errors="replace").splitlines()[-1:]
@@ -84,7 +83,7 @@ def process(*command: str, **variables: str) -> Iterator[Process]:
 
 
 def rate(left: Callable[[], int], jobs: int, worker: Process) -> float:
-    """Jobs a second, once the worker is under way."""
+    """Returns the jobs per second, excluding the worker's startup."""
 
     def until(count: int) -> int:
         before, heard = jobs, time.monotonic()
@@ -161,7 +160,7 @@ def measure_celery(connection: Any, url: str, jobs: int) -> float:
 
 
 def show(what: str, measure: Callable[..., float], *arguments: Any) -> None:
-    """One line. A worker that fails does not keep the others from being measured."""
+    """Prints one measurement. A failure doesn't prevent the remaining measurements."""
     try:
         print(f"{what:60} {measure(*arguments):8.0f} jobs/s", flush=True)
     except RuntimeError as error:

@@ -1,4 +1,4 @@
-"""A cluster of real nodes on loopback, for the length of a test run."""
+"""A cluster of real nodes on loopback, for tests."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from typing import Any
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
-# Below the ports that the kernel gives to outgoing connections: one of those could take a port before its node does.
+# Stay below the ephemeral port range, where an outgoing connection could take a port before its node binds.
 PORTS_FROM = 22000
 PORTS = 1000
-# Test runs at the same time may each have an address of their own on loopback.
+# Concurrent test runs can use separate loopback addresses.
 HOST = os.environ.get("RAFTQ_TEST_HOST", "127.0.0.1")
-# A machine that has other work needs patience: `wan`.
+# Use the `wan` profile on a busy machine, for longer timeouts.
 RAFT = f'[raft]\nprofile = "{os.environ.get("RAFTQ_TEST_PROFILE", "test")}"\n'
 
 
 def binary() -> pathlib.Path:
-    """The program under test: RAFTQ_BIN, else the debug build."""
+    """Returns the binary under test: `RAFTQ_BIN`, or else the debug build."""
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     program = pathlib.Path(os.environ.get("RAFTQ_BIN", target / "debug/raftq")).resolve()
     if not program.exists():
@@ -34,7 +34,7 @@ def binary() -> pathlib.Path:
 
 def free_ports(count: int) -> list[int]:
     found: list[int] = []
-    # Test runs at the same time begin to look at different places.
+    # Concurrent test runs start searching at different ports.
     for offset in range(PORTS):
         port = PORTS_FROM + (os.getpid() * 10 + offset) % PORTS
         with socket.socket() as attempt:
@@ -50,14 +50,14 @@ def free_ports(count: int) -> list[int]:
 
 
 def certs(*arguments: object) -> None:
-    """`raftq certs` with these arguments."""
+    """Runs `raftq certs`."""
     subprocess.run([str(binary()), "certs", *map(str, arguments)], check=True, capture_output=True)
 
 
 class Cluster:
-    """Three nodes, each a process. With `secure` they speak only TLS, and `ca` is what clients need.
+    """A cluster with one process per node. With `secure`, the nodes require TLS and clients must trust `ca`.
 
-    Without `formed` the nodes wait for somebody who forms the cluster.
+    With `formed=False`, the nodes wait for the test to initialize the cluster.
     """
 
     def __init__(self, directory: pathlib.Path, size: int = 3, *, secure: bool = False, formed: bool = True) -> None:
@@ -85,7 +85,7 @@ class Cluster:
             self.leader()
 
     def add(self, node: int) -> str:
-        """Starts a node that belongs to no cluster yet. Returns its address for other nodes."""
+        """Starts a node that is not a member yet, and returns its peer address."""
         api, peer = (f"{HOST}:{port}" for port in free_ports(2))
         config = f'id = {node}\ndata_dir = "{self.directory}/node{node}"\napi = "{api}"\npeer = "{peer}"\n{RAFT}'
         (self.directory / f"node{node}.toml").write_text(config)
@@ -100,7 +100,7 @@ class Cluster:
             self._processes[node] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def until_up(self, node: int) -> None:
-        """Waits until the node answers, whether it belongs to a cluster or not."""
+        """Waits until the node responds, whether or not it is a member."""
         end = time.monotonic() + 30
         while not self._status(self.nodes[node]):
             if time.monotonic() > end:
@@ -108,12 +108,12 @@ class Cluster:
             time.sleep(0.05)
 
     def kill(self, node: int) -> None:
-        """As `kill -9` does it."""
+        """Kills a node with SIGKILL."""
         self._processes[node].kill()
         self._processes[node].wait()
 
     def leader(self) -> int:
-        """The node that leads, as soon as one does and serves."""
+        """Waits for a leader and returns its ID."""
         end = time.monotonic() + 30
         while time.monotonic() < end:
             for node, api in self.nodes.items():
@@ -136,7 +136,7 @@ class Cluster:
             return {}
 
     def stop(self) -> None:
-        """Nobody needs their data again."""
+        """Kills all nodes. A graceful shutdown is unnecessary, because the data is discarded."""
         for process in self._processes.values():
             process.kill()
         for process in self._processes.values():

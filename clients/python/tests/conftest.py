@@ -1,4 +1,4 @@
-"""What several tests share."""
+"""Shared fixtures and helpers."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ import raftq
 
 PACKAGE = pathlib.Path(__file__).parents[1]
 
-# For tests in which a lease has to hold. A busy machine may stand still for two thirds of it.
+# The lease for tests in which a lease must not expire. A busy machine can stall for two thirds of this time.
 LEASE_S = 5
-# One renewal is not enough for this time.
+# A duration that needs more than one renewal.
 OUTLIVED_S = 1.5 * LEASE_S
 
-# A script that starts the tests with `&` lets them ignore Ctrl-C, and the workers that they start would inherit that.
+# A shell ignores SIGINT in background commands, and the workers that the tests start would inherit that setting.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One cluster for all tests. Each takes queues of its own."""
+    """One cluster for all tests. Each test uses separate queues."""
     started = Cluster(tmp_path_factory.mktemp("cluster"))
     yield started
     started.stop()
@@ -43,7 +43,7 @@ def client(cluster: Cluster) -> Iterator[raftq.Client]:
 
 @pytest.fixture
 def queue(request: pytest.FixtureRequest) -> str:
-    """A queue with the name of the test."""
+    """A queue named after the test."""
     name: str = request.node.name
     return name.replace("[", ".").replace("]", "")
 
@@ -59,11 +59,11 @@ Run = Callable[..., "subprocess.Popen[str]"]
 
 @pytest.fixture
 def run(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[Run]:
-    """Starts Python with this package and this cluster, in a directory of the test."""
+    """Returns a function that starts Python with this package and the cluster, in the test's directory."""
     started: list[subprocess.Popen[str]] = []
 
     def start(*arguments: str, path: str = "") -> subprocess.Popen[str]:
-        """With `path` modules are found there as well, and before those of this package."""
+        """`path` is searched for modules before this package."""
         paths = os.pathsep.join(filter(None, [path, str(PACKAGE / "src")]))
         environment = {**os.environ, "RAFTQ_SERVER": cluster.servers, "PYTHONPATH": paths}
         command = [sys.executable, *arguments]
@@ -79,7 +79,7 @@ def run(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[Run]:
 
 
 def until(job: raftq.Job, seconds: float = 60, **expected: object) -> None:
-    """Waits until the job has these fields."""
+    """Waits until the job's fields have the expected values."""
     end = time.monotonic() + seconds
     while any(job.refresh().fields[name] != value for name, value in expected.items()):
         assert time.monotonic() < end, {name: job.fields[name] for name in expected}
@@ -87,7 +87,7 @@ def until(job: raftq.Job, seconds: float = 60, **expected: object) -> None:
 
 
 def eventually(holds: Callable[[], object], seconds: float = 30) -> None:
-    """Waits until it holds, but not for so long that the default lease would end."""
+    """Waits for a condition. The default timeout is shorter than the default lease, so an expiry can't satisfy the condition."""
     end = time.monotonic() + seconds
     while not holds():
         assert time.monotonic() < end

@@ -1,4 +1,4 @@
-"""The contract that a node serves, held against what is sent to a node and what it answers."""
+"""Validates requests and responses against the OpenAPI specification that a node serves."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Operation(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What a node has answered, with the body as JSON where it is."""
+    """A node's response. A JSON body is decoded."""
 
     status: int
     headers: dict[str, str]
@@ -29,11 +29,11 @@ class Answer(NamedTuple):
 
 
 class Contract:
-    """Asks a node by the ids of operations, and notes each fault of the document."""
+    """Calls operations by ID, and records each mismatch with the specification."""
 
     def __init__(self, node: str) -> None:
         self.node = node
-        # Shown with each request, if there is one.
+        # An optional token for all requests.
         self.token: str | None = None
         self.document: dict[str, Any] = exchange(node, "GET", "/v1/openapi.json").body
         self.operations = {
@@ -56,7 +56,7 @@ class Contract:
         node: str | None = None,
         **query: Any,
     ) -> Any:
-        """The answer's body. A request that is refused as invalid may break the document's rules."""
+        """Calls an operation and returns the response body. A request that expects status 400 is not validated."""
         headers = headers or {}
         if expect != 400:
             self._check_request(name, body, headers, query)
@@ -75,7 +75,7 @@ class Contract:
         query: dict[str, Any] | None = None,
         node: str | None = None,
     ) -> Answer:
-        """The answer, whatever it is."""
+        """Calls an operation without validating the response."""
         operation = self.operations[name]
         target = fill(operation.path, path) + (f"?{urlencode(query)}" if query else "")
         sent = body if isinstance(body, bytes) else None if body is None else json.dumps(body).encode()
@@ -116,7 +116,7 @@ class Contract:
             self._check(f"{name}, {answer.status}", described["content"][JSON]["schema"], answer.body, self._answers)
 
     def check(self, schema: str, value: Any) -> None:
-        """Holds a value that came in another way against a schema with a name."""
+        """Validates a value that is not a response body against a named schema."""
         self._check(schema, {"$ref": f"#/components/schemas/{schema}"}, value, self._answers)
 
     def _check(self, place: str, schema: dict[str, Any], value: Any, components: dict[str, Any]) -> None:
@@ -127,7 +127,7 @@ class Contract:
             self.faults.append(f"{place}: {where}: {inner.message[:300]}")
 
     def resolved(self, value: dict[str, Any]) -> dict[str, Any]:
-        """The value, or the part of the document that it refers to."""
+        """Resolves a `$ref`, or returns any other value unchanged."""
         if "$ref" not in value:
             return value
         found: Any = self.document
@@ -137,7 +137,7 @@ class Contract:
 
 
 def exchange(node: str, method: str, target: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> Answer:
-    """Sends a request to a node. A stream does not end by itself, so it is read up to an event that comes late."""
+    """Sends a request. An event stream never terminates, so it is read only up to a known late event."""
     connection = http.client.HTTPConnection(node, timeout=30)
     try:
         connection.request(method, target, body, headers or {})
@@ -151,7 +151,7 @@ def exchange(node: str, method: str, target: str, body: bytes | None = None, hea
 
 
 def closed(schema: Any) -> Any:
-    """The same schemas, without room for fields that they do not name. An answer may have more, for clients of old."""
+    """Returns the schemas with unknown fields prohibited. The published schemas allow them, for the sake of older clients."""
     if isinstance(schema, list):
         return [closed(part) for part in schema]
     if not isinstance(schema, dict):
@@ -163,19 +163,19 @@ def closed(schema: Any) -> Any:
 
 
 def fill(path: str, values: tuple[object, ...]) -> str:
-    """The path with these values in place of its names."""
+    """Substitutes values for the path parameters."""
     parts = path.split("{")
     assert len(parts) == len(values) + 1, path
     return parts[0] + "".join(quote(str(value), "") + part.split("}")[1] for value, part in zip(values, parts[1:]))
 
 
 def read(value: object, schema: dict[str, Any]) -> object:
-    """A parameter as its schema means it: what is sent is always a text."""
+    """Converts a parameter from its string form to the type in its schema."""
     return json.loads(str(value)) if schema.get("type") in {"integer", "boolean"} else value
 
 
 def events(answer: http.client.HTTPResponse) -> list[bytes]:
-    """The lines of a stream up to the first slot of a schedule."""
+    """Reads an event stream up to the first scheduled run."""
     lines = [answer.readline()]
     while b"schedule_slot" not in lines[-1]:
         lines.append(answer.readline())

@@ -1,4 +1,4 @@
-"""A conductor that kills itself between two tasks, and the flow that it runs."""
+"""A conductor that kills itself between two tasks, and the flow that the conductor runs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ STEPS = ["first", "second", "third", "fourth"]
 
 
 class Write(task.Task):  # type: ignore[misc]
-    """Writes down that it ran."""
+    """Appends a line to a file for each execution."""
 
     def execute(self, path: str, job: str) -> None:
         with pathlib.Path(path).open("a") as log:
@@ -31,7 +31,7 @@ def make_flow() -> Any:
 
 
 class Killer(base.Listener):  # type: ignore[misc]
-    """Ends this process, as `kill -9` does it, once so many tasks are done and written to the persistence."""
+    """Kills this process after a number of tasks have finished and been persisted."""
 
     left = 0
 
@@ -48,7 +48,7 @@ class Conductor(impl_blocking.BlockingConductor):  # type: ignore[misc]
 
 
 def main() -> None:
-    """Arguments: the board's queue, the directory of the persistence, after how many tasks it dies."""
+    """The arguments are the board's queue, the persistence directory, and the number of tasks to run before dying."""
     queue, directory, Killer.left = sys.argv[1], sys.argv[2], int(sys.argv[3])
     conf = {"board": "raftq", "queue": queue, "lease": 1}
     with persistences.backend({"connection": "dir", "path": directory}) as books:

@@ -1,4 +1,4 @@
-"""Requests at the limits that the contract tells, and just beyond them."""
+"""Tests requests at each limit in the OpenAPI specification, and just beyond that limit."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ Fields = dict[str, Any]
 
 
 class Part(NamedTuple):
-    """A schema, and how a request is made of some of its fields."""
+    """A schema, and how to build a request from a subset of its fields."""
 
     schema: str
     operation: str
     request: Callable[[Fields], Any]
     usual: Fields
-    """What stands beside a field, so that the request is complete."""
+    """The additional fields that make the request complete."""
     path: tuple[object, ...] = ()
 
 
 SHELL: Fields = {"shell": "true"}
 FAILURE = {"do": "finish", "outcome": "failure", "fail_reason": "r"}
-# What stands beside these, in place of what is usual.
+# Replaces `Part.usual` for fields that need different companions.
 BESIDE: dict[tuple[str, str], Fields] = {
     **{(schema, name): {} for schema in ("Spec", "Op") for name in ("argv", "shell", "sleep", "seconds", "kind", "ops")},
     **{
@@ -53,7 +53,7 @@ BESIDE: dict[tuple[str, str], Fields] = {
     ("LeaseItem", "priority"): {"do": "release"},
     ("SetQueue", "for_ms"): {"paused": True},
 }
-# The rules for these are no ranges, or a real job and lease are needed.
+# These fields have constraints other than ranges, or require a real job and lease.
 OTHERS = {
     ("Verb", "verb"),
     ("Bulk", "do"),
@@ -67,7 +67,7 @@ OTHERS = {
 
 
 def faults(contract: Contract) -> Iterator[str]:
-    """Where the node does not do what the contract says."""
+    """Yields the mismatches between the node's behavior and the specification."""
     for part in parts(contract):
         fields = contract.document["components"]["schemas"][part.schema]["properties"]
         for name, schema in fields.items():
@@ -77,14 +77,14 @@ def faults(contract: Contract) -> Iterator[str]:
                     yield from fault(contract, part, {**beside, name: value}, fits=fits)
         yield from fault(contract, part, {**part.usual, "colour": 1}, fits=False)
     for name, operation in contract.operations.items():
-        # The answer to `followEvents` has no end.
+        # The response to `followEvents` never terminates.
         if operation.method == "GET" and name != "followEvents":
             yield from faults_of_parameters(contract, name)
 
 
 def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
     parameters = [contract.resolved(parameter) for parameter in contract.operations[name].described.get("parameters", [])]
-    # The first job, and a schedule that was made for another part.
+    # Use the first job, and the schedule that another part created.
     path = tuple(1 if parameter["name"] == "id" else "s" for parameter in parameters if parameter["in"] == "path")
     for parameter in parameters:
         is_range = parameter["in"] != "path" and (name, parameter["name"]) not in OTHERS
@@ -139,7 +139,7 @@ def submitted(contract: Contract, job: Fields) -> int:
 
 
 def verb_with(fields: Fields) -> str:
-    """A verb that takes these fields."""
+    """Returns an action that accepts these fields."""
     return "priority" if "priority" in fields else "cancel" if fields.keys() & {"kill", "after_op"} else "bury"
 
 
@@ -153,7 +153,7 @@ def fault(contract: Contract, part: Part, fields: Fields, *, fits: bool) -> Iter
 
 
 def edges(contract: Contract, schema: Fields) -> Iterator[tuple[Any, bool]]:
-    """Values at each limit of a schema and just beyond it, and whether they fit."""
+    """Yields values at and just beyond each limit of a schema, and whether each value is valid."""
     schema = contract.resolved(schema)
     for choice in schema.get("oneOf", []) + schema.get("anyOf", []):
         yield from edges(contract, choice)
@@ -173,7 +173,7 @@ def edges(contract: Contract, schema: Fields) -> Iterator[tuple[Any, bool]]:
 
 
 def different(item: Fields, count: int) -> list[Any]:
-    """So many values that fit, all different where that matters."""
+    """Returns `count` valid values, which are distinct where the schema requires that."""
     examples: dict[str, Callable[[int], Any]] = {
         "integer": lambda number: number + 1,
         "array": lambda _: [1, []],

@@ -1,4 +1,4 @@
-"""A node that answers what a test says."""
+"""A mock node with scripted responses."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Request(NamedTuple):
-    """What a client has sent."""
+    """A request that the mock received."""
 
     method: str
     path: str
@@ -23,9 +23,9 @@ class Request(NamedTuple):
 
 
 class Mock:
-    """Gives `answers` one after the other, then what `otherwise` makes of a request.
+    """Returns the responses in `answers` in order, and then calls `otherwise` for each request.
 
-    An answer is `(status, JSON)`. With `None` the node closes the connection without a word.
+    A response is `(status, JSON)`. `None` closes the connection without responding.
     """
 
     def __init__(self) -> None:

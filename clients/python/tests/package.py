@@ -1,4 +1,4 @@
-"""Builds the package and installs it into a directory, with nothing from a registry."""
+"""Builds the package and installs it into a directory, without using a registry."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ BUILD = "import sys; from flit_core import buildapi; print(getattr(buildapi, 'bu
 
 
 def run(*command: str, **options: Any) -> str:
-    """What the command prints. It has to succeed."""
+    """Runs a command that must succeed, and returns its output."""
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120, **options)
     assert done.returncode == 0, f"{command}:\n{done.stdout}\n{done.stderr}"
     return str(done.stdout)
 
 
 def install(kind: str, directory: pathlib.Path) -> pathlib.Path:
-    """Installs the `wheel` or the `sdist`, and says where."""
+    """Installs the `wheel` or `sdist`, and returns the installation directory."""
     pytest.importorskip("flit_core")
     built = directory / run(sys.executable, "-c", BUILD, kind, str(directory), cwd=PACKAGE).split()[-1]
     site = directory / "site"

@@ -1,4 +1,4 @@
-"""A program as it was written against version 0.5 of this package. It is not changed: it has to go on working."""
+"""A program written for version 0.5 of this package, which must keep working without changes."""
 
 from __future__ import annotations
 

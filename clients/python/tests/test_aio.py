@@ -1,4 +1,4 @@
-"""The same calls in an event loop."""
+"""The asyncio client."""
 
 from __future__ import annotations
 

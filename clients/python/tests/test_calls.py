@@ -1,4 +1,4 @@
-"""How calls are repeated and redirected, and what their callers hear at the end."""
+"""Retries, redirects, and the errors that callers receive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every route of a real cluster answers as the contract says that the node serves."""
+"""Every route of a real cluster matches the OpenAPI specification that the node serves."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ import pytest
 from cluster import Cluster, binary
 from contract import Contract
 
-# Operations that refuse nothing.
+# Operations that never return an error.
 ALWAYS_RIGHT = {"isAlive", "showMetrics", "showContract", "showPage"}
 QUEUE = "contract"
 
 
 @pytest.fixture(scope="module")
 def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
-    """The contract, after every operation has been asked for."""
+    """Calls every operation, and yields the recorded results."""
     cluster = Cluster(tmp_path_factory.mktemp("contract"), 1, formed=False)
     try:
         cluster.until_up(1)
@@ -130,7 +130,7 @@ def submit(contract: Contract) -> None:
 
 
 def claim(contract: Contract, queue: str, **more: Any) -> tuple[int, int]:
-    """The next job of a queue, and its lease."""
+    """Claims the next job from a queue, and returns its ID and lease."""
     claimed = contract.ask("claim", body={"worker": {"id": "w", "host": "h", "pid": 7}, "queues": [queue], **more})["jobs"][0]
     return claimed["job"]["id"], claimed["lease"]
 
@@ -309,7 +309,7 @@ def authenticate(contract: Contract, cluster: Cluster) -> None:
 
 
 def run(contract: Contract) -> None:
-    """Lets the pool run commands, until they have ended."""
+    """Runs commands to completion in the built-in pool."""
     ask = contract.ask
     specs = [
         {"shell": "echo out; echo error >&2"},

@@ -1,4 +1,4 @@
-"""Event streams that a node ends."""
+"""Event streams that the node terminates."""
 
 from __future__ import annotations
 

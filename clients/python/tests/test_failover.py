@@ -1,4 +1,4 @@
-"""Work goes on while leaders are killed, and everything acknowledged is accounted for."""
+"""Work continues while leaders are killed, and every acknowledged job runs."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_leader_killed_under_work_loses_and_repeats_nothing(cluster: Cluster, cl
         thread.join(60)
         assert not thread.is_alive()
     total = len(submitted) + 1
-    last = client.submit(queue=queue, body="the last one").id  # So that the worker looks once more whether all is done.
+    last = client.submit(queue=queue, body="the last one").id  # Makes the worker check the total again.
     submitted.append(last)
     worker.join(60)
     assert not worker.is_alive()

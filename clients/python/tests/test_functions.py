@@ -1,4 +1,4 @@
-"""What functions may do to the process that runs them."""
+"""How a worker handles functions that crash, hang, fork or wait."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from typing import Any
 import pytest
 from cluster import Cluster
 from conftest import LEASE_S, OUTLIVED_S, Run, eventually, until
-from raftq.slots import Loan
 
 import raftq
+from raftq.worker.slots import SlotLoan
 
 TASKS = """
 import asyncio, concurrent.futures, ctypes, datetime, multiprocessing, os, pathlib, signal, subprocess, sys, threading, time
@@ -148,7 +148,7 @@ def fork():
 
 
 class Module:
-    """A module with these functions, and how to start workers for it."""
+    """An imported module of functions, which can start workers for itself."""
 
     def __init__(self, name: str, run: Run) -> None:
         self.functions: Any = __import__(name)
@@ -172,7 +172,7 @@ def module(run: Run, tmp_path: pathlib.Path, queue: str, cluster: Cluster, monke
 
 
 def running(name: str) -> bool:
-    """Whether a process of this name is there."""
+    """Returns whether a process with this name is running."""
     listed = subprocess.run(["ps", "-eo", "args"], capture_output=True, text=True, check=True).stdout
     return any(line.startswith(name) for line in listed.splitlines())
 
@@ -281,13 +281,13 @@ def test_task_lends_its_slot_once_at_a_time() -> None:
         yield
         seen.append("back")
 
-    loan = Loan(lend)
+    loan = SlotLoan(lend)
     with ExitStack() as thread:
         thread.enter_context(loan())
         with loan():
             pass
         assert seen == ["lent"]
-        loan.close()  # The task ends, and its thread waits on.
+        loan.close()  # The task finishes while its thread is still waiting.
         with loan():
             thread.close()
             assert seen == ["lent", "back", "lent"]
@@ -362,7 +362,7 @@ def test_stop_ends_what_functions_have_started(module: Module, queue: str, numbe
     worker.send_signal(number)
     assert worker.wait(10) == (0 if number == signal.SIGTERM else 130)
     assert threads or not running(queue)
-    until(job, status="queued")  # A worker that is in a hurry leaves the last word to a process that outlives it.
+    until(job, status="queued")  # With threads, a helper process releases the job after the worker exits.
     assert not running(queue)
     assert job.refresh().fields["lost"] == 0
 
@@ -497,7 +497,7 @@ def test_applications_share_a_queue(run: Run, tmp_path: pathlib.Path, queue: str
         return [client.job(int(number)) for number in output.strip("[]\n").split(",")]
 
     run("-m", "raftq", "worker", "shop")
-    # No worker knows these yet.
+    # No worker has registered these functions yet.
     early = submitted("blog")
     run("-m", "raftq", "worker", "blog")
     jobs = [*submitted("shop"), *submitted("blog"), *early]

@@ -1,4 +1,4 @@
-"""A common generator makes a client of the contract that a node serves, and that client works."""
+"""A standard generator produces a working client from the OpenAPI specification."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from cluster import ROOT, Cluster
 from contract import exchange
 from package import run
 
-# As in the manual.
+# The name that the manual uses.
 PACKAGE = "raftq_api"
 
 
 @pytest.fixture(scope="module")
 def generated(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
-    """The directory with the package."""
+    """Generates the client, and returns the directory that contains the package."""
     tmp_path = tmp_path_factory.mktemp("generated")
     (tmp_path / "openapi.json").write_text(json.dumps(exchange(cluster.nodes[1], "GET", "/v1/openapi.json").body))
-    # The generator would clean up behind itself with another program.
+    # By default, the generator runs an external formatter.
     (tmp_path / "config.yml").write_text("post_hooks: []\n")
     command = [sys.executable, "-m", "openapi_python_client", "generate", "--meta", "none", "--fail-on-warning"]
     arguments = ["--path", "openapi.json", "--config", "config.yml", "--output-path", PACKAGE]

@@ -1,4 +1,4 @@
-"""Jobs of a real cluster."""
+"""Job operations on a real cluster."""
 
 from __future__ import annotations
 
@@ -177,7 +177,7 @@ def test_every_byte_of_output_is_there(client: raftq.Client) -> None:
 def test_output_is_followed_over_attempts_as_it_comes(client: raftq.Client, tmp_path: pathlib.Path) -> None:
     line = 'echo "attempt $RAFTQ_ATTEMPT"; until [ -e gate ]; do sleep 0.02; done; echo more; [ $RAFTQ_ATTEMPT = 2 ]'
     job = client.submit(shell=line, cwd=str(tmp_path), retries=1, backoff={"base_ms": 1, "cap_ms": 1})
-    lines = job.follow()  # It begins with the newest attempt.
+    lines = job.follow()  # Following starts at the latest attempt.
     assert next(lines) == "attempt 1\n"
     (tmp_path / "gate").touch()
     assert list(lines) == ["more\n", "attempt 2\n", "more\n"]
@@ -188,7 +188,7 @@ def test_follower_does_not_mix_attempts_of_the_same_number(client: raftq.Client,
     job = client.submit(queue=queue, kind="x")
 
     def write(text: str) -> dict[str, int]:
-        """A worker runs the job, and its command writes this."""
+        """Claims the job and uploads `text` as its output."""
         claim = {"worker": {"id": "w"}, "queues": [queue], "start": True}
         lease = client.request("POST", "/v1/claim", claim)["jobs"][0]["lease"]
         url = f"http://{client.servers.split(',')[0]}/v1/jobs/{job.id}/output/stdout?lease={lease}"

@@ -1,4 +1,4 @@
-"""Which kind of job a call becomes, and what is refused before it becomes one. No cluster is needed for that."""
+"""The job kind of a function call, and validation before submission. These tests don't need a cluster."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from cluster import ROOT
 from fake_node import Mock, Request, refusal
-from raftq.kinds import Workers, kind_of
 
 import raftq
 import raftq.aio
+from raftq.functions.routing import WorkerDirectory, kind_of
 from raftq.spec import Backoff, Needs, Op, Spec
 
 NEW = {"kind": "python", "metadata": {"queues": ["mail"], "kinds": ["python", "python:tasks:send"]}}
@@ -35,11 +35,11 @@ POOL = {"kind": "pool"}
 def test_function_is_a_kind_of_its_own_once_all_workers_say_theirs(
     workers: list[dict[str, Any]], kind: str, others_may_know: bool
 ) -> None:
-    known = Workers(lambda: workers)
+    known = WorkerDirectory(lambda: workers)
     assert known.kind_for("tasks:other", "mail") == kind
     assert known.kind_for("tasks:other", "another queue") == "python"
-    assert known.may_know("tasks:other") == others_may_know
-    assert known.may_know("tasks:send") == (NEW in workers)
+    assert known.may_serve("tasks:other") == others_may_know
+    assert known.may_serve("tasks:send") == (NEW in workers)
 
 
 def test_long_names_are_kinds_too() -> None:
@@ -84,7 +84,7 @@ def test_function_is_decorated_in_any_usual_way(mock: Mock) -> None:
 
 
 class Told:
-    """Holds a task, and keeps what it tells."""
+    """A lease holder that records the task's outcome."""
 
     item = b""
 
@@ -179,5 +179,5 @@ def test_specs_are_typed_as_the_manual_writes_them(mock: Mock) -> None:
 @pytest.mark.parametrize(("type_", "name"), [(Spec, "Spec"), (Op, "Op"), (Needs, "Needs"), (Backoff, "Backoff")])
 def test_types_have_the_fields_of_the_contract(type_: Any, name: str) -> None:
     schemas = json.loads((ROOT / "src/http/openapi.json").read_text())["components"]["schemas"]
-    # Another name for `sleep`.
+    # `seconds` is an alias of `sleep`.
     assert set(type_.__annotations__) == set(schemas[name]["properties"]) - {"seconds"}

@@ -1,4 +1,4 @@
-"""Runs the programs of docs/python.md as they stand."""
+"""Runs the examples in docs/python.md."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import raftq
 
 SERVERS = re.compile(r"127\.0\.0\.1:7401[0-9.,:]*")
 
-# In the order of the page. The last one is for TaskFlow, which has tests and no types of its own.
+# The examples in page order. The last example is not run or type-checked, because TaskFlow has separate tests and no types.
 FILES = [
     "submit.py",
     "aio.py",
@@ -61,7 +61,7 @@ Start = Callable[..., "subprocess.Popen[str]"]
 
 @pytest.fixture
 def manual(tmp_path: pathlib.Path) -> pathlib.Path:
-    """A directory with the programs."""
+    """A directory that contains the examples."""
     page = (ROOT / "docs/python.md").read_text()
     programs = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     assert len(programs) == len(FILES)
@@ -75,7 +75,7 @@ def manual(tmp_path: pathlib.Path) -> pathlib.Path:
 
 @pytest.fixture
 def environment(cluster: Cluster, manual: pathlib.Path) -> dict[str, str]:
-    """For programs that use this cluster."""
+    """The environment for programs that use the test cluster."""
     submit = manual / "submit.py"
     submit.write_text(SERVERS.sub(cluster.servers, submit.read_text()))
     paths = os.pathsep.join([str(manual), str(PACKAGE / "src"), os.environ.get("PYTHONPATH", "")])
@@ -141,13 +141,13 @@ def test_programs_of_the_manual_are_typed(manual: pathlib.Path) -> None:
     for package in ("mypy", "django", "fastapi"):
         pytest.importorskip(package)
     environment = {**os.environ, "MYPYPATH": str(PACKAGE / "src")}
-    # Django has no types.
+    # Django has no type annotations.
     options = ["--config-file", "", "--cache-dir", str(manual / "cache"), "--disable-error-code", "import-untyped"]
     run(sys.executable, "-m", "mypy", "--strict", *options, *FILES[:-1], cwd=manual, env=environment)
 
 
 def test_programs_of_the_manual_are_tidy(manual: pathlib.Path) -> None:
     pytest.importorskip("ruff")
-    # Imports stand where the page speaks of them.
+    # The page may place imports next to the code that needs them.
     rules = ["--isolated", "--line-length", "130", "--target-version", "py39", "--ignore", "E402", "--select", "E,F,W,B,UP,ANN"]
     run(sys.executable, "-m", "ruff", "check", "--no-cache", *rules, str(manual))

@@ -1,4 +1,4 @@
-"""What a function is called that stands in a program, a notebook or a shell, and when no worker could run it."""
+"""The names of functions in scripts, notebooks and shells, and the error when no worker can import a function."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ MODULES = {
 }
 MADE = PROGRAM.replace("@client.task\ndef send(): ...", 'exec("@client.task\\ndef send(): ...")')
 NOTEBOOK = f"import sys; exec(compile({PROGRAM!r}, '/tmp/ipykernel_1/2.py', 'exec'))"
-# As `manage.py shell` does it.
+# Mimics `manage.py shell`.
 SHELL = f"import code; exec({PROGRAM!r}, {{}})"
 SHELL_COMMAND = f"import code; exec({PROGRAM!r}, vars(code))"
 
@@ -72,7 +72,7 @@ def test_worker_finds_functions_wherever_they_are(tmp_path: pathlib.Path, given:
     (tmp_path / "shop").mkdir()
     for file, text in MODULES.items():
         (tmp_path / file).write_text(text)
-    program = f"from raftq.modules import load; print(*load([{given!r}]).functions.kinds)"
+    program = f"from raftq.functions.loader import load; print(*load([{given!r}]).functions.kinds)"
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
     output = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
@@ -99,7 +99,7 @@ def test_worker_finds_functions_at_any_depth_of_a_package(tmp_path: pathlib.Path
         file = tmp_path / "app" / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
-    program = f"from raftq.modules import load; print(*load({given!r}).functions.kinds)"
+    program = f"from raftq.functions.loader import load; print(*load({given!r}).functions.kinds)"
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
     done = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True

@@ -1,4 +1,4 @@
-"""The package as people install it, with the example of its README."""
+"""Installs the built package and runs the example in its README."""
 
 from __future__ import annotations
 

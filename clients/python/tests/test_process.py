@@ -1,4 +1,4 @@
-"""Workers as processes: functions by name, SIGTERM, and the README."""
+"""Worker processes: running functions, SIGTERM and reloading."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from unittest.mock import Mock
 import pytest
 from cluster import Cluster
 from conftest import Run, until
-from raftq.run import Run as Function
 
 import raftq
+from raftq.worker.prefork.execution import Execution
 
 TASKS = """
 import os, time
@@ -34,7 +34,7 @@ def divide(a, b):
 def slow():
     raftq.current_task().progress("began")
     while not os.path.exists("gate"): time.sleep(0.01)
-    time.sleep(0.5)  # A worker that gave it no time would have ended it by then.
+    time.sleep(0.5)  # Without a grace period, the worker would kill the function during this sleep.
     return "slept"
 
 def undecorated():
@@ -74,7 +74,7 @@ def tasks(
     monkeypatch: pytest.MonkeyPatch,
     request: pytest.FixtureRequest,
 ) -> Any:
-    """A module of functions, with a worker for it."""
+    """A module of functions, with a running worker."""
     (tmp_path / "tasks.py").write_text(TASKS.format(queue=queue))
     monkeypatch.setenv("RAFTQ_SERVER", cluster.servers)
     monkeypatch.syspath_prepend(tmp_path)
@@ -129,7 +129,7 @@ def test_sigterm_ends_a_loop(
     assert process.stdout is not None
     assert process.stdout.readline() == "began\n"
     process.send_signal(signal.SIGTERM)
-    until(waiting, seconds=30, status="queued")  # So the worker has heard the signal.
+    until(waiting, seconds=30, status="queued")  # This proves that the worker received the signal.
     if status == "success":
         (tmp_path / "gate").touch()
     output, errors = process.communicate(timeout=10)
@@ -179,7 +179,9 @@ time.sleep(60)
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 0), (signal.SIGINT, 130)])
 def test_reloader_ends_after_its_worker(run: Run, tmp_path: pathlib.Path, number: int, code: int) -> None:
     (tmp_path / "slow.py").write_text(SLOW)
-    process = run("-c", "import sys; from raftq import reload; sys.exit(reload.run([sys.executable, 'slow.py']))")
+    process = run(
+        "-c", "import sys; from raftq.worker.prefork import autoreload as r; sys.exit(r.run([sys.executable, 'slow.py']))"
+    )
     assert process.stdout is not None
     assert process.stdout.readline() == "began\n"
     process.send_signal(number)
@@ -197,6 +199,6 @@ def test_module_that_is_not_there_is_named(run: Run, options: tuple[str, ...]) -
 @pytest.mark.parametrize("words", [[7], [[]], [["done"]], [["news"]], [["news", 1, {}, {}, {}]]])
 def test_process_that_writes_nonsense_ends_only_its_function(words: list[Any]) -> None:
     task = Mock(lease=1, ends=100.0, touch_at=0.0, tell=lambda _: None)
-    run = Function(task, 1.0, Mock(arrived=lambda: words), Mock(), Mock(), Mock())
-    run.hear()
-    assert (run.is_over, run.has_left, run.is_fit) == (True, True, False)
+    run = Execution(task, 1.0, Mock(arrived=lambda: words), Mock(), Mock(), Mock())
+    run.read_messages()
+    assert (run.is_over, run.has_exited, run.is_reusable) == (True, True, False)

@@ -1,4 +1,4 @@
-"""Version 0.5 of this package beside this one: programs, workers and jobs."""
+"""Interoperability of programs, workers and jobs between version 0.5 and this version."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CALL = "import released_program as program; program.call_functions(); print('don
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The directory with the released package."""
+    """The directory that contains the released package."""
     directory = tmp_path_factory.mktemp("released")
     packed = subprocess.run(["git", "archive", COMMIT, "clients/python/src"], cwd=ROOT, capture_output=True, check=False)
     if packed.returncode:
@@ -28,7 +28,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 def stopped(process: subprocess.Popen[str]) -> None:
-    """Ends a worker in order, so that the cluster no longer knows it."""
+    """Stops a worker gracefully, so that its registration is removed."""
     process.terminate()
     assert process.wait(30) == 0
 
@@ -55,6 +55,6 @@ def test_released_program_submits_to_a_new_worker(run: Run, released: str, optio
 def test_new_program_submits_to_a_released_worker(run: Run, released: str) -> None:
     run("-m", "raftq", "worker", "released_program", path=os.pathsep.join([released, str(HERE)]))
     assert finished(run("-c", CALL, path=str(HERE))) == "done\n"
-    # Also beside a new one.
+    # The old worker must also cooperate with a new worker.
     run("-m", "raftq", "worker", "released_program", path=str(HERE))
     assert finished(run("-c", CALL, path=str(HERE))) == "done\n"

@@ -1,4 +1,4 @@
-"""What a worker does about answers that a healthy cluster seldom gives."""
+"""How a worker handles responses that a healthy cluster rarely returns."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import raftq
 
 
 class Queue:
-    """Gives out so many jobs, and refuses lease calls as a test says."""
+    """A mock queue that grants a fixed number of jobs, and rejects lease calls as scripted."""
 
     def __init__(self, mock: Mock, jobs: int, lease_ms: int = 60_000) -> None:
         self.left = list(range(1, jobs + 1))
@@ -89,8 +89,8 @@ def test_refused_request_is_sent_again_in_parts(mock: Mock) -> None:
 
 
 def test_tasks_that_came_together_are_reported_together(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftq.reports.NEXT_END_S", 60)
-    monkeypatch.setattr("raftq.reports.TOGETHER_S", 60)
+    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_GAP_S", 60)
+    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 60)
     queue = Queue(mock, jobs=3)
     began = time.monotonic()
     with raftq.Client(mock.address, timeout=5).worker("q", slots=3) as worker:
@@ -180,7 +180,7 @@ def test_error_after_the_end_of_a_task_is_logged(mock: Mock, caplog: pytest.LogC
 
 
 def test_loop_that_ends_no_task_is_told_so(mock: Mock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftq.worker.PATIENCE_S", 0.05)
+    monkeypatch.setattr("raftq.worker.STALL_WARNING_S", 0.05)
     Queue(mock, jobs=2)
     with raftq.Client(mock.address, timeout=5).worker("q", grace=0) as worker:
         task = next(worker)

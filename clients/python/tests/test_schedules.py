@@ -1,4 +1,4 @@
-"""Functions that run by themselves."""
+"""Periodic functions."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from conftest import Run
 from fake_node import Mock, Request, refusal
-from raftq.schedules import define_all
 
 import raftq
+from raftq.functions.schedules import sync_schedules
 
 MODULE = """
 import pathlib, raftq
@@ -25,7 +25,7 @@ def tick():
 
 
 class Schedules:
-    """Keeps a schedule as a node does."""
+    """A mock node that stores a schedule."""
 
     def __init__(self, mock: Mock) -> None:
         self.defined: list[Any] = []
@@ -42,10 +42,10 @@ class Schedules:
         return 200, {"spec": {"ops": [{"kind": spec["kind"], "args": spec["args"]}]}}
 
     def start_worker(self, **options: Any) -> None:
-        """A worker with one such function, as far as its schedule goes."""
+        """Synchronizes the schedule of one function, as a starting worker does."""
         client = raftq.Client(self._mock.address)
         client.task("report", **options)(lambda: None)
-        define_all(client, client.functions.schedules)
+        sync_schedules(client, client.functions.schedules)
 
 
 def test_schedule_is_defined_once_and_again_if_it_has_changed(mock: Mock) -> None:

@@ -1,4 +1,4 @@
-"""Functions without a cluster: run in place, collected, and with something around them."""
+"""Functions without a cluster: immediate execution, recording and middleware."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DAY = datetime.date(2026, 1, 2)
 
 @pytest.fixture
 def client() -> raftq.Client:
-    """Nobody listens there."""
+    """A client whose address has no server."""
     return raftq.Client("127.0.0.1:1", encode=str, timeout=0.1)
 
 
@@ -78,7 +78,7 @@ def test_hook_is_around_each_function(client: raftq.Client) -> None:
             yield
             seen.append(task.result)
         except ConnectionError as error:
-            seen.append(error.args)  # And it is not raised again.
+            seen.append(error.args)  # The exception is deliberately not re-raised.
         except KeyError as error:
             raise raftq.Fail("key", error, retryable=False) from error
 

@@ -1,4 +1,4 @@
-"""TaskFlow's own tests of job boards and conductors, on this board. They come with its wheel, for Python 3.11 and newer."""
+"""Runs TaskFlow's board and conductor tests against this board. TaskFlow's wheel includes them for Python 3.11 and newer."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from taskflow.tests import utils
 from taskflow.tests.unit.jobs import base
 from taskflow.utils import persistence_utils
 
-# That module looks for a ZooKeeper when it is imported, and its tests are made for one.
+# The module probes for ZooKeeper on import, and skips its tests without it.
 with mock.patch.object(utils, "zookeeper_available", return_value=True):
     from taskflow.tests.unit import test_conductors
 
@@ -40,7 +40,7 @@ from raftq.taskflow import RaftqJobBoard
 
 @pytest.fixture(autouse=True)
 def servers(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Boards without a `host` find the cluster."""
+    """Points boards without a `host` at the test cluster."""
     monkeypatch.setenv("RAFTQ_SERVER", cluster.servers)
 
 
@@ -59,7 +59,7 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
         self.addCleanup(board.close)
         return None, board
 
-    # What only the boards on Redis and etcd are tested for.
+    # TaskFlow tests these behaviors only for its Redis and etcd boards.
 
     def test_claim_with_an_expiry_ends(self) -> None:
         with base.connect_close(self.board):
@@ -81,7 +81,7 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
             with pytest.raises(exceptions.UnclaimableJob):
                 board.claim(job, "me")
             with pytest.raises(exceptions.JobFailure):
-                self.board.consume(job, "me")  # A twin of that name.
+                self.board.consume(job, "me")  # A different board uses the same owner name.
             board.consume(job, "me")
 
     def test_jobs_come_by_priority_and_age(self) -> None:
@@ -113,7 +113,7 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
 
 def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pathlib.Path, queue: str) -> None:
     log, directory = tmp_path / "log", tmp_path / "books"
-    # TaskFlow finds the board by the entry point of the installed package.
+    # TaskFlow finds the board through the installed package's entry point.
     environment = {**os.environ, "PYTHONPATH": str(install("wheel", tmp_path))}
     expected = [f"{name} {step}" for name in ("a", "b", "c") for step in dying_conductor.STEPS]
     with persistences.backend({"connection": "dir", "path": str(directory)}) as persistence:
@@ -124,7 +124,7 @@ def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pat
                 book, flow = persistence_utils.temporary_flow_detail(persistence)
                 engines.save_factory_details(flow, dying_conductor.make_flow, [], {}, backend=persistence)
                 board.post(name, book, details={"store": {"path": str(log), "job": name}})
-            # The third death comes after the last step of a flow, before its job is consumed.
+            # The third crash comes after a flow's last step, but before its job is consumed.
             for steps in (1, 5, 2, 100):
                 command = [sys.executable, dying_conductor.__file__, queue, str(directory), str(steps)]
                 with subprocess.Popen(command, env=environment) as conductor:
@@ -138,7 +138,7 @@ def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pat
 
 
 class Components:
-    """In place of those of the conductors' tests, which need a ZooKeeper."""
+    """Replaces the ZooKeeper components of the conductor tests."""
 
     kind: str
     conductor_kwargs: dict[str, Any]
@@ -150,7 +150,7 @@ class Components:
         return test_conductors.ComponentBundle(board, persistence, conductor)
 
 
-# One class for each of their scenarios, as pytest knows none.
+# Create a class for each scenario, because pytest doesn't support testscenarios.
 for name, attributes in test_conductors.ManyConductorTest.scenarios:
     bases = (Components, test_conductors.ManyConductorTest)
     globals()[f"Test_{name}"] = type(f"Test_{name}", bases, {**attributes, "scenarios": []})

@@ -1,4 +1,4 @@
-"""Every kind of connection to nodes that speak only TLS, and what users read when that fails."""
+"""Every type of connection to nodes that require TLS, and the error messages when TLS fails."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from queue import SimpleQueue
 import pytest
 from cluster import Cluster, certs
 from package import PACKAGE
-from raftq.nodes import Nodes
 
 import raftq
 import raftq.aio
+from raftq._transport.nodes import NodeSelector
 
 UNTRUSTED = "not signed by any CA that is trusted here; give the cluster's api-ca.pem as `ca`, or name it in RAFTQ_CA"
 
@@ -35,7 +35,7 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def other_ca(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
-    """A CA of the same name that has signed none of the cluster's certificates."""
+    """A CA that has the same name as the cluster's CA, but a different key."""
     directory = tmp_path_factory.mktemp("other") / "ca"
     certs("init", directory)
     return directory / "api-ca.pem"
@@ -53,7 +53,7 @@ def https(cluster: Cluster) -> str:
 def test_calls_worker_and_events(secure: Cluster, queue: str) -> None:
     with raftq.Client(secure.servers, ca=secure.ca) as client:
         events = client.events()
-        text = "x" * 50_000  # More than a record of TLS holds.
+        text = "x" * 50_000  # Larger than one TLS record.
         job = client.submit(queue=queue, body=text)
         with client.worker(queue, slots=4) as worker:
             for task in worker:
@@ -167,7 +167,7 @@ def test_certificate_for_another_host(secure: Cluster, tmp_path: pathlib.Path) -
     context.load_cert_chain(tmp_path / "node9/api.pem", tmp_path / "node9/api.key")
 
     def greet() -> None:
-        with contextlib.suppress(OSError):  # Which ends the thread, once the socket is closed.
+        with contextlib.suppress(OSError):  # Closing the socket stops the thread.
             while True:
                 connection, _ = listening.accept()
                 with connection, contextlib.suppress(ssl.SSLError):
@@ -202,14 +202,14 @@ def test_old_and_new_ca_in_one_file(secure: Cluster, other_ca: pathlib.Path, tmp
 
 
 def test_tls_is_spoken_with_all_servers_or_with_none(other_ca: pathlib.Path, tmp_path: pathlib.Path) -> None:
-    assert Nodes("a:1, b:2").named == "a:1,b:2"
-    assert Nodes("a:1, b:2", other_ca).named == "https://a:1,https://b:2"
-    assert Nodes(["https://a:1/", "b:2"]).named == "https://a:1,https://b:2"
-    assert Nodes("http://a:1,b:2", other_ca).named == "a:1,b:2"
+    assert NodeSelector("a:1, b:2").named == "a:1,b:2"
+    assert NodeSelector("a:1, b:2", other_ca).named == "https://a:1,https://b:2"
+    assert NodeSelector(["https://a:1/", "b:2"]).named == "https://a:1,https://b:2"
+    assert NodeSelector("http://a:1,b:2", other_ca).named == "a:1,b:2"
     with pytest.raises(ValueError, match="name all in the same way"):
-        Nodes("http://a:1,https://b:2")
+        NodeSelector("http://a:1,https://b:2")
     with pytest.raises(ValueError, match="No such file"):
-        Nodes("a:1", tmp_path / "none.pem")
+        NodeSelector("a:1", tmp_path / "none.pem")
     (tmp_path / "empty.pem").touch()
     with pytest.raises(ValueError, match=r"give the cluster's api-ca\.pem"):
-        Nodes("a:1", tmp_path / "empty.pem")
+        NodeSelector("a:1", tmp_path / "empty.pem")

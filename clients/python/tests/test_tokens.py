@@ -1,4 +1,4 @@
-"""Calls, workers and boards at a cluster that asks for tokens."""
+"""Clients, workers and boards on a cluster that requires tokens."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TOKEN = "raftq_k3f9x2ab_secret"
 
 
 class Guarded(NamedTuple):
-    """A cluster that asks for tokens, and files with some."""
+    """A cluster that requires tokens, and two token files."""
 
     cluster: Cluster
     submitter: pathlib.Path
@@ -183,7 +183,7 @@ def test_file_that_was_replaced_is_read_again(mock: Mock, tmp_path: pathlib.Path
 def test_file_that_others_can_read_is_told_once(
     of_directory: int, of_file: int, warnings: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    # Others can't enter the directories of pytest.
+    # Other users can't traverse pytest's temporary directories.
     with tempfile.TemporaryDirectory(dir="/tmp") as directory:
         file = pathlib.Path(directory, "token")
         file.write_text(TOKEN)

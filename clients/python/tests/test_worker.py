@@ -1,4 +1,4 @@
-"""Workers of a real cluster."""
+"""Custom workers on a real cluster."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import raftq
 
 
 def take(client: raftq.Client, queue: str, count: int, **options: object) -> list[raftq.Task]:
-    """Works through `count` jobs of `queue`."""
+    """Processes `count` jobs from `queue`."""
     done: list[raftq.Task] = []
     with client.worker(queue, **options) as worker:  # type: ignore[arg-type]
         for task in worker:
@@ -123,7 +123,7 @@ def test_value_that_a_node_would_refuse_is_dropped_alone(
 ) -> None:
     most = "ä" * (size // 2 - 1) if how == "large" else json.loads("[" * 100 + "]" * 100)
     more = most + "x" if how == "large" else [most]
-    eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 2)  # A new cluster begins with smaller limits.
+    eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 2)  # A new cluster starts with lower limits.
     job = client.submit(queue=queue, body="x")
     with client.worker(queue) as worker:
         task = next(worker)

@@ -6,8 +6,8 @@
     job = client.submit(shell="sort out.csv | uniq", cwd="/srv/etl")
     job.wait(timeout=60)
 
-Three layers stand alone: calls (`Client`, `Job`), workers (`Client.worker`, `Task`), and functions by name (`Client.task`).
-`raftq.aio` has the calls for asyncio.
+The package has three layers, which you can use independently: API calls (`Client`, `Job`), custom workers (`Client.worker`,
+`Task`) and functions as jobs (`Client.task`). `raftq.aio` provides the API calls for asyncio.
 """
 
 import importlib
@@ -65,7 +65,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> ModuleType:
-        """`raftq.aio` without an import of its own. Few programs need it, and asyncio takes long to import."""
+        """Imports `raftq.aio` on first use, because asyncio is slow to import and few programs need it."""
         if name == "aio":
             return importlib.import_module(".aio", __name__)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,4 +1,4 @@
-"""`raftq-python worker my.module`: runs the functions that these modules decorate."""
+"""The `raftq-python worker MODULE` command, which runs the functions that the given modules register."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ log = logging.getLogger("raftq")
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Ends with 0 when it was told to stop, and with 2 if it was started in the wrong way."""
+    """Runs the command. Returns 0 after a requested stop, and 2 after a usage error or a rejected claim."""
     parser = argparse.ArgumentParser(prog="raftq-python", description="Runs Python functions that are jobs of raftq.")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     worker = commands.add_parser("worker", help="run the functions that modules decorate with @client.task")
@@ -33,7 +33,7 @@ def main(arguments: list[str] | None = None) -> int:
     worker.add_argument("--jobs-per-process", type=int, metavar="N", help="replace a process after so many jobs")
     worker.add_argument("--ram-per-process", type=_megabytes, metavar="SIZE", help="replace one that has more memory: 500M, 2G")
     worker.add_argument("--reload", action="store_true", help="for development: start anew when a Python file here has changed")
-    # What `--reload` starts.
+    # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args(arguments)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
@@ -58,9 +58,9 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _reduce_logging_cost() -> None:
-    """There is a line for each job. This process logs nothing else, and needs neither threads nor places in the code."""
+    """Makes the per-job log line cheaper. This process runs no user code, so no format needs thread or source information."""
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
-    logging._srcfile = None  # noqa: SLF001  As the manual of logging says.
+    logging._srcfile = None  # noqa: SLF001  The logging documentation recommends this optimization.
 
 
 def _run_in_processes(args: argparse.Namespace) -> int:
@@ -96,7 +96,7 @@ def _worker(
 
 
 def _megabytes(text: str) -> int:
-    """`500M` or `2G`."""
+    """Parses a size such as `500M` or `2G`."""
     number, unit = text[:-1], text[-1:].upper()
     if not number.isdecimal() or unit not in ("M", "G"):
         raise argparse.ArgumentTypeError(f"{text!r} is no size: write 500M or 2G")

@@ -226,7 +226,7 @@ def install() -> None:
 
 
 class _CompatibleModule(ModuleType):
-    """A module that also accepts its former names, including in assignments such as those of `mock.patch`."""
+    """A module that also accepts its former names, including when `mock.patch` assigns to them."""
 
     def __getattr__(self, name: str) -> Any:
         current = _current_name(self, name)

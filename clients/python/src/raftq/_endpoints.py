@@ -1,4 +1,4 @@
-"""The calls of docs/http.md that have a method of their own. Both clients send what is made here."""
+"""Builds the requests for the routes of docs/http.md. The blocking and asyncio clients both send these requests."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from .errors import Aborted, ApiError
 from .spec import serialize_spec
 
 Fields = dict[str, Any]
-#: The id of a submitted job, and whether a live job with the same `unique` key was there already.
+#: The ID of a submitted job, and whether an unfinished job with the same `unique` key already existed.
 Submitted = tuple[int, bool]
 
-# The longest that a node waits in one request.
+# The server's limit for a long poll.
 WAIT_MS_MAX = 60_000
 PAGE = 1000
 
@@ -31,9 +31,9 @@ def submit_all(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Reques
 
 
 def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Request[list[Submitted | ApiError]]:
-    # Each is encoded as it comes: what makes them may go on with the same objects.
+    # Encode each spec immediately, because a generator may mutate the same object for its next item.
     jobs = b",".join([to_json(serialize_spec(spec)) for spec in specs])
-    # A node of an older version does not know `once`.
+    # Omit `once` unless it is set, because older nodes reject the field.
     body = b'{"jobs":[%b],"atomic":%b%b}' % (jobs, to_json(atomic), b',"once":true' if once else b"")
     return Request("POST", "/v1/jobs", body, lambda response: [_submitted_or_error(one) for one in response["results"]], 0, False)
 
@@ -47,7 +47,7 @@ def _submitted_or_error(result: Fields) -> Submitted | ApiError:
 
 
 def raise_first_error(results: list[Submitted | ApiError]) -> list[Submitted]:
-    """The results of an atomic batch. Raises the refusal of the job that is at fault."""
+    """Returns the results of an atomic batch, or raises the error of the job that caused the batch to abort."""
     refused = [result for result in results if isinstance(result, ApiError)]
     if refused:
         raise next((error for error in refused if not isinstance(error, Aborted)), refused[0])
@@ -59,26 +59,26 @@ def job(job_id: int) -> Request[Fields]:
 
 
 def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
-    """The job once it is newer than version `since`, or `None`."""
+    """Waits for a version of the job that is newer than `since`. The result is `None` on timeout."""
     wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))
     query = {"since": since, "timeout_ms": wait_ms}
     return get(f"/v1/jobs/{job_id}/wait", lambda response: response.get("job"), query, wait_ms / 1000)
 
 
 def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
-    """One page of a listing, and where the next begins."""
+    """Lists one page of jobs, along with the cursor for the next page."""
     wait_s = query.get("wait_ms", 0) / 1000
     return get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **query}, wait_s)
 
 
 def canceling(worker: str) -> Request[list[int]]:
-    """The jobs that this worker holds and somebody has canceled, as the asked node knows it."""
+    """Lists this worker's jobs that have a pending cancellation, using the node's local state."""
     path = f"/v1/jobs?worker={segment(worker)}&status=canceling&fields=id&limit={PAGE}"
     return Request("GET", path, None, lambda response: [row["id"] for row in response["jobs"]], 0, True)
 
 
 def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fields]:
-    """cancel, kick, bury, priority, archive."""
+    """Applies `cancel`, `kick`, `bury`, `priority` or `archive` to a job."""
     return write("POST", f"/v1/jobs/{job_id}/{name}", fields, _changed)
 
 
@@ -91,8 +91,8 @@ def rerun(job_id: int) -> Request[int]:
 
 
 def kick_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
-    """Each call kicks up to a thousand jobs in one step, and gives what was refused."""
-    # A job comes behind those that it waits for.
+    """Builds requests that each kick up to 1,000 jobs in one step, and return the errors."""
+    # Ascending IDs put each job after its dependencies.
     ordered = sorted(set(ids))
     batches = [ordered[begin : begin + PAGE] for begin in range(0, len(ordered), PAGE)]
     return [write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": batch}}, _errors) for batch in batches]
@@ -161,13 +161,13 @@ def _granted(response: Any) -> list[Fields]:
 
 
 def claim(request: Mapping[str, Any]) -> Request[list[Fields]]:
-    """Jobs for a worker, with their leases."""
+    """Claims jobs, each with a lease."""
     return write("POST", "/v1/claim", request, _granted, request.get("wait_ms", 0) / 1000)
 
 
 def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], list[Fields]]]:
-    """Calls under leases, and a claim for the next jobs, all of them JSON already. Gives the results and those jobs."""
+    """Sends JSON-encoded lease calls and an optional claim. The result contains the call results and the claimed jobs."""
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
-    # Jobs that a task has submitted are kept while the queue takes none: the work that named them is done.
+    # Child jobs must be accepted even while submissions are closed, because their parent's work is already done.
     headers = "raftq-keep-jobs: true\r\n" if b'"jobs":[' in body else ""
     return Request("POST", "/v1/leases", body, lambda response: (response["results"], response["jobs"]), 0, False, headers)

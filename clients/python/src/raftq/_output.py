@@ -1,4 +1,4 @@
-"""What commands have written, piece by piece, for both clients."""
+"""Reads and follows command output in chunks. This module performs no I/O, so both clients can use it."""
 
 from __future__ import annotations
 
@@ -12,23 +12,26 @@ from .errors import ApiError, Invalid, NotFound
 from .job import SETTLED
 
 CHUNK_SIZE = 1 << 20
-#: How long to wait before the next look at a command that has written nothing more.
+#: How long to wait before polling again when a command has produced no new output.
 POLL_INTERVAL_S = 0.2
 
 
 class Chunk(NamedTuple):
-    """Some bytes of a stream."""
+    """A byte range of an output stream."""
 
     begins: int
     data: bytes
-    #: How long the stream is, once its attempt has ended.
+    #: The total length of the stream, which is known once the attempt has finished.
     total: int | None
-    #: The op and the attempt.
+    #: The op index and the attempt number.
     of: tuple[int, int] | None
 
 
 def chunk_request(job_id: int, name: str, start: int, of: tuple[int, int] | None, size: int = CHUNK_SIZE) -> Request[Chunk]:
-    """The bytes from `start` on, of the newest attempt or of this one. Raises `Invalid` if there are none; see `nothing`."""
+    """Requests the bytes from offset `start`, for the attempt `of` or for the latest attempt.
+
+    The request raises `Invalid` if the range is empty. Pass that error to `empty_chunk`.
+    """
     query = {} if of is None else {"op": of[0], "attempt": of[1]}
     headers = f"range: bytes={start}-{start + size - 1}\r\n"
     return get_raw(f"/v1/jobs/{job_id}/output/{name}", _parse_chunk, query, headers)
@@ -45,7 +48,7 @@ def _parse_chunk(response: Response) -> Chunk:
 
 
 def empty_chunk(error: ApiError, start: int) -> Chunk:
-    """What the refusal of an empty range says. Raises any other."""
+    """Converts the error for an empty range into a chunk. Raises any other error."""
     details = error.details
     if not isinstance(error, Invalid) or details.get("field") != "range":
         raise error
@@ -53,13 +56,13 @@ def empty_chunk(error: ApiError, start: int) -> Chunk:
 
 
 def is_complete(fields: dict[str, Any], name: str) -> bool:
-    """Whether the text that came with an answer is all that was written so far."""
+    """Returns whether the text in a response is the complete output so far."""
     text: str | None = fields[name]
     return text is None or ("\ufffd" not in text and fields.get(f"{name}_bytes") == len(text.encode()))
 
 
 class OutputReader:
-    """Puts one stream together. A client asks for `call`, and hands in what it gets."""
+    """Reassembles one output stream. The client sends `call()` and passes the result to `consume`."""
 
     def __init__(self, job_id: int, name: str, of: tuple[int, int] | None = None, first: int = CHUNK_SIZE) -> None:
         if name not in ("stdout", "stderr"):
@@ -68,7 +71,7 @@ class OutputReader:
         self._name = name
         self._of = of
         self._start = 0
-        # How much to ask for.
+        # The size of the next range to request.
         self._size = first
 
     def call(self) -> Request[Chunk]:
@@ -78,7 +81,7 @@ class OutputReader:
         return empty_chunk(error, self._start)
 
     def consume(self, chunk: Chunk) -> bytes:
-        """The next bytes, with a line in place of those that nobody has any more."""
+        """Returns the next bytes, with a marker line in place of any bytes that are no longer stored."""
         missing = chunk.begins - self._start
         mark = b"%s... omitting %d bytes ...\n" % (b"\n" if self._start else b"", missing) if missing > 0 else b""
         self._start = chunk.begins + len(chunk.data)
@@ -87,30 +90,31 @@ class OutputReader:
 
     @property
     def is_started(self) -> bool:
-        """Whether it is known which attempt is read."""
+        """Whether the reader has been bound to an attempt."""
         return self._of is not None
 
     def is_over(self, chunk: Chunk) -> bool:
-        """Whether nothing follows."""
+        """Returns whether `chunk` is the end of the stream."""
         return chunk.total is not None and self._start >= chunk.total
 
 
 class OutputFollower:
-    """The lines of a job as they come, over all attempts from the newest on.
+    """Follows a job's output line by line, from the latest attempt through all later attempts.
 
-    A client asks for `call`, and hands in what it gets. An attempt that is interrupted gives its number to the next one, and
-    only the lease differs. So the job is looked at before and after each piece: if the lease is the same, the piece is of it.
+    The client sends `call()` and passes the result to `lines`. An interrupted attempt shares its number with the next attempt,
+    and only the lease differs. The follower therefore checks the job before and after each chunk, and accepts the chunk only if
+    the lease is unchanged.
     """
 
     def __init__(self, job_id: int, name: str, fields: dict[str, Any]) -> None:
-        """`fields` are those of the job now."""
+        """`fields` contains the job's current state."""
         self._job_id = job_id
         self._name = name
         self._reader = OutputReader(job_id, name)
-        #: Whether to wait a moment before the next call.
+        #: Whether the client should pause before the next request.
         self.pauses = False
         self._fields = fields
-        #: The lease of the attempt that was read to its end.
+        #: The lease of the last attempt that was read completely.
         self._last: int | None = None
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._partial_line = ""
@@ -120,16 +124,16 @@ class OutputFollower:
 
     def on_error(self, error: ApiError) -> Chunk:
         if isinstance(error, NotFound) and self._reader.is_started:
-            return Chunk(0, b"", None, None)  # The attempt was interrupted, and the next one has not begun.
+            return Chunk(0, b"", None, None)  # The attempt was interrupted, and the next attempt has not started.
         return self._reader.on_error(error)
 
     @staticmethod
     def needs_fields(chunk: Chunk) -> bool:
-        """Whether to look at the job before `piece` is handed in."""
+        """Returns whether the client must fetch the job before passing `chunk` to `lines`."""
         return bool(chunk.data) or chunk.total is not None or chunk.of is None
 
     def lines(self, chunk: Chunk, fields: dict[str, Any] | None) -> list[str]:
-        """The lines that are complete now. `fields` are those of the job after `piece` came, if they are needed."""
+        """Returns the newly completed lines. `fields` is the job's state after `chunk` arrived, if `needs_fields` required it."""
         self.pauses = not chunk.data
         if fields is None:
             return []
@@ -149,12 +153,12 @@ class OutputFollower:
 
     @property
     def is_over(self) -> bool:
-        """Whether the job is at rest, and its newest attempt was read."""
+        """Whether the job has finished or is buried, and its latest attempt has been read."""
         leases = [lease for op in self._fields["ops"] for number, lease in _attempts(op) if number]
         return self._fields["status"] in SETTLED and max(leases, default=None) in (None, self._last)
 
     def _restart(self) -> list[str]:
-        """Goes on with the newest attempt. Gives the last line of the one before, if it has no end."""
+        """Switches to the latest attempt. Returns the previous attempt's unterminated last line, if any."""
         rest = self._partial_line + self._decoder.decode(b"", final=True)
         self._decoder.reset()
         self._partial_line = ""
@@ -163,13 +167,13 @@ class OutputFollower:
 
 
 def _lease(fields: dict[str, Any], of: tuple[int, int] | None) -> int | None:
-    """The lease of the attempt that has this number now."""
+    """Returns the lease of the attempt that currently has this number."""
     ops = [op for op in fields["ops"] if of is not None and op["index"] == of[0]]
     return next((lease for op in ops for number, lease in _attempts(op) if of and number == of[1]), None)
 
 
 def _attempts(op: dict[str, Any]) -> Iterator[tuple[int, int]]:
-    """The attempts at `op` with their leases, the one that runs first."""
+    """Yields the number and lease of each attempt of `op`, starting with the running attempt."""
     if op["status"] in ("running", "canceling"):
         yield op["attempts"], op["lease"]
     yield from ((one["attempt"], one["lease"]) for one in op["history"])

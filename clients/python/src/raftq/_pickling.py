@@ -1,4 +1,4 @@
-"""What a client was made with, so that another process can make the same."""
+"""Makes clients picklable, so that they can be passed to other processes."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from ._transport.tls import Path
 
 
 class PicklableClient:
-    """The base of both clients. One that is given to another process is made anew there: connections and locks stay here."""
+    """The base class of both clients. A client is pickled as its constructor arguments, without connections or locks."""
 
     def __init__(
         self, servers: str, ca: Path | None, token: str | None, token_file: Path | None, user: str | None, timeout: float
     ) -> None:
-        # The other process may begin in another directory.
+        # The other process may have a different working directory.
         ca, token_file = (os.path.abspath(file) if file else None for file in (ca, token_file))
-        #: The arguments of the client.
+        #: The client's constructor arguments.
         self.settings: dict[str, Any] = {
             "servers": servers,
             "ca": ca,

@@ -1,4 +1,4 @@
-"""The calls for asyncio: the same names as in `raftq`, with `await` before them.
+"""The asyncio client, which has the same methods as `raftq.Client` in awaitable form.
 
 async with raftq.aio.Client("n1:7401,n2:7401") as client:
     job = await client.submit(shell="make test")
@@ -39,7 +39,7 @@ _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def _connect(nodes: NodeSelector, node: str, seconds: float) -> _Streams:
-    """Connects to `node`. Raises an `OSError` that says why it can't."""
+    """Connects to `node`. Raises a descriptive `OSError` on failure."""
     context = nodes.security.context
     host, port = address(node)
     longest = CONNECT_S if context is None else min(CONNECT_S + HANDSHAKE_S, seconds)
@@ -52,7 +52,7 @@ async def _connect(nodes: NodeSelector, node: str, seconds: float) -> _Streams:
 
 
 class _Session:
-    """A connection that carries one call at a time, to whichever node leads."""
+    """An asyncio connection that sends one request at a time and follows the leader."""
 
     def __init__(self, nodes: NodeSelector, user: str | None) -> None:
         self._nodes = nodes
@@ -92,7 +92,7 @@ class _Session:
         except OSError as error:
             cause = str(error)
         finally:
-            # A call that was broken off leaves an answer behind that belongs to nobody.
+            # An aborted request leaves an unread response on the connection, so the connection can't be reused.
             if response is None or response.closes:
                 self.close()
         if response is None:
@@ -112,13 +112,13 @@ class _Session:
 
     def close(self) -> None:
         if self._streams is not None:
-            # A node that is gone would not answer the farewell of TLS.
+            # Abort, because a dead node would never acknowledge a graceful TLS shutdown.
             self._streams[1].transport.abort()
             self._streams = None
 
 
 class Client(PicklableClient):
-    """A cluster: see `raftq.Client`. Several event loops may use it, one after the other or in threads of their own."""
+    """An asyncio client; see `raftq.Client`. Several event loops can use the client, sequentially or in separate threads."""
 
     def __init__(
         self,
@@ -137,7 +137,7 @@ class Client(PicklableClient):
         self._idle: dict[asyncio.AbstractEventLoop, deque[_Session]] = {}
 
     async def call(self, call: Request[T], timeout: float | None = None) -> T:
-        """Sends what a function of `raftq.calls` has made."""
+        """Sends a prebuilt request."""
         idle = self._idle_sessions()
         session = idle.pop() if idle else _Session(self._nodes, self._user)
         try:
@@ -146,7 +146,7 @@ class Client(PicklableClient):
             idle.append(session)
 
     def _idle_sessions(self) -> deque[_Session]:
-        """Those of the running event loop: a connection works only in the one that has opened it."""
+        """Returns the idle sessions of the running event loop, because a connection works only in the loop that opened it."""
         loop = asyncio.get_running_loop()
         if loop not in self._idle:
             for ended in [other for other in list(self._idle) if other.is_closed()]:
@@ -155,7 +155,7 @@ class Client(PicklableClient):
         return self._idle[loop]
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
-        """Any other route of docs/http.md: `await client.request("GET", "/v1/stats")`."""
+        """Calls any route of docs/http.md, for example `await client.request("GET", "/v1/stats")`."""
         return await self.call(endpoints.custom_request(method, path, body, query))
 
     async def submit(self, **spec: Unpack[Spec]) -> Job:
@@ -163,23 +163,23 @@ class Client(PicklableClient):
         return Job(self, *await self.call(endpoints.submit(spec)))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
-        """Submits all of these jobs or none, in one request of 10 000 at most.
+        """Submits up to 10,000 jobs atomically.
 
-        With `once` a job whose `unique` key has succeeded before is that job, and does not run again.
+        With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
         return [Job(self, *one) for one in endpoints.raise_first_error(await self.call(endpoints.submit_all(specs, once)))]
 
     async def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
-        """Submits jobs that are taken or refused each by itself, in one request of 10 000 at most."""
+        """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
         results = await self.call(endpoints.submit_each(specs, once))
         return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
 
     async def job(self, job_id: int) -> Job:
-        """The job with all its fields. Raises `NotFound`."""
+        """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return await Job(self, job_id).refresh()
 
     async def jobs(self, **query: object) -> AsyncIterator[Job]:
-        """Jobs by the parameters of a listing. Each has the fields of a summary."""
+        """Lists the jobs that match the query. Each job contains only the summary fields."""
         after: str | None = None
         while True:
             rows, after = await self.call(endpoints.page({**query, "after": after or query.get("after")}))
@@ -189,9 +189,9 @@ class Client(PicklableClient):
                 return
 
     async def kick_all(self, jobs: Iterable[Job | int]) -> None:
-        """Queues these jobs again, or those with these ids, as `Job.kick` does. Jobs that wait for each other run in their order.
+        """Requeues several jobs, given as objects or IDs, and preserves their dependency order.
 
-        Raises the first refusal, once all others are queued.
+        If any job is rejected, the first error is raised after the remaining jobs have been requeued.
         """
         ids = [job if isinstance(job, int) else job.id for job in jobs]
         refused = [error for call in endpoints.kick_all(ids) for error in await self.call(call)]
@@ -199,27 +199,27 @@ class Client(PicklableClient):
             raise refused[0]
 
     async def queues(self) -> list[dict[str, Any]]:
-        """Each queue with its counts by status."""
+        """Lists the queues with their job counts by status."""
         return await self.call(endpoints.queues())
 
     async def pause(self, queue: str, seconds: float | None = None) -> None:
-        """Lets no worker claim jobs of this queue: until it is resumed, or for so many seconds."""
+        """Stops workers from claiming jobs from a queue, for `seconds` or until the queue is resumed."""
         await self.call(endpoints.pause(queue, True, seconds))
 
     async def resume(self, queue: str) -> None:
-        """Ends a pause."""
+        """Resumes a paused queue."""
         await self.call(endpoints.pause(queue, False))
 
     async def enter_worker(self, name: str, **entry: object) -> None:
-        """Enters a worker into the registry that `raftq workers` shows, or renews its entry before `ttl_ms` is over."""
+        """Registers a worker for `raftq workers`. Call this method again before `ttl_ms` expires to renew the registration."""
         await self.call(endpoints.enter_worker(name, entry))
 
     async def remove_worker(self, name: str) -> None:
-        """Takes it out of the registry."""
+        """Removes a worker's registration."""
         await self.call(endpoints.remove_worker(name))
 
     async def events(self, since: str | None = None) -> AsyncIterator[Event]:
-        """What happens in the cluster, for ever: from now on, or behind the event with the id `since`."""
+        """Streams cluster events indefinitely, starting now or after the event ID `since`."""
         parser, failover = EventParser(since, self._nodes.credentials), StreamFailover(self._nodes)
         while True:
             writer = None
@@ -242,7 +242,7 @@ class Client(PicklableClient):
             await asyncio.sleep(PAUSE_S)
 
     async def close(self) -> None:
-        """Closes idle connections. The client may still be used."""
+        """Closes idle connections. The client remains usable."""
         idle = self._idle_sessions()
         while idle:
             idle.pop().close()
@@ -255,21 +255,21 @@ class Client(PicklableClient):
 
 
 class Job(JobFields):
-    """A job of the cluster: see `raftq.Job`."""
+    """A handle to a job; see `raftq.Job`."""
 
     def __init__(self, client: Client, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         super().__init__(job_id, existed, fields)
         self._client = client
 
     async def refresh(self) -> Self:
-        """Reads all fields anew."""
+        """Reloads all fields."""
         self.fields = await self._client.call(endpoints.job(self.id))
         return self
 
     async def wait(self, timeout: float | None = None) -> Self:
-        """Waits until the job has succeeded.
+        """Waits for the job to succeed.
 
-        Raises `JobFailed` once it has failed, is buried or was canceled, and `TimeoutError` after `timeout` seconds.
+        Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
         """
         waiter = JobWaiter(self, timeout)
         if not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
@@ -281,39 +281,39 @@ class Job(JobFields):
         return self
 
     async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
-        """Ends the job. One that runs needs `kill`, or `after_op` to let the op end that runs."""
+        """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""
         return await self._do("cancel", kill=kill, after_op=after_op, reason=reason)
 
     async def kick(self) -> Self:
-        """Queues a buried, delayed, failed or canceled job again."""
+        """Requeues a buried, delayed, failed or canceled job."""
         return await self._do("kick")
 
     async def rerun(self) -> Job:
-        """Submits the job once more as a new one, even if it succeeded, and returns that."""
+        """Submits a copy of the job, even if the job succeeded, and returns the copy."""
         return Job(self._client, await self._client.call(endpoints.rerun(self.id)))
 
     async def bury(self, reason: str | None = None) -> Self:
-        """Puts a job that waits aside until it is kicked."""
+        """Puts a waiting job on hold until it is kicked."""
         return await self._do("bury", reason=reason)
 
     async def set_priority(self, priority: Priority) -> Self:
-        """Changes the priority of all that has not begun to run."""
+        """Changes the priority of the ops that have not started."""
         return await self._do("priority", priority=priority)
 
     async def archive(self) -> Self:
-        """Takes an ended job out of the default listing."""
+        """Hides a finished job from default listings."""
         return await self._do("archive")
 
     async def edit(self, **patch: Any) -> Self:
-        """Changes fields of a job that nobody holds. `None` takes a value away."""
+        """Changes fields of an unclaimed job. `None` clears a field."""
         return self._changed(await self._client.call(endpoints.edit(self.id, patch)))
 
     async def delete(self) -> None:
-        """Deletes a job that nobody holds."""
+        """Deletes an unclaimed job."""
         await self._client.call(endpoints.delete(self.id))
 
     async def log(self) -> AsyncIterator[dict[str, Any]]:
-        """The lines of its log."""
+        """Yields the entries of the job's log."""
         after = 0
         while lines := await self._client.call(endpoints.log(self.id, after)):
             for line in lines:
@@ -321,10 +321,10 @@ class Job(JobFields):
             after = lines[-1]["serial"]
 
     async def output(self) -> dict[str, Any]:
-        """All that its command has written, as `stdout` and `stderr`, live while it runs."""
+        """Returns the command's output so far, in the fields `stdout` and `stderr`."""
         fields = await self._client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
-            # Nodes of older versions have only these ends.
+            # Older nodes store only the head and tail of the output.
             with suppress(NotFound):
                 if not is_complete(fields, name):
                     data = await self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])
@@ -332,7 +332,7 @@ class Job(JobFields):
         return fields
 
     async def output_bytes(self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None) -> bytes:
-        """The same byte for byte, of `stdout` or `stderr`. With `op` and `attempt` that of an earlier attempt."""
+        """Returns `stdout` or `stderr` as bytes. Use `op` and `attempt` to select an earlier attempt."""
         reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt))
         data = bytearray()
         while True:
@@ -343,7 +343,7 @@ class Job(JobFields):
                 return bytes(data)
 
     async def follow(self, name: str = "stdout") -> AsyncIterator[str]:
-        """The lines of `stdout` or `stderr` as they come, until the job has ended or is buried."""
+        """Yields lines of `stdout` or `stderr` as they are written, until the job finishes or is buried."""
         follower = OutputFollower(self.id, name, (await self.refresh()).fields)
         while not follower.is_over:
             chunk = await self._fetch_chunk(follower)
@@ -359,7 +359,7 @@ class Job(JobFields):
             return reader.on_error(error)
 
     async def why(self) -> list[str]:
-        """Why it is not running, or how it ended."""
+        """Explains why the job is not running, or how it finished."""
         return await self._client.call(endpoints.why(self.id))
 
     async def _do(self, verb: str, **fields: object) -> Self:

@@ -1,4 +1,4 @@
-"""The calls, from programs that wait for each answer."""
+"""The blocking client."""
 
 from __future__ import annotations
 
@@ -35,17 +35,16 @@ T = TypeVar("T")
 
 
 class Client(PicklableClient):
-    """A cluster. Threads and processes may share it.
+    """A client for one cluster. Threads and processes can share a client.
 
-    `servers` are any of its nodes, `host:port` with commas. Without it the variable `RAFTQ_SERVER` counts, and then the three
-    nodes of `scripts/cluster` on this machine. `timeout` is how many seconds a call may take in all.
+    `servers` is a comma-separated list of `host:port` addresses. The default is `RAFTQ_SERVER`, or else the three local nodes of
+    `scripts/cluster`. `timeout` limits each call in seconds, including retries.
 
-    It speaks TLS if servers are named `https://host:port`, or if there is a `ca`: the cluster's `api-ca.pem`, else the file that
-    the variable `RAFTQ_CA` names.
+    The client uses TLS if a server has the `https://` scheme, or if `ca` or `RAFTQ_CA` specifies the cluster's `api-ca.pem`.
 
-    It shows the token in `token_file`, or `token` itself; else that in the file that `RAFTQ_TOKEN_FILE` names, or `RAFTQ_TOKEN`.
+    The API token comes from `token` or `token_file`, then from `RAFTQ_TOKEN_FILE`, then from `RAFTQ_TOKEN`.
 
-    `encode` is called for arguments and results of functions that are no JSON, and gives something that is: `encode=str`.
+    `encode` converts function arguments and results that are not JSON-serializable, for example `encode=str`.
     """
 
     def __init__(
@@ -66,15 +65,15 @@ class Client(PicklableClient):
         self._idle: deque[Session] = deque()
         self._process = os.getpid()
         self.functions = FunctionRegistry(self, encode)
-        #: What stands in for the cluster in a test.
+        #: Replaces the cluster inside a `testing` block.
         self.fake_cluster: FakeCluster | None = None
 
     def call(self, call: Request[T], timeout: float | None = None) -> T:
-        """Sends what a function of `raftq.calls` has made."""
+        """Sends a prebuilt request."""
         if self.fake_cluster is not None:
             return self.fake_cluster.respond(call)
         if self._process != os.getpid():
-            # Connections and keys belong to the process that forked.
+            # After a fork, the connections and idempotency keys belong to the parent.
             self._idle, self._process = deque(), os.getpid()
         try:
             session = self._idle.pop()
@@ -87,49 +86,49 @@ class Client(PicklableClient):
 
     @property
     def servers(self) -> str:
-        """The nodes that this client was given."""
+        """The configured node addresses."""
         return self._nodes.named
 
     @property
     def ca(self) -> str | None:
-        """The file with the CAs that it trusts. `None` if it speaks no TLS, or trusts those of the system."""
+        """The trusted CA file, or `None` if the client uses plaintext or the system's trust store."""
         return self._nodes.security.ca
 
     @property
     def token(self) -> str | None:
-        """The token that it shows to the nodes."""
+        """The API token that the client sends."""
         return self._nodes.credentials.token
 
     def session(self) -> Session:
-        """A connection for a thread of its own."""
+        """Creates a session for a dedicated thread."""
         return Session(self._nodes, self._user)
 
     def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
-        """Any other route of docs/http.md: `client.request("GET", "/v1/stats")`."""
+        """Calls any route of docs/http.md, for example `client.request("GET", "/v1/stats")`."""
         return self.call(endpoints.custom_request(method, path, body, query))
 
     def submit(self, **spec: Unpack[Spec]) -> Job:
-        """Submits a job: `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`."""
+        """Submits a job, for example `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`."""
         return Job(self, *self.call(endpoints.submit(spec)))
 
     def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
-        """Submits all of these jobs or none, in one request of 10 000 at most.
+        """Submits up to 10,000 jobs atomically.
 
-        With `once` a job whose `unique` key has succeeded before is that job, and does not run again.
+        With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
         return [Job(self, *one) for one in endpoints.raise_first_error(self.call(endpoints.submit_all(specs, once)))]
 
     def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
-        """Submits jobs that are taken or refused each by itself, in one request of 10 000 at most."""
+        """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
         results = self.call(endpoints.submit_each(specs, once))
         return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
 
     def job(self, job_id: int) -> Job:
-        """The job with all its fields. Raises `NotFound`."""
+        """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return Job(self, job_id).refresh()
 
     def jobs(self, **query: object) -> Iterator[Job]:
-        """Jobs by the parameters of a listing: `client.jobs(queue="mail", status="buried")`. Each has the fields of a summary."""
+        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", status="buried")`."""
         after: str | None = None
         while True:
             rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
@@ -139,9 +138,9 @@ class Client(PicklableClient):
                 return
 
     def kick_all(self, jobs: Iterable[Job | int]) -> None:
-        """Queues these jobs again, or those with these ids, as `Job.kick` does. Jobs that wait for each other run in their order.
+        """Requeues several jobs, given as objects or IDs, and preserves their dependency order.
 
-        Raises the first refusal, once all others are queued.
+        If any job is rejected, the first error is raised after the remaining jobs have been requeued.
         """
         ids = [job if isinstance(job, int) else job.id for job in jobs]
         refused = [error for call in endpoints.kick_all(ids) for error in self.call(call)]
@@ -149,27 +148,27 @@ class Client(PicklableClient):
             raise refused[0]
 
     def queues(self) -> list[dict[str, Any]]:
-        """Each queue with its counts by status."""
+        """Lists the queues with their job counts by status."""
         return self.call(endpoints.queues())
 
     def pause(self, queue: str, seconds: float | None = None) -> None:
-        """Lets no worker claim jobs of this queue: until it is resumed, or for so many seconds."""
+        """Stops workers from claiming jobs from a queue, for `seconds` or until the queue is resumed."""
         self.call(endpoints.pause(queue, True, seconds))
 
     def resume(self, queue: str) -> None:
-        """Ends a pause."""
+        """Resumes a paused queue."""
         self.call(endpoints.pause(queue, False))
 
     def enter_worker(self, name: str, **entry: object) -> None:
-        """Enters a worker into the registry that `raftq workers` shows, or renews its entry before `ttl_ms` is over."""
+        """Registers a worker for `raftq workers`. Call this method again before `ttl_ms` expires to renew the registration."""
         self.call(endpoints.enter_worker(name, entry))
 
     def remove_worker(self, name: str) -> None:
-        """Takes it out of the registry."""
+        """Removes a worker's registration."""
         self.call(endpoints.remove_worker(name))
 
     def events(self, since: str | None = None) -> EventStream:
-        """What happens in the cluster, for ever: from now on, or behind the event with the id `since`."""
+        """Streams cluster events indefinitely, starting now or after the event ID `since`."""
         events = EventStream(self._nodes, since)
         events.begin()
         return events
@@ -184,7 +183,7 @@ class Client(PicklableClient):
         grace: float = 5,
         name: str | None = None,
     ) -> Worker:
-        """A worker of your own: see `Worker`."""
+        """Creates a custom worker; see `Worker`."""
         return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name)
 
     @overload
@@ -197,21 +196,22 @@ class Client(PicklableClient):
     def task(self, body: Callable[P, T], /) -> Function[P, T]: ...
 
     def task(self, name: Any = None, /, **options: Any) -> Any:
-        """Makes a function one that `raftq-python worker` can run. Its `name` is `module:function` unless you give another."""
+        """Registers a function for `raftq-python worker`. The default `name` is `module:function`."""
         if callable(name):
             return self.functions.decorator(None, options)(name)
         return self.functions.decorator(name, options)
 
     def chain(self, first: Mapping[str, Any] | Function[[], Any], *others: Function[..., Any]) -> Pending[Any]:
-        """Submits a job that calls one function after the other: `client.chain(fetch.spec(url), parse, store)`.
+        """Submits one job that calls functions in sequence, for example `client.chain(fetch.spec(url), parse, store)`.
 
-        Each gets the result of the one before as its only argument. Queue, retries and other options are those of the first.
+        Each function receives the previous result as its only argument. The first function sets the queue, retries and other job
+        options.
         """
         spec = first.spec() if isinstance(first, Function) else first
         return Pending(self.submit(**cast("Any", build_chain(spec, others))))
 
     def around(self, hook: A) -> A:
-        """Runs `hook` around each function of this client, in its worker.
+        """Registers middleware that the worker runs around each function of this client.
 
             @client.around
             def connections(task):
@@ -221,13 +221,16 @@ class Client(PicklableClient):
                 finally:
                     disconnect()
 
-        An exception of the function is raised at the `yield`.
+        If the function raises an exception, the exception is raised at the `yield`.
         """
         return self.functions.around(hook)
 
     @contextmanager
     def testing(self, *, run: bool = True) -> Iterator[list[Job]]:
-        """Needs no cluster meanwhile: functions run where they are submitted, or are only collected. Gives the jobs."""
+        """Replaces the cluster with an in-memory fake, and yields the list of submitted jobs.
+
+        Functions run immediately in the calling thread. With `run=False`, the jobs are only recorded.
+        """
         before = self.fake_cluster
         self.fake_cluster = fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run)
         try:
@@ -236,7 +239,7 @@ class Client(PicklableClient):
             self.fake_cluster = before
 
     def close(self) -> None:
-        """Closes idle connections. The client may still be used."""
+        """Closes idle connections. The client remains usable."""
         while self._idle:
             self._idle.pop().close()
 
@@ -248,21 +251,21 @@ class Client(PicklableClient):
 
 
 class Job(JobFields):
-    """A job of the cluster, with what people do to it. Each verb raises what docs/http.md says, and returns the job."""
+    """A handle to a job. Methods that change the job return the handle, and raise the errors described in docs/http.md."""
 
     def __init__(self, client: Client, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         super().__init__(job_id, existed, fields)
         self.client = client
 
     def refresh(self) -> Self:
-        """Reads all fields anew."""
+        """Reloads all fields."""
         self.fields = self.client.call(endpoints.job(self.id))
         return self
 
     def wait(self, timeout: float | None = None) -> Self:
-        """Waits until the job has succeeded.
+        """Waits for the job to succeed.
 
-        Raises `JobFailed` once it has failed, is buried or was canceled, and `TimeoutError` after `timeout` seconds.
+        Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
         """
         waiter = JobWaiter(self, timeout)
         if not waiter.ended(self.client.call(waiter.call(), waiter.left)):
@@ -274,49 +277,49 @@ class Job(JobFields):
         return self
 
     def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
-        """Ends the job. One that runs needs `kill`, or `after_op` to let the op end that runs."""
+        """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""
         return self._do("cancel", kill=kill, after_op=after_op, reason=reason)
 
     def kick(self) -> Self:
-        """Queues a buried, delayed, failed or canceled job again."""
+        """Requeues a buried, delayed, failed or canceled job."""
         return self._do("kick")
 
     def rerun(self) -> Job:
-        """Submits the job once more as a new one, even if it succeeded, and returns that."""
+        """Submits a copy of the job, even if the job succeeded, and returns the copy."""
         return Job(self.client, self.client.call(endpoints.rerun(self.id)))
 
     def bury(self, reason: str | None = None) -> Self:
-        """Puts a job that waits aside until it is kicked."""
+        """Puts a waiting job on hold until it is kicked."""
         return self._do("bury", reason=reason)
 
     def set_priority(self, priority: Priority) -> Self:
-        """Changes the priority of all that has not begun to run."""
+        """Changes the priority of the ops that have not started."""
         return self._do("priority", priority=priority)
 
     def archive(self) -> Self:
-        """Takes an ended job out of the default listing."""
+        """Hides a finished job from default listings."""
         return self._do("archive")
 
     def edit(self, **patch: Any) -> Self:
-        """Changes fields of a job that nobody holds. `None` takes a value away."""
+        """Changes fields of an unclaimed job. `None` clears a field."""
         return self._changed(self.client.call(endpoints.edit(self.id, patch)))
 
     def delete(self) -> None:
-        """Deletes a job that nobody holds."""
+        """Deletes an unclaimed job."""
         self.client.call(endpoints.delete(self.id))
 
     def log(self) -> Iterator[dict[str, Any]]:
-        """The lines of its log."""
+        """Yields the entries of the job's log."""
         after = 0
         while lines := self.client.call(endpoints.log(self.id, after)):
             yield from lines
             after = lines[-1]["serial"]
 
     def output(self) -> dict[str, Any]:
-        """All that its command has written, as `stdout` and `stderr`, live while it runs."""
+        """Returns the command's output so far, in the fields `stdout` and `stderr`."""
         fields = self.client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
-            # Nodes of older versions have only these ends.
+            # Older nodes store only the head and tail of the output.
             with suppress(NotFound):
                 if not is_complete(fields, name):
                     data = self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])
@@ -324,7 +327,7 @@ class Job(JobFields):
         return fields
 
     def output_bytes(self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None) -> bytes:
-        """The same byte for byte, of `stdout` or `stderr`. With `op` and `attempt` that of an earlier attempt."""
+        """Returns `stdout` or `stderr` as bytes. Use `op` and `attempt` to select an earlier attempt."""
         reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt))
         data = bytearray()
         while True:
@@ -335,7 +338,7 @@ class Job(JobFields):
                 return bytes(data)
 
     def follow(self, name: str = "stdout") -> Iterator[str]:
-        """The lines of `stdout` or `stderr` as they come, until the job has ended or is buried."""
+        """Yields lines of `stdout` or `stderr` as they are written, until the job finishes or is buried."""
         follower = OutputFollower(self.id, name, self.refresh().fields)
         while not follower.is_over:
             chunk = self._fetch_chunk(follower)
@@ -350,7 +353,7 @@ class Job(JobFields):
             return reader.on_error(error)
 
     def why(self) -> list[str]:
-        """Why it is not running, or how it ended."""
+        """Explains why the job is not running, or how it finished."""
         return self.client.call(endpoints.why(self.id))
 
     def _do(self, verb: str, **fields: object) -> Self:

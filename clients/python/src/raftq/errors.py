@@ -1,7 +1,7 @@
-"""One exception for each error code of the HTTP API, and those that the client adds.
+"""The exceptions of this package: one for each API error code, and several that the client adds.
 
-`except raftq.Drained` catches one refusal, `except raftq.ApiError` all of them, `except raftq.Error` everything that this
-package raises by itself.
+For example, `raftq.Drained` matches one error code, `raftq.ApiError` matches all error codes, and `raftq.Error` matches every
+exception in this module.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from typing import Any, ClassVar
 
 
 class Error(Exception):
-    """The base of all exceptions of this package."""
+    """The base class of this package's errors."""
 
 
 class Unreachable(Error):
-    """No node answered before the deadline. Nothing was done."""
+    """No node responded before the deadline. The request was not applied."""
 
 
 class BadAnswer(Error):
-    """Whatever answered is not a raftq node."""
+    """The response did not come from a raftq node."""
 
 
 class ApiError(Error):
-    """A refusal. `details` has what the node tells programs about it."""
+    """An error response. `details` contains machine-readable information."""
 
     code: str = ""
 
@@ -41,7 +41,7 @@ class ApiError(Error):
 
     @staticmethod
     def of(body: Mapping[str, Any]) -> ApiError:
-        """The exception for an `error` object. A code that this version does not know gives a plain `ApiError`."""
+        """Creates the exception for an `error` object. An unknown code produces a plain `ApiError`."""
         code = str(body.get("code", ""))
         kind = ApiError.by_code.get(code, ApiError)
         return kind(str(body.get("message", code)), body.get("details"), code)
@@ -51,49 +51,49 @@ class ApiError(Error):
 
 
 class NotLeader(ApiError):
-    """The node redirects without end. The client follows redirects, so this is rare."""
+    """The node is not the leader. This error is rare, because the client follows redirects."""
 
     code = "not_leader"
 
 
 class Invalid(ApiError):
-    """A field is wrong. `details["field"]` names it."""
+    """The field in `details["field"]` is invalid."""
 
     code = "invalid"
 
 
 class Unauthorized(ApiError):
-    """The cluster does not know who asks."""
+    """The token is missing or invalid."""
 
     code = "unauthorized"
 
 
 class Forbidden(ApiError):
-    """The node does not know the host name by which it was asked."""
+    """The token doesn't permit the request, or the node doesn't accept the host name."""
 
     code = "forbidden"
 
 
 class TlsRequired(ApiError):
-    """The node speaks only TLS."""
+    """The node accepts only TLS connections."""
 
     code = "tls_required"
 
 
 class NotFound(ApiError):
-    """There is no such job, schedule, worker, queue, group or path."""
+    """The job, schedule, worker, queue, group or path doesn't exist."""
 
     code = "not_found"
 
 
 class MethodNotAllowed(ApiError):
-    """The path does not take this method."""
+    """The path doesn't support this HTTP method."""
 
     code = "method_not_allowed"
 
 
 class Conflict(ApiError):
-    """Something else stands against it: the job has changed, or another job waits for it."""
+    """The request conflicts with the current state, for example because the job changed or another job depends on it."""
 
     code = "conflict"
 
@@ -105,19 +105,19 @@ class StaleLease(ApiError):
 
 
 class NotClaimed(ApiError):
-    """Nobody holds the job: the lease ran out, or the job has ended."""
+    """No worker holds the job, because the lease expired or the job finished."""
 
     code = "not_claimed"
 
 
 class Claimed(ApiError):
-    """`details["owner"]` holds the job."""
+    """The worker in `details["owner"]` holds the job."""
 
     code = "claimed"
 
 
 class NotCancelable(ApiError):
-    """The job runs. Cancel it with `kill` or `after_op`."""
+    """The job is running, so cancellation requires `kill` or `after_op`."""
 
     code = "not_cancelable"
 
@@ -129,37 +129,37 @@ class Canceling(ApiError):
 
 
 class Finished(ApiError):
-    """The job has ended."""
+    """The job has already finished."""
 
     code = "finished"
 
 
 class NotFinal(ApiError):
-    """The job has not ended yet."""
+    """The job has not finished yet."""
 
     code = "not_final"
 
 
 class KeyExpired(ApiError):
-    """The request was repeated so late that the cluster no longer knows whether it was done."""
+    """The retry came so late that the cluster no longer knows whether the request was applied."""
 
     code = "key_expired"
 
 
 class Aborted(ApiError):
-    """Another job of an atomic batch was refused."""
+    """Another job in the atomic batch was rejected."""
 
     code = "aborted"
 
 
 class Gone(ApiError):
-    """The position in the events is too old, or of another cluster."""
+    """The event position is too old, or belongs to another cluster."""
 
     code = "gone"
 
 
 class TooLarge(ApiError):
-    """The request, the spec, or all that the job keeps is too large."""
+    """The request, the spec or the job's stored data is too large."""
 
     code = "too_large"
 
@@ -171,64 +171,64 @@ class UnsupportedMediaType(ApiError):
 
 
 class QueueFull(ApiError):
-    """There are as many live jobs as the policy allows. Submit later."""
+    """The number of unfinished jobs has reached the policy's limit. Submit the job again later."""
 
     code = "queue_full"
 
 
 class Busy(ApiError):
-    """Too much waits at the node, or a limit of the cluster is reached."""
+    """The node is overloaded, or a cluster limit has been reached."""
 
     code = "busy"
 
 
 class Drained(ApiError):
-    """Submissions are closed. `details` says by whom, why, and since when."""
+    """Submissions are closed. `details` shows who closed them, why and when."""
 
     code = "drained"
 
 
 class NoLeader(ApiError):
-    """The cluster had no leader until the deadline. Nothing was done."""
+    """The cluster had no leader before the deadline. The request was not applied."""
 
     code = "no_leader"
 
 
 class Unavailable(ApiError):
-    """A change of members needs a node that does not answer."""
+    """A membership change requires a node that is unreachable."""
 
     code = "unavailable"
 
 
 class Timeout(ApiError):
-    """A read took too long. Nothing was changed."""
+    """A read timed out. Nothing was changed."""
 
     code = "timeout"
 
 
 class OutcomeUnknown(ApiError):
-    """The deadline passed while a write was under way: it may or may not have been done.
+    """The deadline passed during a write, which may or may not have been applied.
 
-    `details["key"]` is its idempotency key.
+    `details["key"]` contains the write's idempotency key.
     """
 
     code = "outcome_unknown"
 
 
 class NoSpace(ApiError):
-    """A majority of the nodes has too little disk space. Nothing was done."""
+    """A majority of the nodes are low on disk space. The request was not applied."""
 
     code = "no_space"
 
 
 class Internal(ApiError):
-    """The node has failed. Its log says why."""
+    """The node encountered an internal error. See the node's log for the cause."""
 
     code = "internal"
 
 
 class JobFailed(Error):
-    """The job that was waited for did not succeed: it failed, was buried, or was canceled."""
+    """The awaited job failed, was buried or was canceled."""
 
     def __init__(self, job_id: int, fields: Mapping[str, Any]) -> None:
         self.job_id = job_id
@@ -256,6 +256,6 @@ class JobFailed(Error):
 
 
 def _last_attempt(fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The newest attempt of the op that failed last."""
+    """Returns the most recent failed attempt across all ops."""
     attempts = [attempt for op in fields.get("ops", []) for attempt in op["history"] if attempt.get("fail_reason")]
     return max(attempts, key=lambda attempt: attempt["ended_at"] or 0, default={})

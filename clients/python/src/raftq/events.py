@@ -1,4 +1,4 @@
-"""The stream of what happens in the cluster. It goes on at another node where it was broken off, without a gap."""
+"""The cluster's event stream, which resumes on another node without a gap when a connection fails."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from .errors import ApiError, BadAnswer, Gone, Unreachable
 # Nodes send their position at least every 15 s, so a stream that is silent for longer is broken.
 SILENCE_MAX_S = 45.0
 PAUSE_S = 0.2
-# How long a stream looks for a node before it fails.
+# How long a stream tries to reconnect before it fails.
 RECONNECT_WINDOW_S = 60.0
 
 
 class Event(NamedTuple):
-    """Something that happened."""
+    """A change in the cluster."""
 
-    #: The position in the stream. `client.events(since=event.id)` goes on behind it.
+    #: The position in the stream. `client.events(since=event.id)` resumes after this event.
     id: str
-    #: `posted`, `started`, `finished`, `removed`, ...
+    #: The event type, such as `posted`, `started`, `finished` or `removed`.
     kind: str
-    #: `job`, `status` and more, as docs/http.md says.
+    #: The payload, with fields such as `job` and `status`; see docs/http.md.
     data: dict[str, Any]
 
 
 class EventParser:
-    """Makes events from the bytes of a stream, wherever they are cut."""
+    """Parses events incrementally from the bytes of a response."""
 
     def __init__(self, since: str | None, credentials: Credentials) -> None:
         self.since = since
@@ -46,13 +46,13 @@ class EventParser:
         self._text = bytearray()
 
     def request(self, node: str) -> bytes:
-        """The request that begins the stream, or goes on with it, at `node`."""
+        """Resets the parser, and returns the request that starts or resumes the stream at `node`."""
         self._head, self._raw, self._text = None, bytearray(), bytearray()
         self.has_ended = False
         return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, self._headers, None)
 
     def feed(self, data: bytes) -> list[Event]:
-        """The events that are whole by now. Raises the refusal, if the node does not give any."""
+        """Consumes received bytes and returns the completed events. Raises the error if the node rejected the request."""
         self._raw += data
         if self._head is None:
             self._head = read_head(self._raw)
@@ -84,7 +84,7 @@ class EventParser:
 
 
 class StreamFailover:
-    """Which node to ask next for the events, and when to give up."""
+    """Selects the next node for an event stream, and decides when to give up."""
 
     def __init__(self, nodes: NodeSelector) -> None:
         self._nodes = nodes
@@ -97,10 +97,10 @@ class StreamFailover:
         self._silent_since, self._gone, self._untrusted = now(), 0, 0
 
     def lost(self, error: Exception) -> None:
-        """`error` has ended the stream. The next node goes on with it."""
+        """Switches to the next node after `error` broke the stream, or raises an error if reconnecting can't help."""
         self.node = self._nodes.after(self.node)
         if isinstance(error, Gone):
-            # A node that was started again keeps few events. The others may have more.
+            # A restarted node retains few events, but other nodes may retain more.
             self._gone += 1
             if self._gone >= len(self._nodes):
                 raise error
@@ -109,7 +109,7 @@ class StreamFailover:
         elif now() - self._silent_since > RECONNECT_WINDOW_S:
             raise self._final_error(error) from None
         elif isinstance(error, UntrustedCertificate):
-            # This does not pass by itself, but another node may have a better certificate.
+            # Retrying this node won't help, but another node may have a valid certificate.
             self._untrusted += 1
             if self._untrusted >= len(self._nodes):
                 raise self._final_error(error) from None
@@ -121,7 +121,7 @@ class StreamFailover:
 
 
 class EventStream(Iterator[Event]):
-    """All events from a position on. `close` may come from another thread."""
+    """An iterator over the events after a position. Another thread can call `close`."""
 
     def __init__(self, nodes: NodeSelector, since: str | None) -> None:
         self._parser = EventParser(since, nodes.credentials)
@@ -139,19 +139,19 @@ class EventStream(Iterator[Event]):
         return self._waiting.pop()
 
     def begin(self) -> None:
-        """Connects, so that what happens from now on is in the stream. Otherwise that begins with the first look."""
+        """Connects immediately, so that the stream includes all events from now instead of from the first read."""
         while self._parser.since is None and not self.closed:
             self._waiting = self._next_read()[::-1]
 
     def batch(self) -> list[Event]:
-        """The next events, as they came together. None once the stream is closed."""
+        """Returns the next events that arrived together, or an empty list if the stream is closed."""
         events, self._waiting = self._waiting[::-1], []
         while not events and not self.closed:
             events = self._next_read()
         return events
 
     def close(self) -> None:
-        """Ends the stream, also while another thread waits for an event."""
+        """Closes the stream, even while another thread is waiting for an event."""
         self.closed = True
         self._drop()
 

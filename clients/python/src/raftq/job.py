@@ -1,4 +1,4 @@
-"""What is known of a job, for both clients."""
+"""The job state and wait logic that both clients share."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from ._transport.request import Request
 from .errors import JobFailed
 
 ENDED = frozenset({"success", "error", "canceled"})
-# A buried job has not ended, but nothing happens to it until somebody kicks it.
+# A buried job has not finished, but its status doesn't change until a user kicks it.
 SETTLED = ENDED | {"buried"}
 
 
 class JobFields:
-    """A job as the cluster last told it. A job that was only submitted has no `fields` yet."""
+    """The last known state of a job. `fields` is empty until the job has been fetched."""
 
     def __init__(self, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         self.id = job_id
-        #: Whether a live job with the same `unique` key was there already, and is this one.
+        #: Whether the submission returned an existing unfinished job with the same `unique` key.
         self.existed = existed
-        #: All fields that docs/jobs.md names.
+        #: The job's fields; see docs/jobs.md.
         self.fields: dict[str, Any] = fields or {}
 
     @property
@@ -31,14 +31,14 @@ class JobFields:
 
     @property
     def result(self) -> Any:
-        """What its last op left. Raises `JobFailed` if the job failed."""
+        """The result of the last op. Raises `JobFailed` if the job failed."""
         if self.status in SETTLED and self.status != "success":
             raise JobFailed(self.id, self.fields)
         return self.results[-1] if self.results else None
 
     @property
     def results(self) -> list[Any]:
-        """What each of its ops left."""
+        """The result of each op."""
         return [op["result"] for op in self.fields.get("ops", [])]
 
     @property
@@ -56,11 +56,11 @@ class JobFields:
 
 
 class JobWaiter:
-    """Waits until a job has succeeded. A client sends `call` and hands in what it gives, until `ended` says so."""
+    """The state of a wait for a job. The client sends `call()` and passes the result to `ended`, until that returns true."""
 
-    # So long a node may wait in one call. A node that was frozen meanwhile is noticed after that.
+    # The duration of one long poll, which also bounds the time to detect a frozen node.
     POLL_S = 20.0
-    # The last look gets that much, even if no time is left.
+    # The minimum request timeout, so that the final check can complete after the deadline.
     MIN_TIMEOUT_S = 1.0
 
     def __init__(self, job: JobFields, timeout: float | None) -> None:
@@ -68,21 +68,21 @@ class JobWaiter:
         self._timeout = timeout
         self._end = math.inf if timeout is None else now() + timeout
         self._since = 0
-        #: The time is up, and the job has not ended.
+        #: Whether the timeout expired before the job finished.
         self.is_late = False
 
     @property
     def left(self) -> float:
-        """How many seconds the next call may take."""
+        """The timeout for the next request, in seconds."""
         return max(self._end - now(), self.MIN_TIMEOUT_S)
 
     def call(self) -> Request[dict[str, Any] | None]:
-        """The next call. The first one looks at once."""
+        """Returns the next request. The first request doesn't wait."""
         seconds = min(self._end - now(), self.POLL_S) if self._since else 0
         return endpoints.wait(self._job.id, self._since, seconds)
 
     def ended(self, fields: dict[str, Any] | None) -> bool:
-        """Whether the wait is over. Raises `JobFailed`."""
+        """Returns whether the wait is over. Raises `JobFailed` if the job failed."""
         if fields is not None:
             self._job.fields, self._since = fields, fields["version"]
             if self._job.status in SETTLED:
@@ -92,5 +92,5 @@ class JobWaiter:
         return self.is_late
 
     def timeout_message(self, why: list[str]) -> str:
-        """What to say when the time is up. It may wait for a job that needs somebody's help."""
+        """Builds the timeout message. `why` is included because the job may depend on a job that needs manual action."""
         return "; ".join([f"job {self._job.id} is {self._job.status} after {self._timeout} s", *why])

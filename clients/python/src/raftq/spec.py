@@ -1,4 +1,4 @@
-"""What a job can be told when it is submitted: the fields of docs/jobs.md, under their own names."""
+"""The types of a job spec, with the field names of docs/jobs.md."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import Any, Literal, TypedDict, Union
 
 Priority = Union[int, Literal["very-high", "high", "normal", "low", "very-low"]]
 Final = Literal["success", "error", "canceled"]
-#: `[job, [statuses]]`: an id, `-1` for the job before in the same request, `"@name"`, or `"group:name"` without statuses.
-#: A list will do, but its parts can't be typed.
+#: `[job, [statuses]]`, where `job` is an ID, `-1` for the previous job in the request, `"@name"`, or `"group:name"` without
+#: statuses. A list is also accepted, but its elements can't be type-checked.
 Depends = Union[tuple[Union[int, str], list[Final]], list[Any]]
 
 
 class Needs(TypedDict, total=False):
-    """What a job takes of the machine that runs it."""
+    """The resources that a job requests."""
 
     cores: float
     ram_mb: int
@@ -24,14 +24,14 @@ class Needs(TypedDict, total=False):
 
 
 class Backoff(TypedDict, total=False):
-    """The pause before the first retry, and the longest."""
+    """The delay before the first retry, and the maximum delay."""
 
     base_ms: int
     cap_ms: int
 
 
 class Options(TypedDict, total=False):
-    """The fields that say when, where and how often a job runs."""
+    """The fields that control when, where and how often a job runs."""
 
     queue: str
     name: str
@@ -61,9 +61,9 @@ class Options(TypedDict, total=False):
 
 
 class FunctionOptions(Options, total=False):
-    """The same for a function, and the options of docs/python.md, Functions.
+    """The job options plus the function options of docs/python.md, Functions.
 
-    With `cron` or `every_ms` it runs by itself, with the fields of docs/schedules.md.
+    `cron` or `every_ms` makes a function periodic, with the fields of docs/schedules.md.
     """
 
     timeout_s: float
@@ -79,7 +79,7 @@ class FunctionOptions(Options, total=False):
 
 
 class Work(TypedDict, total=False):
-    """What is to be done: a command, or `kind` with `args` or `body` for a worker of your own."""
+    """The work to perform: a command, or a `kind` with `args` or `body` for a custom worker."""
 
     kind: str
     args: Any
@@ -99,25 +99,25 @@ class Work(TypedDict, total=False):
 
 
 class Op(Work, total=False):
-    """One step of a job with several."""
+    """One step of a multi-step job."""
 
     priority: Priority
     depends: list[Depends]
 
 
-#: The name by which other jobs of the same request refer to this one.
+#: `as` is a keyword, so this field needs the functional syntax. Other jobs in the same request use the name in `depends`.
 _Named = TypedDict("_Named", {"as": str}, total=False)
 
 
 class Spec(Options, Work, _Named, total=False):
-    """A whole job."""
+    """A complete job spec."""
 
     ops: list[Op]
     environment: dict[str, str]
 
 
 def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """The spec as JSON has it: bytes become base64, and times milliseconds."""
+    """Converts a spec to its wire format, with bytes as base64 and times as milliseconds."""
     sent = times_to_ms(spec)
     body = sent.get("body")
     if isinstance(body, (bytes, bytearray)):
@@ -130,7 +130,7 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def times_to_ms(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields with each `timedelta` and `datetime` as a number."""
+    """Returns the fields with each `timedelta` and `datetime` converted to milliseconds."""
     for name, value in fields.items():
         if isinstance(value, datetime) and name.endswith("_ms") and name != "run_at_ms":
             raise TypeError(f"{name} is how long, and not when: give a timedelta or milliseconds")
@@ -142,7 +142,7 @@ def _ms(time: timedelta | datetime) -> int:
 
 
 def decode_body(sent: Any) -> str | bytes | None:
-    """The inverse, for one body."""
+    """Converts a body from its wire format."""
     if isinstance(sent, dict):
         return b64decode(sent["base64"])
     text: str | None = sent

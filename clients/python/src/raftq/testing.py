@@ -1,7 +1,7 @@
-"""Stands in for a cluster, so that programs which submit functions can be tested without one.
+"""An in-memory cluster, for testing programs that submit functions.
 
-It answers the calls by which programs submit jobs, wait for them and look at them. What a job is given passes through JSON, as on
-its way to a worker. Time does not pass: a delay, a schedule or a dependency is a field like any other.
+The fake supports submitting, awaiting and fetching jobs. Arguments and results pass through JSON, as they do in production.
+Delays, schedules and dependencies are recorded but have no effect.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ Fields = dict[str, Any]
 
 
 class FakeCluster:
-    """The jobs of one test. With `run` those of `functions` run where they are submitted."""
+    """The jobs of one test. With `run`, calls to `functions` run immediately in the submitting thread."""
 
     def __init__(self, functions: FunctionRegistry, make: Callable[[Fields], Job], *, run: bool) -> None:
         self._functions = functions
         self._make = make
         self._run = run
-        #: In the order in which they were submitted.
+        #: The jobs, in submission order.
         self.jobs: list[Job] = []
-        #: The numbers of those that have deleted themselves.
+        #: The IDs of the jobs that were deleted on success.
         self.removed: set[int] = set()
 
     def respond(self, call: Request[T]) -> T:
-        """What a node would answer."""
+        """Returns the result that a node would return for `call`."""
         result: T = call.read(self._route_request(call))
         return result
 
@@ -55,7 +55,7 @@ class FakeCluster:
         raise NotImplementedError(f"{call.method} {path} needs a cluster, and this is a test without one")
 
     def submit(self, spec: Fields) -> Fields:
-        """Takes a job, and runs it if that is wanted."""
+        """Records a job, and runs the job if running is enabled."""
         ops = spec.get("ops") or [{name: spec[name] for name in ("kind", "args", "body") if name in spec}]
         ops = [{"kind": "body", "result": None, "attempts": 0, "history": [], **op} for op in ops]
         usual: Fields = {"queue": "default", "name": None, "status": "queued", "checkpoint": None, "progress": None, "log": []}
@@ -80,7 +80,7 @@ class FakeCluster:
 
 
 class FakeExecution:
-    """Runs an op until it has ended, and is the holder of its tasks, as a worker is."""
+    """Runs the attempts of one op, and acts as the lease holder for their tasks."""
 
     def __init__(self, cluster: FakeCluster, fields: Fields, op: Fields) -> None:
         self._cluster = cluster
@@ -89,7 +89,7 @@ class FakeExecution:
         self._outcome: Fields = {}
 
     def run(self, functions: FunctionRegistry) -> None:
-        """Tries again at once where a worker would wait."""
+        """Runs the op, retrying without backoff."""
         while self._fields["status"] == "queued":
             self._op["attempts"] += 1
             ops = self._fields["ops"]
@@ -107,7 +107,7 @@ class FakeExecution:
                 self._cluster.removed.add(self._fields["id"])
 
     def _end(self, reported: Fields) -> None:
-        """Does to the job what the cluster would do."""
+        """Applies an attempt's outcome to the job, as the cluster would."""
         if reported.get("outcome") == "success":
             self._fields["status"], self._op["result"] = "success", reported.get("result")
             for spec in reported.get("jobs", ()):
@@ -132,4 +132,4 @@ class FakeExecution:
                 self._fields[name] = value
 
     def look(self, task: Task) -> None:
-        """Nobody cancels it."""
+        """Does nothing, because fake jobs are never canceled."""

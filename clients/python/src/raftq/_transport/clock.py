@@ -1,4 +1,4 @@
-"""The clock for deadlines and leases: it does not jump, and it counts the time that the machine was suspended."""
+"""A monotonic clock for deadlines and leases, which includes time that the machine spends suspended."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-#: Seconds since some fixed moment. Not all systems have this clock. The monotonic clock of macOS counts suspend as well.
+#: Returns the seconds since an arbitrary fixed point.
 now: Callable[[], float] = partial(time.clock_gettime, time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic

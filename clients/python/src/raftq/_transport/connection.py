@@ -1,4 +1,4 @@
-"""A connection that blocks, with TLS or without."""
+"""A blocking TCP connection, with optional TLS."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ from .nodes import address
 from .tls import TlsConfig, explain_tls_error
 
 CONNECT_S = 1.0
-# A handshake takes a round trip and a millisecond of work. A node that takes longer is frozen.
+# A handshake needs one round trip and about a millisecond of CPU time, so a node that takes this long is frozen.
 HANDSHAKE_S = 2.0
 CHUNK_SIZE = 1 << 16
 
 
 class Connection:
-    """For one thread at a time. Only `close` may come from another one, and wakes the first one.
+    """A connection for one thread at a time. Another thread can call `close` to interrupt a blocked operation.
 
-    The socket is closed when nobody uses it. Its number may soon be that of another socket, and OpenSSL would read there.
+    The socket is closed only when no thread is using it. Otherwise its descriptor could be reused, and OpenSSL would read from an
+    unrelated socket.
     """
 
     def __init__(self, node: str, security: TlsConfig, seconds: float) -> None:
-        """Connects to `node`. Raises an `OSError` that says why it can't."""
+        """Connects to `node`. Raises a descriptive `OSError` on failure."""
         self._socket = _connect(node, security, seconds)
         self._used = threading.Lock()
         self._closed = False
@@ -33,15 +34,15 @@ class Connection:
             self._socket.sendall(data)
 
     def receive(self, seconds: float) -> bytes:
-        """What has arrived. That is nothing if the connection has ended."""
+        """Returns the available bytes, or an empty result if the peer has closed the connection."""
         with self._use(seconds):
             return self._socket.recv(CHUNK_SIZE)
 
     def close(self) -> None:
-        """Ends the connection, also while another thread waits for an answer."""
+        """Closes the connection, even while another thread is waiting for a response."""
         self._closed = True
         with contextlib.suppress(OSError):
-            # The method of `SSLSocket` would first forget TLS, and a thread that sends would go on without it.
+            # `SSLSocket.shutdown` would drop the TLS state first, so a concurrent sender would continue in plaintext.
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         self._free()
 
@@ -55,7 +56,7 @@ class Connection:
             self._free()
 
     def _free(self) -> None:
-        """Whoever comes last closes the socket. It never waits, because a signal may have interrupted the other one."""
+        """Closes the socket if no thread is using it. Never blocks, because a signal handler may have interrupted the user."""
         if self._closed and self._used.acquire(blocking=False):
             try:
                 self._socket.close()

@@ -1,4 +1,4 @@
-"""The token that a client shows to the nodes."""
+"""Loads the API token that a client sends with each request."""
 
 from __future__ import annotations
 
@@ -17,22 +17,24 @@ from .tls import Path
 
 log = logging.getLogger("raftq")
 
-# A node says what is wrong with a token that is cut off. Here it only must not become another header.
+# The server diagnoses malformed tokens. This pattern only prevents header injection.
 TOKEN = re.compile(r"[!-~]+")
-# A worker runs for months, and its log should have the reminder where somebody looks.
+# Workers run for months, so the expiry warning is repeated to keep it in the recent part of the log.
 REMIND_S = 86_400.0
 
 
 class Credentials:
-    """A client takes its token from `token` or the file `token_file`, else from the file that RAFTQ_TOKEN_FILE names, else from
-    RAFTQ_TOKEN. If a file was replaced, the client goes on with what the new one holds: a token ends, and a worker runs for
-    months."""
+    """The source of a client's token.
+
+    The order of precedence is `token` or `token_file`, then `RAFTQ_TOKEN_FILE`, then `RAFTQ_TOKEN`. A token file is reloaded when
+    it changes, because a worker can outlive its token.
+    """
 
     def __init__(self, token: str | None = None, token_file: Path | None = None) -> None:
         if token is not None and token_file is not None:
             raise ValueError("give either token or token_file")
         file = (token_file or os.environ.get("RAFTQ_TOKEN_FILE")) if token is None else None
-        # The process may change its directory.
+        # The process may change its working directory later.
         self._file = os.path.abspath(file) if file else None
         self._seen = _version(self._file)
         if file:
@@ -45,10 +47,10 @@ class Credentials:
 
     @property
     def token(self) -> str | None:
-        """For a process that goes on with the work of this one. `None` if no token is shown."""
+        """The current token, or `None` if the client sends no token."""
         seen = _version(self._file)
         if self._file and seen != self._seen:
-            # Somebody may be writing the file. Then its version changes once more.
+            # The file may be partially written. In that case its version will change again.
             with contextlib.suppress(ValueError):
                 self._token = _checked(_read(self._file), self._file) or self._token
             self._seen = seen
@@ -56,12 +58,12 @@ class Credentials:
 
     @property
     def headers(self) -> str:
-        """Lines of a request's head. The client goes to the leader itself, and shows the token there too."""
+        """The authentication headers. Forwarding is disabled, because the client follows redirects with its token."""
         token = self.token
         return f"authorization: Bearer {token}\r\nraftq-forward: 0\r\n" if token else ""
 
     def warn_of_expiry(self, headers: Mapping[str, str]) -> None:
-        """Warns once a day if an answer says that the token ends soon."""
+        """Warns at most once a day if a response reports that the token expires soon."""
         ends = headers.get("raftq-token-expires", "")
         if ends.isdecimal() and (self._reminded_at is None or now() - self._reminded_at > REMIND_S):
             self._reminded_at = now()
@@ -70,7 +72,7 @@ class Credentials:
 
 
 def _version(file: str | None) -> tuple[int, int] | None:
-    """Which file it is, and when it was changed."""
+    """Returns the file's inode and modification time."""
     try:
         found = os.stat(file) if file else None
     except OSError:
@@ -81,13 +83,13 @@ def _version(file: str | None) -> tuple[int, int] | None:
 def _checked(text: str, source: str) -> str:
     token = text.strip()
     if token and not TOKEN.fullmatch(token):
-        # The text itself must not get into a log.
+        # The message omits the text, which must not appear in logs.
         raise ValueError(f"what stands in {source} is no raftq token")
     return token
 
 
 def _is_world_readable(file: Path) -> bool:
-    """Whether everybody may read this file, and enter the directories on the way."""
+    """Returns whether all users can read the file and traverse its parent directories."""
     with contextlib.suppress(OSError):
         path = pathlib.Path(os.path.realpath(file))
         is_readable = path.is_file() and bool(path.stat().st_mode & stat.S_IROTH)
@@ -97,7 +99,7 @@ def _is_world_readable(file: Path) -> bool:
 
 @functools.cache
 def _warn_once(file: str) -> None:
-    """A program may make a client for each request."""
+    """Warns once per file, because a program may create a client for each request."""
     log.warning("others on this machine can read the token in %s: chmod go-rwx %s", file, file)
 
 

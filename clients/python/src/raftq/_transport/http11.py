@@ -1,4 +1,4 @@
-"""HTTP/1.1 as far as raftq's nodes speak it, without any input or output: requests to bytes, bytes to answers."""
+"""Encodes requests and parses responses for the subset of HTTP/1.1 that raftq uses. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from ..errors import BadAnswer
 
-# Nodes send a few hundred bytes of headers.
+# Real responses have only a few hundred bytes of headers.
 HEAD_MAX = 64 << 10
 
 
 class Response(NamedTuple):
-    """A whole answer."""
+    """A complete HTTP response."""
 
     status: int
     headers: dict[str, str]
@@ -20,12 +20,12 @@ class Response(NamedTuple):
 
     @property
     def closes(self) -> bool:
-        """Whether the connection ends with this answer."""
+        """Whether the server closes the connection after this response."""
         return self.headers.get("connection", "").lower() == "close"
 
 
 def encode(method: str, path: str, node: str, headers: str, body: bytes | None) -> bytes:
-    """A request. `headers` are whole lines that end with CRLF."""
+    """Encodes a request. Each line in `headers` must be terminated by CRLF."""
     head = f"{method} {path} HTTP/1.1\r\nhost: {node}\r\n{headers}"
     if body is None:
         return f"{head}\r\n".encode("latin-1")
@@ -33,14 +33,14 @@ def encode(method: str, path: str, node: str, headers: str, body: bytes | None) 
 
 
 def header_value(text: str) -> str:
-    """`text` for a header. One that would begin another header is refused."""
+    """Validates a header value, to prevent header injection."""
     if not (text.isascii() and text.isprintable()):
         raise ValueError(f"{text!r} can't stand in a header; use printable ASCII")
     return text
 
 
 class ResponseHead(NamedTuple):
-    """Status and headers of an answer."""
+    """The status and headers of a response."""
 
     status: int
     headers: dict[str, str]
@@ -58,7 +58,7 @@ class ResponseHead(NamedTuple):
 
 
 def read_head(data: bytearray) -> ResponseHead | None:
-    """Takes the head of an answer out of `data`, if all of it is there."""
+    """Removes the response head from `data` and returns it, or returns `None` if the head is incomplete."""
     end = data.find(b"\r\n\r\n")
     if end < 0:
         if len(data) > HEAD_MAX:
@@ -74,7 +74,7 @@ def read_head(data: bytearray) -> ResponseHead | None:
 
 
 class ResponseParser:
-    """Collects one answer from the pieces in which it arrives."""
+    """Parses one response incrementally."""
 
     def __init__(self) -> None:
         self.began = False
@@ -83,7 +83,7 @@ class ResponseParser:
         self._body = bytearray()
 
     def feed(self, data: bytes) -> Response | None:
-        """Takes what has arrived. Returns the answer once it is whole."""
+        """Consumes received bytes, and returns the response once it is complete."""
         self.began = True
         self._data += data
         if self._head is None:
@@ -107,7 +107,7 @@ class ResponseParser:
 
 
 def chunks(data: bytearray) -> Iterator[bytes]:
-    """Takes the whole chunks out of `data`. An empty one is the last of a body."""
+    """Removes complete chunks from `data` and yields them. An empty chunk terminates the body."""
     while True:
         end = data.find(b"\r\n")
         if end < 0:

@@ -1,4 +1,4 @@
-"""Chooses the node to ask: the one that last led or answered, until it fails, then the next."""
+"""Selects the node for each request. The client stays with the last known leader, and rotates to the next node on failure."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from .tls import HTTP, HTTPS, Path, TlsConfig
 
 DEFAULT = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"
 
-# A cluster has at most seven members. A wrong server must not make the list grow forever.
+# A cluster has at most seven members, so this limit only stops a faulty server from growing the list indefinitely.
 KNOWN_MAX = 32
-# How long a leader is not tried again that could not be reached, as long as other nodes name it.
+# How long the client uses forwarding instead of connecting directly to an unreachable leader.
 UNREACHABLE_S = 30.0
 
 
 def authority(text: str) -> str:
-    """`host:port` of `host:port`, `http://host:port/` or `https://host:port/`."""
+    """Extracts `host:port` from `host:port`, `http://host:port/` or `https://host:port/`."""
     rest = text.strip()
     rest = rest.removeprefix(HTTP).removeprefix(HTTPS)
     rest = rest.split("/")[0]
@@ -31,7 +31,7 @@ def authority(text: str) -> str:
 
 
 def address(node: str) -> tuple[str, int]:
-    """Host and port for a socket, without the brackets of an IPv6 address."""
+    """Returns the host and port for a socket, without the brackets around an IPv6 address."""
     host, _, port = node.rpartition(":")
     return host.strip("[]"), int(port)
 
@@ -46,7 +46,7 @@ class NodeSelector:
             servers = os.environ.get("RAFTQ_SERVER") or DEFAULT
         texts = [servers] if isinstance(servers, str) else servers
         listed = [part for text in texts for part in text.split(",") if part.strip()]
-        #: The servers as they were written.
+        #: The server list as the caller wrote it.
         self.given = ",".join(listed)
         self._known = list(dict.fromkeys(authority(part) for part in listed))
         if not self._known:
@@ -56,9 +56,9 @@ class NodeSelector:
         self.named = ",".join(self.security.scheme + node for node in self._known)
         self._at = 0
         self._lock = threading.Lock()
-        #: Whether any node has ever answered.
+        #: Whether any node has ever responded.
         self.reached = False
-        #: The leader that other nodes named and that could not be reached, and when.
+        #: The last redirect target that was unreachable, and the time of that failure.
         self.unreachable_leader: tuple[str, float] | None = None
 
     def __len__(self) -> int:
@@ -69,17 +69,17 @@ class NodeSelector:
         return self._known[self._at]
 
     def is_unreachable(self, leader: str) -> bool:
-        """Whether `leader` could not be reached lately."""
+        """Returns whether a recent connection to `leader` failed."""
         known = self.unreachable_leader
         return known is not None and known[0] == leader and now() - known[1] < UNREACHABLE_S
 
     def after(self, node: str) -> str:
-        """The next node in the list."""
+        """Returns the node that follows `node` in the list."""
         known = self._known
         return known[(known.index(node) + 1) % len(known)] if node in known else known[0]
 
     def prefer(self, leader: str) -> None:
-        """`leader` takes the next requests."""
+        """Directs subsequent requests to `leader`."""
         if leader == self.current:
             return
         with self._lock:
@@ -89,7 +89,7 @@ class NodeSelector:
                 self._at = self._known.index(leader)
 
     def avoid(self, node: str) -> None:
-        """`node` has failed. Unless another thread has moved on already, the next node takes its place."""
+        """Rotates away from a failed node, unless another thread has already done so."""
         with self._lock:
             if self.current == node:
                 self._at = (self._at + 1) % len(self._known)

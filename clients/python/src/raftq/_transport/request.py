@@ -1,5 +1,4 @@
-"""One request as its caller means it, before a node and a key are chosen. Calls are made here once, and sent by the
-blocking and the asynchronous client alike."""
+"""Describes an API request independently of the node and idempotency key, so that both clients can send it."""
 
 from __future__ import annotations
 
@@ -14,7 +13,7 @@ T = TypeVar("T")
 
 
 def encoder(default: Callable[[Any], Any] | None = None) -> Callable[[object], str]:
-    """What makes JSON. `default` gives something else for a value that is none. NaN and infinity are none."""
+    """Returns a JSON encoder that rejects NaN and infinity. `default` converts values that are not serializable."""
     return json.JSONEncoder(separators=(",", ":"), allow_nan=False, ensure_ascii=False, default=default).encode
 
 
@@ -22,7 +21,7 @@ _encode = encoder()
 
 
 def to_json(value: object) -> bytes:
-    """`value` as JSON. Raises `TypeError` or `ValueError` if it is none."""
+    """Encodes `value` as JSON. Raises `TypeError` or `ValueError` if the value is not serializable."""
     return _encode(value).encode()
 
 
@@ -30,20 +29,20 @@ class _Request(NamedTuple):
     method: str
     path: str
     body: bytes | None
-    #: Makes what the caller gets from the JSON of the answer.
+    #: Converts the decoded response body into the caller's result.
     read: Callable[[Any], Any]
-    #: How long the node may wait for something to happen, in seconds. That time comes on top of the time for the answer.
+    #: The duration of a long poll in seconds, which is added to the response timeout.
     wait: float
-    #: Whether the asked node's own state is enough.
+    #: Whether the node can serve the request from its local, possibly stale state.
     local: bool
-    #: More lines for the head of the request. Each ends with CRLF.
+    #: Additional header lines, each terminated by CRLF.
     headers: str = ""
-    #: Whether `read` takes the answer as it came, and not its JSON.
+    #: Whether `read` receives the `Response` instead of the decoded body.
     is_raw: bool = False
 
 
 class Request(_Request, Generic[T]):
-    """A request whose answer gives a `T`."""
+    """A request with a result of type `T`."""
 
     __slots__ = ()
 
@@ -53,27 +52,27 @@ class Request(_Request, Generic[T]):
 
 
 def identity(response: Any) -> Any:
-    """The answer as it came."""
+    """Returns the decoded response unchanged."""
     return response
 
 
 def get(path: str, read: Callable[[Any], T], query: Mapping[str, Any] | None = None, wait: float = 0) -> Request[T]:
-    """A read."""
+    """Builds a read request."""
     return Request("GET", path + _query(query), None, read, wait, False)
 
 
 def get_raw(path: str, read: Callable[[Response], T], query: Mapping[str, Any], headers: str) -> Request[T]:
-    """A read of something that is no JSON."""
+    """Builds a read request whose response is not JSON."""
     return Request("GET", path + _query(query), None, read, 0, False, headers, True)
 
 
 def write(method: str, path: str, body: object, read: Callable[[Any], T], wait: float = 0) -> Request[T]:
-    """A write. It gets an idempotency key when it is sent."""
+    """Builds a write request. The session adds an idempotency key when sending the request."""
     return Request(method, path, to_json(body), read, wait, False)
 
 
 def segment(name: str) -> str:
-    """A name as one part of a path."""
+    """Escapes a name for use as a path segment."""
     return quote(name, safe="")
 
 

@@ -1,11 +1,11 @@
-"""Decides how a call goes on after each attempt, without any input or output of its own.
+"""Decides how a request proceeds after each attempt. This module performs no I/O, so both clients can use it.
 
-call ──► choose a node ──► send ──┬── an answer ────────────► done
-           ▲  (the last that      ├── 307, leader named ──┐
-           │   led or answered)   ├── connection refused ─┤ nothing happened
-           │                      ├── 503, 429 busy ──────┤ nothing happened
-           │                      ├── 504, or no answer ──┤ a write may have happened: the same key again
-           └───── pause, longer each time ◄───────────────┘   until the call's deadline
+request ──► select a node ──► send ──┬── response ────────────► done
+              ▲                      ├── 307 to the leader ───┐
+              │                      ├── connection failure ──┤ not applied
+              │                      ├── 503, 429 busy ───────┤ not applied
+              │                      ├── 504, no response ────┤ possibly applied, so the key is reused
+              └──────── exponential backoff ◄─────────────────┘ until the deadline
 """
 
 from __future__ import annotations
@@ -24,22 +24,22 @@ from .request import Request
 
 T = TypeVar("T")
 
-# The first attempt at one node. The time doubles with each, so a frozen leader costs little and a slow answer still comes.
+# The timeout of the first attempt. Doubling it on each failure detects a frozen leader quickly, yet tolerates a slow leader.
 ATTEMPT_S = 1.5
-# A node gives up first, so that its own word arrives.
+# Extra time that lets the node's own timeout response arrive before the client gives up.
 GRACE_S = 0.1
-# How long a client that has never reached any node goes on while all of them refuse the connection.
+# How long a client that has never reached a node keeps retrying failed connections.
 CONNECT_WINDOW_S = 1.2
 PAUSE_FIRST_S = 0.015
 PAUSE_MAX_S = 0.4
-# So many redirects are followed at once. Two nodes that name each other must not make a busy loop.
+# The number of redirects to follow without backoff. This prevents a busy loop when two nodes redirect to each other.
 REDIRECTS_MAX = 3
-# The most that a node takes for `raftq-timeout-ms`.
+# The server's limit for `raftq-timeout-ms`.
 TIMEOUT_MS_MAX = 120_000
-# What a load balancer says if it has lost a node's answer.
+# The statuses that a load balancer returns when it loses a node's response.
 GATEWAY = (502, 503, 504)
-# These refusals are the log's answer, which a repeat under the same key gets again. A node gives the others before the log is
-# asked, such as for a full disk or a token that was changed meanwhile.
+# These errors come from the replicated log, so a retry with the same key returns them again and they settle the outcome. A node
+# returns other errors, such as a full disk or a revoked token, before it checks the key.
 STORED_ERRORS = (
     errors.Conflict,
     errors.StaleLease,
@@ -56,21 +56,21 @@ STORED_ERRORS = (
 
 
 class TransportFailure(Exception):
-    """An attempt that brought no answer."""
+    """An attempt that produced no response."""
 
     def __init__(self, cause: str, *, sent: bool, idle: bool = False) -> None:
         super().__init__(cause)
-        #: Whether the node may have got the request.
+        #: Whether the node may have received the request.
         self.sent = sent
-        #: The connection had been idle, so the node has probably closed it before. That says nothing about the node.
+        #: Whether a reused idle connection failed. The node probably closed it earlier, so the node itself may be healthy.
         self.idle = idle
 
 
 class IdempotencyKeys:
-    """Idempotency keys for one request at a time.
+    """Generates idempotency keys for a sequence of requests.
 
-    The cluster remembers the last 1 024 numbers of a name. So whatever may be under way at the same time has a name of its
-    own: a claim that waits would otherwise be overtaken by a thousand others.
+    The cluster retains the last 1,024 numbers per name. Concurrent requests therefore need separate names, or the key of a long
+    poll could fall out of that window.
     """
 
     def __init__(self) -> None:
@@ -82,7 +82,7 @@ class IdempotencyKeys:
 
 
 class RetryState(Generic[T]):
-    """The state of one call over all its attempts."""
+    """The state of one request across all its attempts."""
 
     def __init__(self, call: Request[T], nodes: NodeSelector, keys: IdempotencyKeys, user: str | None, timeout: float) -> None:
         self._call = call
@@ -104,12 +104,12 @@ class RetryState(Generic[T]):
         self._last: Exception | None = None
         self._leaderless: errors.ApiError | None = None
         self._redirected_to: str | None = None
-        # The leader is out of reach, perhaps behind a load balancer. So the node has to pass the request on.
+        # Whether the node should forward the request because the leader is unreachable, for example behind a load balancer.
         self._forwards = False
         self.node = nodes.current
 
     def request(self) -> tuple[bytes, float]:
-        """The bytes for the next attempt at `node`, and how long to wait for the answer to them."""
+        """Returns the bytes to send to `node` for the next attempt, and the response timeout."""
         self.node = self._nodes.current
         left = max(self._deadline - now(), 0.001)
         seconds = min(ATTEMPT_S * 2 ** min(self._failures, 6), left, TIMEOUT_MS_MAX / 1000)
@@ -121,10 +121,7 @@ class RetryState(Generic[T]):
         return data, seconds + self._call.wait + GRACE_S
 
     def on_response(self, response: Response) -> float | None:
-        """`None` if that is the answer to the call; else how long to pause before the next attempt.
-
-        Raises the refusal if it is final.
-        """
+        """Returns `None` if the response is a success, or the delay before the next attempt. Raises permanent errors."""
         self._nodes.reached = True
         self._nodes.credentials.warn_of_expiry(response.headers)
         if 200 <= response.status < 300:
@@ -156,14 +153,14 @@ class RetryState(Generic[T]):
         return self._failed(error)
 
     def on_failure(self, failure: TransportFailure) -> float:
-        """How long to pause after an attempt without an answer."""
+        """Returns the delay before the next attempt, after an attempt that produced no response."""
         self._maybe_applied |= failure.sent and self._call.is_write
         if not failure.sent and self.node == self._redirected_to:
             self._nodes.unreachable_leader = (self.node, now())
         return self._within_deadline(0) if failure.idle else self._failed(failure)
 
     def result(self, response: Response) -> T:
-        """What the caller gets."""
+        """Decodes a successful response into the caller's result."""
         try:
             value: T = self._call.read(response if self._call.is_raw else json.loads(response.body))
         except (ValueError, LookupError, TypeError) as error:
@@ -172,13 +169,13 @@ class RetryState(Generic[T]):
 
     def _is_transient(self, error: errors.ApiError) -> bool:
         if isinstance(error, errors.Busy) and error.message.startswith("there are "):
-            return False  # The cluster has as many limit groups or queues as it takes, until somebody removes some.
+            return False  # The limit on groups or queues persists until an operator removes some.
         passing = (errors.NoLeader, errors.NotLeader, errors.Busy, errors.Timeout, errors.OutcomeUnknown)
-        # A node that has failed may have done a write before. Only an answer to the same key tells.
+        # A node may have applied a write before failing. Only a retry with the same key reveals the outcome.
         return isinstance(error, passing) or (self._call.is_write and isinstance(error, errors.Internal))
 
     def _should_try_another_node(self, error: errors.ApiError) -> bool:
-        """Whether to try another node: this node's clock may have expired the token, or its disk may have failed a read."""
+        """Returns whether to try another node, because this node's clock may have expired the token or its disk failed a read."""
         is_failed_read = not self._call.is_write and isinstance(error, errors.Internal)
         if error.details.get("reason") != "expired" and not is_failed_read:
             return False
@@ -186,7 +183,7 @@ class RetryState(Generic[T]):
         return self._node_errors < len(self._nodes)
 
     def _is_stored_error(self, error: errors.ApiError) -> bool:
-        # Without details it is the path that the node does not know. Calls about the members have no key in the log.
+        # A `not_found` without details means an unknown route. Membership requests don't store idempotency keys in the log.
         known = isinstance(error, STORED_ERRORS) or (isinstance(error, errors.NotFound) and bool(error.details))
         return known and not self._call.path.startswith("/v1/cluster")
 
@@ -219,7 +216,7 @@ class RetryState(Generic[T]):
         return pause
 
     def _final_error(self) -> Exception:
-        """What is known at the deadline."""
+        """Returns the error that best describes the outcome at the deadline."""
         if self._maybe_applied:
             return self._unknown(self._last or errors.Timeout("no time was left for it"))
         cause = str(self._last)
@@ -241,7 +238,7 @@ def _parse_error(response: Response) -> errors.ApiError:
 
 
 def _parse_leader(response: Response, error: errors.ApiError) -> str | None:
-    """The node that leads, by a redirect or by the details of a refusal."""
+    """Returns the leader's address from a redirect or from the error details."""
     if response.status != 307 and not isinstance(error, errors.NoLeader):
         return None
     leader = error.details.get("leader")

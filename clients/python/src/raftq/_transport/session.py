@@ -1,4 +1,4 @@
-"""A connection that carries one call at a time, to whichever node leads."""
+"""A blocking connection that sends one request at a time and follows the leader."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ T = TypeVar("T")
 
 
 class SessionClosed(Exception):
-    """Another thread has closed the line while a call was under way."""
+    """Another thread closed the session while a request was in flight."""
 
 
 class Session:
-    """For one thread at a time. Only `close` may come from another one."""
+    """A session for one thread at a time. Only `close` can be called from another thread."""
 
     def __init__(self, nodes: NodeSelector, user: str | None) -> None:
         self._nodes = nodes
@@ -32,7 +32,7 @@ class Session:
         self._closed = threading.Event()
 
     def call(self, call: Request[T], timeout: float) -> T:
-        """Sends `call`, follows the leader, and repeats it under one key until there is an answer or the time is up."""
+        """Sends `call`, following redirects and retrying with the same idempotency key until the timeout expires."""
         retry = RetryState(call, self._nodes, self._keys, self._user, timeout)
         while True:
             data, seconds = retry.request()
@@ -49,7 +49,7 @@ class Session:
                 raise SessionClosed
 
     def close(self) -> None:
-        """Ends the call that is under way, if there is one, and all later ones."""
+        """Aborts the request in flight, and makes all later requests fail."""
         self._closed.set()
         self._drop()
 
@@ -58,7 +58,7 @@ class Session:
         return self._closed.is_set()
 
     def pause(self, seconds: float) -> None:
-        """Sleeps until the time is up or the line is closed."""
+        """Sleeps for `seconds`, or until the session is closed."""
         self._closed.wait(seconds)
 
     def _exchange(self, node: str, data: bytes, seconds: float) -> Response:
@@ -93,7 +93,7 @@ class Session:
         except OSError as error:
             cause = str(error)
         finally:
-            # A call that was broken off leaves an answer behind that belongs to nobody.
+            # An aborted request leaves an unread response on the connection, so the connection can't be reused.
             if not keep:
                 connection.close()
                 self._connection = None

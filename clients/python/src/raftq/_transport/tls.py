@@ -1,4 +1,4 @@
-"""Whether a client speaks TLS, and whose certificates it accepts."""
+"""Decides whether a client uses TLS, and which certificates it trusts."""
 
 from __future__ import annotations
 
@@ -7,32 +7,32 @@ import ssl
 from collections.abc import Iterable
 from typing import Union
 
-#: A file, as people name it.
+#: A file system path.
 Path = Union[str, "os.PathLike[str]"]
 
 HTTP = "http://"
 HTTPS = "https://"
 
-# What OpenSSL calls the reasons to refuse a certificate.
+# OpenSSL's certificate verification codes.
 NOT_YET_VALID = 9
 EXPIRED = 10
-#: No CA that is known here has signed it, or one of the same name with another key.
+#: The issuer is unknown, or has the name of a trusted CA but a different key.
 UNKNOWN_CA = frozenset({2, 7, 18, 19, 20, 21})
 OTHER_HOST = frozenset({62, 64})
 
-# What OpenSSL reports if the other side answers without TLS, or refuses the version.
+# OpenSSL's reasons for a peer that responds in plaintext or rejects the protocol version.
 NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "TLSV1_ALERT_PROTOCOL_VERSION", "UNSUPPORTED_PROTOCOL", "RECORD_LAYER_FAILURE"})
 
 
 class UntrustedCertificate(ConnectionError):
-    """A node has shown a certificate that is not accepted. It has got no request."""
+    """A node's certificate failed verification, so the request was not sent."""
 
 
 class TlsConfig:
-    """A client speaks TLS with all nodes or with none, because the cluster tells it the other members without a scheme.
+    """The TLS settings, which apply to all nodes because the cluster reports member addresses without a scheme.
 
-    It does if a server is named with `https://`, or if there is a CA and no server is named with `http://`. Without a CA, it
-    trusts those that this system trusts.
+    TLS is enabled if a server has the `https://` scheme, or if a CA is set and no server has the `http://` scheme. Without a CA,
+    the client uses the system's trust store.
     """
 
     def __init__(self, servers: Iterable[str], ca: Path | None) -> None:
@@ -41,26 +41,26 @@ class TlsConfig:
         if plain and secure:
             raise ValueError("some servers are named with http:// and some with https://; name all in the same way")
         file = ca or os.environ.get("RAFTQ_CA")
-        #: The file with the CAs, also for processes that begin in another directory.
+        #: The CA file. The path is absolute, so that processes in other directories can use it.
         self.ca = os.path.abspath(file) if file and not plain else None
         self.context = _context(self.ca) if secure or self.ca else None
 
     @property
     def scheme(self) -> str:
-        """What stands before `host:port` so that another client speaks TLS too."""
+        """The prefix for `host:port` that makes another client use the same protocol."""
         return HTTPS if self.context else ""
 
 
 def _context(ca: str | None) -> ssl.SSLContext:
-    # Unlike that of `create_default_context`, its rules for certificates are the same in all versions of Python.
+    # Unlike `create_default_context`, this applies the same certificate rules in all Python versions.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # A proxy before the nodes may speak no more than that.
+    # A proxy in front of the nodes may not support TLS 1.3.
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
     if ca is None:
         context.load_default_certs()
         return context
-    # The file may have a CA that another one has signed. Python 3.9 has no name for this flag.
+    # The file may contain an intermediate CA. Python 3.9 has no constant for this flag.
     context.verify_flags |= getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
     try:
         context.load_verify_locations(ca)
@@ -72,7 +72,7 @@ def _context(ca: str | None) -> ssl.SSLContext:
 
 
 def explain_tls_error(error: OSError, host: str) -> OSError:
-    """Replaces an error of OpenSSL by a sentence about `host` that says what to do. Others stay as they are."""
+    """Replaces an OpenSSL error with an actionable message about `host`. Returns other errors unchanged."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return UntrustedCertificate(_explain_certificate(error, host))
     if isinstance(error, ssl.SSLError) and error.reason in NO_TLS:

@@ -1,12 +1,12 @@
-"""Functions by name: a program submits a call, and a worker that has imported the same function runs it.
+"""Functions as jobs: a program submits a call, and a worker that has imported the same function runs the call.
 
     @client.task(retries=3)
     def send_mail(to, text): ...
 
     send_mail.delay("ann", "hello").get(timeout=10)
 
-The job says `module:function` and has the arguments as JSON. Nothing is unpickled, and nothing is looked up or imported by a
-name that comes out of the queue: a worker runs what it has decorated itself, and refuses the rest.
+A job contains the name `module:function` and JSON arguments. For security, a worker never unpickles data or imports a name from
+the queue. The worker runs only the functions that it has registered.
 """
 
 from __future__ import annotations
@@ -38,19 +38,20 @@ if TYPE_CHECKING:
     from ..client import Client, Job
 
 else:
-    ParamSpec = TypeVar  # Only type checkers look at it, and Python 3.9 has none.
+    ParamSpec = TypeVar  # Python 3.9 has no `ParamSpec`, and only type checkers need it.
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-#: What runs around each function: a generator function with one `yield`, or what makes a context manager.
+#: Code that wraps each function: a generator function with one `yield`, or a function that returns a context manager.
 Middleware = Callable[[Task], Union[Iterator[None], AbstractContextManager[Any]]]
 A = TypeVar("A", bound=Middleware)
 
-# A claim names no more kinds, and one of them is the common one.
+# A claim can list 1,000 kinds, including the generic kind.
 FUNCTIONS_MAX = 999
 NAME_BYTES_MAX = 200
-# For a job that another worker may know. One that a program has submitted names a real function, and its worker may come late.
+# The delays and attempt limits for releasing a job with an unknown function. A job that `delay` submitted refers to a real
+# function whose worker may start late, so that job gets the longer limits.
 ELSEWHERE_S = 0.5
 ELSEWHERE_MAX = 10
 LATE_S = 15.0
@@ -58,17 +59,17 @@ LATE_MAX = 250
 
 _running: ContextVar[Task] = ContextVar("running")
 
-#: Those that have any function.
+#: The clients that have at least one function.
 _clients: set[Client] = set()
 
 
 def clients_with_functions() -> set[Client]:
-    """The clients whose functions this process has imported."""
+    """Returns the clients whose functions this process has imported."""
     return set(_clients)
 
 
 def current_task() -> Task:
-    """The task whose function runs here: for `progress`, `log`, `canceled` and the like."""
+    """Returns the task of the running function, which provides `progress`, `log`, `canceled` and more."""
     try:
         return _running.get()
     except LookupError:
@@ -76,7 +77,7 @@ def current_task() -> Task:
 
 
 class Function(Generic[P, T]):
-    """A decorated function. Called as it is, it runs here and now."""
+    """A registered function. Calling the object directly runs the function locally."""
 
     __name__: str
 
@@ -88,13 +89,13 @@ class Function(Generic[P, T]):
         options: Mapping[str, Any],
         origin: tuple[Function[P, T], FunctionOptions] | None = None,
     ) -> None:
-        """`origin` is the function that `using` was called on, and with what."""
+        """For a variant created by `using`, `origin` contains the original function and the overridden options."""
         self.name = name
         self.options: Mapping[str, Any] = function_options.validate(options)
         self.client = client
         self.body = body
         if self.options.keys() & set(FIELDS):
-            self._check((), {})  # It runs by itself.
+            self._check((), {})  # A schedule passes no arguments.
         self._origin = origin
         functools.update_wrapper(self, body)
 
@@ -103,9 +104,9 @@ class Function(Generic[P, T]):
         return result
 
     def delay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
-        """Submits a call. The arguments have to be JSON: tuples arrive as lists, and keys of dictionaries as text.
+        """Submits a call, or raises `TypeError` if the arguments don't match the function's signature.
 
-        Raises `TypeError` if the function does not take them.
+        The arguments pass through JSON, so tuples arrive as lists and dictionary keys arrive as strings.
         """
         job = self.client.submit(**cast("Any", self.spec(*args, **kwargs)))
         if job.existed and self.options.get("unique_call"):
@@ -113,13 +114,13 @@ class Function(Generic[P, T]):
         return Pending(job)
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
-        """The same for asyncio: the event loop goes on meanwhile."""
-        import asyncio  # noqa: PLC0415  It takes long, and each process of a worker would wait for it.
+        """Submits a call without blocking the event loop."""
+        import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
 
         return await asyncio.to_thread(self.delay, *args, **kwargs)
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
-        """The job for this call: `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
+        """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
         self._check_name()
         self._check(args, kwargs)
         kind = self.client.functions.workers.kind_for(self.name, self.options.get("queue", "default"))
@@ -130,21 +131,21 @@ class Function(Generic[P, T]):
         return cast("Spec", spec)
 
     def call_after(self) -> dict[str, Any]:
-        """The call with the result of the function before, in a chain."""
+        """Returns the invocation for a chain step, which receives the previous step's result."""
         self._check_name()
         self._check((None,), {})
         return {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
 
     @property
     def schedule(self) -> dict[str, Any] | None:
-        """The schedule by which it runs by itself, if it does. Its jobs are of the kind that all workers take."""
+        """The function's schedule, if it is periodic. Scheduled jobs use the generic kind, which all workers claim."""
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
         return schedule(when, self._spec(GENERIC_KIND, (), {}))
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
-        # The arguments are copied: the program may change them before the job is submitted.
+        # Copy the arguments, because the caller may mutate them before submitting the job.
         call: dict[str, Any] = {"function": self.name, **self.client.functions.plain({"args": args, "kwargs": kwargs})}
         options = {"name": _job_name(self.name), **self.options}
         function_options.write(options, call)
@@ -153,15 +154,15 @@ class Function(Generic[P, T]):
         return {**options, "kind": kind, "args": call}
 
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
-        """The same function with other options: `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
+        """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
         if "retry_on" in options:
             raise TypeError("the worker reads retry_on from the decorator: @client.task(retry_on=...)")
         return type(self)(self.client, self.name, self.body, {**self.options, **options}, (self, options))
 
     @functools.cached_property
     def _signature(self) -> inspect.Signature | None:
-        with suppress(ValueError):  # Some functions that are written in C don't tell it.
-            # A decorator may supply arguments of the function that it wraps.
+        with suppress(ValueError):  # Some C functions have no signature.
+            # Use the wrapper's signature, because a decorator may supply some of the wrapped function's arguments.
             return inspect.signature(self.body, follow_wrapped=False)
         return None
 
@@ -181,7 +182,7 @@ class Function(Generic[P, T]):
         if self._origin is not None:
             function, options = self._origin
             return functools.partial(function.using, **options), ()
-        # Another process finds it in its module, as any function.
+        # Pickle by reference, like a regular function.
         return self.body.__qualname__
 
     def __repr__(self) -> str:
@@ -189,7 +190,7 @@ class Function(Generic[P, T]):
 
 
 def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]) -> dict[str, Any]:
-    """A job that calls one function after the other. Each of `others` gets the result of the one before."""
+    """Builds a job that calls functions in sequence. Each function in `others` receives the previous result."""
     whole = {name: value for name, value in first.items() if name not in ("kind", "args")}
     calls = [first["args"], *(function.call_after() for function in others)]
     names = [call["function"] for call in calls]
@@ -198,12 +199,12 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
     if others and isinstance(whole.get("unique"), function_options.CallKey):
         whole["unique"] = function_options.key_of_chain(whole["unique"], names[1:])
     calls[:-1] = [{**call, "hands_on": True} for call in calls[:-1]]
-    # Workers of version 0.5 take the common kind, and know no chains.
+    # Avoid the generic kind, because version 0.5 workers claim that kind but don't support chains.
     return {**whole, "ops": [{"kind": kind_of(name), "args": call} for name, call in zip(names, calls)]}
 
 
 class AsyncFunction(Function[P, T]):
-    """One that is defined with `async def`. A worker runs it in an event loop of its own."""
+    """A registered `async def` function."""
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:  # type: ignore[override]
         result: Coroutine[Any, Any, T] = self.body(*args, **kwargs)
@@ -211,7 +212,7 @@ class AsyncFunction(Function[P, T]):
 
 
 class Decorator(Protocol):
-    """Makes a function one that a worker can run."""
+    """The type of the decorator that `Client.task` returns."""
 
     @overload
     def __call__(self, body: Callable[P, Coroutine[Any, Any, T]]) -> AsyncFunction[P, T]: ...
@@ -221,33 +222,33 @@ class Decorator(Protocol):
 
 
 class Pending(Generic[T]):
-    """The result that a submitted call will have."""
+    """A handle to the future result of a submitted call."""
 
     def __init__(self, job: Job) -> None:
         self.job = job
 
     def get(self, timeout: float | None = None) -> T:
-        """Waits for it. Raises `JobFailed`, and `TimeoutError` after `timeout` seconds."""
+        """Waits for the result. Raises `JobFailed` if the job fails, and `TimeoutError` after `timeout` seconds."""
         result: T = self.job.wait(timeout).result
         return result
 
     async def aget(self, timeout: float | None = None) -> T:
-        """The same for asyncio: the event loop goes on meanwhile."""
+        """Waits for the result without blocking the event loop."""
         result: T = await self.job.client.functions.wait(self.job, timeout)
         return result
 
     @property
     def id(self) -> int:
-        """The number of the job."""
+        """The job ID."""
         return self.job.id
 
     @property
     def status(self) -> str | None:
-        """What the job does now, as docs/jobs.md names it."""
+        """The job's current status; see docs/jobs.md."""
         return self.job.refresh().status
 
     def ready(self) -> bool:
-        """Whether it has ended, well or badly."""
+        """Returns whether the job has finished or is buried."""
         return self.status in SETTLED
 
     def __repr__(self) -> str:
@@ -255,7 +256,7 @@ class Pending(Generic[T]):
 
 
 class FunctionRegistry:
-    """The functions of one client, by name."""
+    """The functions of one client, indexed by name."""
 
     def __init__(self, client: Client, encode: Callable[[Any], Any] | None) -> None:
         self._client = client
@@ -268,7 +269,7 @@ class FunctionRegistry:
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
-        """Makes a function known as `name`, or else as `module:function`."""
+        """Returns a decorator that registers a function as `name`, or as `module:function` by default."""
 
         def decorate(body: Callable[..., Any]) -> Any:
             if is_generator_function(body):
@@ -276,7 +277,7 @@ class FunctionRegistry:
             kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
             function: Function[..., Any] = kind(self._client, name or qualified_name(body), body, options)
             origin = origin_of(body)
-            # A module that is loaded again, a cell of a notebook, or a program that imports itself defines the same one again.
+            # A module reload, a notebook cell or a script that imports itself can legitimately redefine a function.
             if self._origins.setdefault(function.name, origin) != origin:
                 advice = "give this one a name of its own, or use functools.wraps in its decorator"
                 raise ValueError(f"there is a task {function.name} already: {advice}")
@@ -287,17 +288,17 @@ class FunctionRegistry:
         return cast("Decorator", decorate)
 
     def around(self, hook: A) -> A:
-        """Runs `hook` around each function."""
+        """Registers middleware for all functions."""
         made: Any = contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook
         self._middleware.append(made)
         return hook
 
     def plain(self, value: Any) -> Any:
-        """A copy of `value` as JSON has it. Raises `TypeError` or `ValueError` if it is none."""
+        """Returns a copy of `value` after a JSON round trip. Raises `TypeError` or `ValueError` if it is not serializable."""
         return json.loads(self._encode(value))
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
-        """The result of `job`."""
+        """Waits for the result of `job` without blocking the event loop."""
         if self._client.fake_cluster is not None:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
@@ -310,35 +311,35 @@ class FunctionRegistry:
         return len(self._known)
 
     def knows(self, args: Any) -> bool:
-        """Whether a job with these arguments calls one of them."""
+        """Returns whether a job with these arguments calls a registered function."""
         return isinstance(args, dict) and args.get("function") in self._known
 
     @property
     def queues(self) -> list[str]:
-        """The queues into which these functions are submitted."""
+        """The queues that the functions use."""
         return sorted({function.options.get("queue", "default") for function in self._known.values()})
 
     @property
     def kinds(self) -> list[str]:
-        """The kinds of jobs that run them."""
+        """The job kinds that a worker claims for these functions."""
         if len(self._known) > FUNCTIONS_MAX:
             raise ValueError(f"a worker runs at most {FUNCTIONS_MAX} functions; start several with fewer modules each")
         return [GENERIC_KIND, *sorted(map(kind_of, self._known))]
 
     @property
     def limits(self) -> dict[str, float]:
-        """How many seconds they may run, of those that say it."""
+        """The time limit in seconds of each function that declares a limit."""
         limits = {name: function.options.get("timeout_s") for name, function in self._known.items()}
         return {name: limit for name, limit in limits.items() if limit is not None}
 
     @property
     def schedules(self) -> dict[str, dict[str, Any]]:
-        """The schedules of those that run by themselves."""
+        """The schedule of each periodic function."""
         schedules = {name: function.schedule for name, function in self._known.items()}
         return {name: one for name, one in schedules.items() if one is not None}
 
     def run(self, task: Task) -> Any:
-        """Runs the function that `task` names. Its result has to be JSON."""
+        """Runs the function that `task` refers to, and returns the result."""
         call = task.args if isinstance(task.args, dict) else {}
         name = str(call.get("function"))
         function = self._known.get(name)
@@ -352,7 +353,7 @@ class FunctionRegistry:
                 for hook in self._middleware:
                     stack.enter_context(_Middleware(hook(task)))
                 result = function.body(*function_options.arguments(call, task), **call.get("kwargs", {}))
-                # Another decorator may hide it. One that runs it gives no generator.
+                # A decorator can hide a generator function. A decorator that consumes the generator is fine.
                 if isinstance(result, (GeneratorType, AsyncGeneratorType)) and is_generator_function(
                     inspect.unwrap(function.body)
                 ):
@@ -367,14 +368,15 @@ class FunctionRegistry:
         try:
             return self.plain(result)
         except Exception as error:
-            if "hands_on" in call:  # The next function of a chain would go on without it.
+            if "hands_on" in call:  # The next chain step must not run without this result.
                 raise Fail("result", f"the next function can't get this result: {error}", retryable=False) from error
-            return result  # The task says why it is no JSON.
+            return result  # The task logs the serialization error.
 
     def _defer_unknown(self, task: Task, name: str) -> None:
-        """A job of the common kind comes to any worker, also to those of other applications.
+        """Releases or fails a job whose function is not registered here.
 
-        The right one may be about to start.
+        Any worker can claim a job of the generic kind, including a worker of another application. The job is released first,
+        because the right worker may be about to start.
         """
         if task.attempt < ELSEWHERE_MAX or self.workers.may_serve(name):
             return task.release(ELSEWHERE_S)
@@ -391,12 +393,12 @@ def _awaited(coroutine: Coroutine[Any, Any, Any]) -> Any:
 
 
 def _job_name(function: str) -> str:
-    """The name of the jobs that call this function."""
+    """Returns the job name for calls to this function."""
     return function.encode()[:NAME_BYTES_MAX].decode("utf-8", "ignore")
 
 
 class _Middleware(AbstractContextManager[None]):
-    """What runs around a function. It may raise another exception in place of the function's, but can't make a success of it."""
+    """Wraps a middleware context manager, so that it can replace the function's exception but can't suppress it."""
 
     def __init__(self, hook: AbstractContextManager[Any]) -> None:
         self._hook = hook
@@ -409,7 +411,7 @@ class _Middleware(AbstractContextManager[None]):
 
 
 def _retry_if_failed(job: Job) -> None:
-    """A call that has failed keeps its key. What was set aside, or must not run twice, is left to people."""
+    """Retries a failed unique call, which still holds its key. Skips jobs that are on hold or must not run twice."""
     with suppress(Forbidden, NotFound):
         fields = job.refresh().fields
         if job.status == "buried" and fields["rerun_on_loss"] and fields["held_by"][0].startswith("buried;"):

@@ -1,4 +1,4 @@
-"""Imports the modules that a worker is started for, and finds their functions."""
+"""Imports a worker's modules and discovers their functions."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# Deep in a package there are also scripts, which run when they are imported. So only files with this are.
+# A package can contain scripts that run on import, so discovery imports only the files that match this pattern.
 DECORATES = re.compile(rb"^[ \t]*@.*task|\.task\(", re.MULTILINE)
 EXCLUDED = re.compile(r"__main__|conftest|tests?|test_.*")
 
 
 class LoadError(Exception):
-    """The worker can't run these modules, and says why."""
+    """The worker can't load the modules. The message explains why."""
 
 
 def load(names: Iterable[str]) -> Client:
-    """Imports modules. Returns the client whose functions they have."""
+    """Imports the modules, and returns the client with which their functions are registered."""
     names = [module_name(name) for name in names]
     sys.path.insert(0, os.getcwd())
     modules = [_import_required(name) for name in names]
-    # A function may stand in a class or behind another decorator. Its client knows it all the same.
+    # A function inside a class or behind another decorator is not a module attribute, but is still registered.
     found = {client for module in modules for client in _clients(module)} or clients_with_functions()
     if not found:
         _import_submodules(modules)
@@ -59,19 +59,19 @@ def _import_required(name: str) -> ModuleType:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{name}.".startswith(f"{error.name}."):
-            raise  # The module is there, and imports another one.
+            raise  # The module exists, but one of its imports is missing.
         where = f"neither in {os.getcwd()} nor where Python looks for others"
         advice = "start the worker in the directory of your program, or set PYTHONPATH"
         raise LoadError(f"there is no module {error.name}, {where}: {advice}") from None
 
 
 def _clients(module: ModuleType) -> set[Client]:
-    """The clients whose functions a module shows."""
+    """Returns the clients of the functions that are attributes of `module`."""
     return {value.client for value in vars(module).values() if isinstance(value, Function)}
 
 
 def _import_submodules(modules: Iterable[ModuleType]) -> None:
-    """Imports the modules of packages that have no functions themselves."""
+    """Imports the direct submodules of packages that define no functions themselves."""
     for module in modules:
         for found in pkgutil.iter_modules(getattr(module, "__path__", ())):
             if found.name != "__main__":
@@ -79,7 +79,7 @@ def _import_submodules(modules: Iterable[ModuleType]) -> None:
 
 
 def _with_functions(package: ModuleType) -> Iterator[str]:
-    """The modules at any depth of a package that seem to decorate functions."""
+    """Yields the modules at any depth of a package that appear to register functions."""
     for directory in getattr(package, "__path__", ()):
         for file in sorted(Path(directory).rglob("*.py")):
             parts = [part for part in file.relative_to(directory).with_suffix("").parts if part != "__init__"]
@@ -90,7 +90,7 @@ def _with_functions(package: ModuleType) -> Iterator[str]:
 
 
 def _import_optional(name: str) -> None:
-    """Nobody has named this module, so the others run without it."""
+    """Imports a discovered module. A failure is only logged, because the user didn't request this module."""
     try:
         importlib.import_module(name)
     except (Exception, SystemExit):

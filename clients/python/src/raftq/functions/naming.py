@@ -1,4 +1,4 @@
-"""What modules and functions are called in the queue, so that the program that submits a call and the worker say the same."""
+"""Derives function names on which the submitting program and the worker agree."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-# The program itself, and what `multiprocessing` makes of it in a process that is spawned.
+# The names of the main module, in a regular process and in a process that `multiprocessing` spawns.
 MAIN_MODULES = ("__main__", "__mp_main__")
 
 
 def qualified_name(body: Callable[..., Any]) -> str:
-    """`module:function`. The module is `__main__` if no worker can import it."""
+    """Returns `module:function`. The module is `__main__` if a worker can't import it."""
     module: str | None = body.__module__
     if module in MAIN_MODULES:
         module = _module_of(sys.modules.get(module), _file_of(body))
@@ -24,20 +24,20 @@ def qualified_name(body: Callable[..., Any]) -> str:
 
 
 def origin_of(body: Callable[..., Any]) -> list[str]:
-    """The same for a function that is defined again, and for no other one.
+    """Returns a value that identifies a function across redefinitions.
 
-    A decorator without `functools.wraps` gives all its functions one name. They differ in what it has wrapped.
+    A decorator without `functools.wraps` gives all its wrappers the same name, so the value includes the wrapped functions.
     """
     found = [qualified_name(body)]
     for cell in getattr(body, "__closure__", None) or ():
-        with suppress(ValueError):  # A function that calls itself is not there yet.
+        with suppress(ValueError):  # The cell of a recursive function is still empty.
             if inspect.isfunction(cell.cell_contents):
                 found.append(cell.cell_contents.__qualname__)
     return found
 
 
 def unimportable_reason(name: str) -> str | None:
-    """Why no worker can know the function with this name, and what to do. `None` if one may."""
+    """Explains why no worker can import the function and how to fix that, or returns `None` if a worker can import it."""
     module, _, function = name.partition(":")
     if module != MAIN_MODULES[0]:
         return None
@@ -51,29 +51,29 @@ def unimportable_reason(name: str) -> str | None:
 
 
 def module_name(given: str) -> str:
-    """The module that `shop/tasks.py` is, as seen from here. Another name stays as it is."""
+    """Converts a relative path such as `shop/tasks.py` to a module name. Returns other names unchanged."""
     return given.removeprefix("./")[: -len(".py")].replace("/", ".") if given.endswith(".py") and os.path.isfile(given) else given
 
 
 def _module_of(program: Any, file: str | None) -> str | None:
-    """The name by which a worker imports what runs as a program. `None` in a notebook, and for a file from elsewhere."""
+    """Returns the main module's importable name, or `None` for a notebook or a file outside the working directory."""
     file = os.path.abspath(file or getattr(program, "__file__", None) or "")
     spec = getattr(program, "__spec__", None)
-    # Otherwise the program is a profiler or debugger, and runs the file.
+    # If the origin differs, the main module is a profiler or debugger that runs the file.
     if spec is not None and os.path.abspath(spec.origin or "") == file and spec.name != MAIN_MODULES[0]:
-        return str(spec.name)  # It was started with `python -m`.
+        return str(spec.name)  # The program was started with `python -m`.
     directory, file = os.path.split(file)
     name, ending = os.path.splitext(file)
     return name if ending == ".py" and name.isidentifier() and directory == os.getcwd() else None
 
 
 def _file_of(body: Callable[..., Any]) -> str | None:
-    """Where the function was written. It may be wrapped by the function of another file."""
+    """Returns the function's source file, ignoring wrappers from other files."""
     code = getattr(inspect.unwrap(body), "__code__", None)
     return None if code is None else str(code.co_filename)
 
 
 def _is_interactive(module: str | None, file: str | None) -> bool:
-    """Whether somebody has typed the function into a shell, such as Django's. A module may make some while it is imported."""
+    """Returns whether the function was defined in a shell such as Django's, rather than generated during an import."""
     spec = getattr(sys.modules.get(module or ""), "__spec__", None)
     return module is None or (file is not None and file.startswith("<") and not getattr(spec, "_initializing", True))

@@ -1,4 +1,4 @@
-"""What the decorator of a function may say beside the fields of a job. The worker that runs the function keeps to it."""
+"""The function options that the client and the worker implement, as opposed to job fields that the cluster implements."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from typing import Any
 from ..spec import times_to_ms
 from ..worker.task import Fail, Task
 
-#: These are no fields of a job.
+#: These options are not sent as job fields.
 CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")
 
 Invocation = dict[str, Any]
 
 
 def validate(options: Mapping[str, Any]) -> dict[str, Any]:
-    """A copy: the program may go on with the same lists. Raises `ValueError` or `TypeError` if it can't work."""
+    """Validates the options and returns a deep copy, because the caller may mutate them. Raises `ValueError` or `TypeError`."""
     own = copy.deepcopy(times_to_ms(options))
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
@@ -35,26 +35,26 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def write(options: Mapping[str, Any], call: Invocation) -> None:
-    """Adds to a call what its worker has to know."""
+    """Adds the options that the worker needs to an invocation."""
     for name in ("timeout_s", "remove"):
         if options.get(name) is not None:
             call[name] = options[name]
 
 
 def write_expiry(options: Mapping[str, Any], call: Invocation) -> None:
-    """The same for a call that is submitted now."""
+    """Adds the expiry time to an invocation that is being submitted now."""
     if options.get("expire_ms") is not None:
         call["expires_at"] = round(time.time() * 1000) + options["expire_ms"]
 
 
 class CallKey(str):
-    """A `unique` key that stands for a call, and was not chosen by the program."""
+    """A `unique` key that was derived from a call instead of chosen by the caller."""
 
     __slots__ = ()
 
 
 def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:
-    """The same for calls that mean the same, whether an argument has its name or not."""
+    """Derives a unique key from a call. Passing an argument by position or by name gives the same key."""
     args, kwargs = call["args"], call["kwargs"]
     if signature is not None:
         bound = signature.bind(*args, **kwargs)
@@ -63,7 +63,7 @@ def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:
 
 
 def key_of_chain(first: CallKey, functions: list[str]) -> CallKey:
-    """That of a call whose result goes on to these functions."""
+    """Derives a chain's unique key from the first call's key and the later functions."""
     return _key([first, functions])
 
 
@@ -72,12 +72,12 @@ def _key(what: Any) -> CallKey:
 
 
 def arguments(call: Invocation, task: Task) -> list[Any]:
-    """Those of the call. In a chain, the result of the function before comes first."""
+    """Returns the positional arguments. In a chain, the previous step's result comes first."""
     args = list(call.get("args", ()))
     return [task.job["results"][-1], *args] if call.get("takes_result") else args
 
 
 def reject_expired(call: Invocation) -> None:
-    """Raises `Fail` if the time of a call is over."""
+    """Raises `Fail` if the invocation has expired."""
     if time.time() * 1000 > call.get("expires_at", float("inf")):
         raise Fail("expired", "the function did not begin within its expire_ms: submit a new call", retryable=False)

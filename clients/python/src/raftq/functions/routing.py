@@ -1,8 +1,8 @@
-"""Which kind of job runs which function.
+"""Maps functions to job kinds.
 
-Each function is a kind of its own, so a worker claims only what it can run: applications share a cluster, and a job whose
-function is new waits for the first worker that knows it. Workers of version 0.5 know a single kind for all functions. As long as
-there may be one, jobs are of that kind, which all workers take.
+Each function has a separate kind, so a worker claims only the jobs that it can run. This lets applications share a cluster, and
+lets a job for a new function wait for an updated worker. Version 0.5 workers claim only the generic kind, so jobs use that kind
+whenever an old worker might be running.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from ..errors import Error
 
 log = logging.getLogger("raftq")
 
-#: The kind of all functions for workers of version 0.5, and for jobs that are written by hand.
+#: The kind that all function workers claim. Version 0.5 workers and manually submitted jobs use this kind.
 GENERIC_KIND = "python"
 
-# How old the list of workers may be for a job that is submitted, and for one that may have come to the wrong worker.
+# The maximum age of the cached worker list when submitting a job, and when deciding whether another worker can run a job.
 SUBMIT_S = 10.0
 PASS_ON_S = 1.0
 KIND_BYTES_MAX = 200
 
 
 def kind_of(function: str) -> str:
-    """The kind of the jobs that run this function."""
+    """Returns the job kind for a function."""
     kind = f"{GENERIC_KIND}:{function}"
     if len(kind.encode()) <= KIND_BYTES_MAX and kind.isprintable():
         return kind
@@ -36,24 +36,24 @@ def kind_of(function: str) -> str:
 
 
 class WorkerDirectory:
-    """What is known of the workers that run functions."""
+    """A cache of the registered function workers."""
 
     def __init__(self, workers: Callable[[], list[dict[str, Any]]]) -> None:
         self._list_workers = workers
         self._refreshed_at = -math.inf
-        #: What workers say that they take.
+        #: The kinds and queues that the workers advertise.
         self._kinds: set[str] = set()
         self._queues: set[str] = set()
-        #: Some don't say it.
+        #: Whether any worker doesn't advertise its kinds.
         self._has_legacy_workers = False
 
     def kind_for(self, function: str, queue: str) -> str:
-        """The kind for a job that is submitted now."""
+        """Returns the kind for a job that is being submitted now."""
         self._refresh(SUBMIT_S)
         return kind_of(function) if queue in self._queues and not self._has_legacy_workers else GENERIC_KIND
 
     def may_serve(self, function: str) -> bool:
-        """Whether another worker may run a job of the common kind with this function."""
+        """Returns whether another worker might run this function from a job of the generic kind."""
         self._refresh(PASS_ON_S)
         return self._has_legacy_workers or kind_of(function) in self._kinds
 

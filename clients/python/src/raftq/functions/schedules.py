@@ -1,4 +1,4 @@
-"""Schedules of functions that run by themselves, as their decorators say."""
+"""Creates and updates the schedules of periodic functions."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-#: The options of a function that make a schedule.
+#: The function options that define a schedule.
 FIELDS = ("cron", "time_zone", "every_ms", "missed", "overlap")
 
 PAUSE_S = 5.0
 
 
 def schedule(when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
-    """The schedule that submits `spec` at these times."""
+    """Builds a schedule that submits `spec` at the times in `when`."""
     whole = {**when, "spec": spec}
     mark = hashlib.sha256(to_json(whole)).hexdigest()
-    # A worker that starts sees by the mark whether anything has changed. Equal steps would begin anew with each definition.
+    # The hash lets a starting worker skip an unchanged schedule, because redefining a schedule restarts its interval.
     return {**whole, "spec": {**spec, "args": {**spec["args"], "definition": mark}}}
 
 
 def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> None:
-    """Defines those that are not there, or are others. A worker need not wait for that."""
+    """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
     if schedules:
         threading.Thread(target=sync_schedules, args=(client, dict(schedules)), name="raftq schedules", daemon=True).start()
 
 
 def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
-    """The same, and waits for it."""
+    """Creates the missing schedules and updates the changed schedules, retrying after transient errors."""
     pause = threading.Event()
     while schedules:
         name, wanted = next(iter(schedules.items()))
@@ -58,7 +58,7 @@ def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
         (op,) = client.request("GET", path)["spec"]["ops"]
         if op["args"].get("definition") == wanted["spec"]["args"]["definition"]:
             return
-    except (NotFound, KeyError, TypeError, ValueError):  # There is none, or one that somebody has written by hand.
+    except (NotFound, KeyError, TypeError, ValueError):  # The schedule is missing, or was created manually.
         pass
     client.request("PUT", path, wanted)
     log.info("%s runs by itself", name)

@@ -1,7 +1,7 @@
-"""TaskFlow's side of a queue.
+"""A TaskFlow job board on top of a raftq queue.
 
-Each board has a queue of its own. A posting is a job of kind `taskflow`, and a claim is a lease that this driver keeps with
-touches, since no conductor does. If a conductor dies, its jobs are free again when their leases end.
+Each board uses a separate queue. A posting is a job of kind `taskflow`, and a claim is a lease. The board renews the leases,
+because conductors don't. If a conductor dies, its jobs become available when the leases expire.
 """
 
 from __future__ import annotations
@@ -37,16 +37,19 @@ log = logging.getLogger("raftq")
 
 QUEUE = "taskflow"
 LEASE_S = 60.0
-# How often a job may lose its conductor. With raftq's default it would be buried after the fourth time.
+# How often a job can lose its conductor. The default would bury the job after the fourth loss.
 LOST_LIMIT = 100_000
 FIELDS = "id,status,priority,ops,received_at,changed_at,version"
-# A node waits that long in one call.
+# The duration of one long poll.
 POLL_S = 20.0
 
 
 class RaftqJobBoard(base.NotifyingJobBoard):
-    """`conf` may have `host` (nodes of the cluster, with commas), `ca` (the file with their CA), `token_file`, `queue`, and
-    `lease`: after how many seconds without a sign of its conductor a job is free again."""
+    """A job board.
+
+    `conf` accepts `host` (comma-separated nodes), `ca`, `token`, `token_file`, `queue` and `lease` (the seconds after which the
+    jobs of an unresponsive conductor become available).
+    """
 
     def __init__(self, name: str, conf: dict[str, Any], client: Client | None = None, persistence: Any = None) -> None:
         super().__init__(name, conf)
@@ -59,7 +62,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         self._persistence = persistence
         self._lock = threading.RLock()
         self._connected = False
-        #: The leases that this board holds, by job, and for whom.
+        #: The owner and task of each lease that this board holds, by job ID.
         self._claims: dict[int, tuple[str, Task]] = {}
         self._lease_keeper: LeaseKeeper
         self._heartbeat: Heartbeat
@@ -86,7 +89,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
                 self._follow()
 
     def close(self) -> None:
-        """Jobs that are still claimed are free again when their leases end."""
+        """Disconnects the board. Claimed jobs become available when their leases expire."""
         with self._lock:
             if not self._connected:
                 return
@@ -102,7 +105,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         priority = base.JobPriority.convert(priority)
         posting = base.format_posting(uuidutils.generate_uuid(), name, details=details, book=book, priority=priority)
         try:
-            # What TaskFlow's users put into details is often more than JSON: times, identifiers, sets.
+            # Job details often contain values that `json` rejects, such as times, UUIDs and sets.
             args = json.loads(jsonutils.dumps(posting))
         except (TypeError, ValueError) as error:
             raise exceptions.JobFailure(f"the details of job {name} can't be written as JSON: {error}") from error
@@ -119,11 +122,11 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         return RaftqJob(self, row, self._persistence, book)
 
     def iterjobs(self, only_unclaimed: bool = False, ensure_fresh: bool = False) -> JobIterator:
-        """Jobs in the order in which they should be taken. A listing is always fresh."""
+        """Iterates over the jobs in claim order. The listing is always fresh."""
         return JobIterator(self, self._fetch_jobs, only_unclaimed, ensure_fresh)
 
     def wait(self, timeout: float | None = None, **_: Any) -> JobIterator:
-        """Waits until there is a job on the board. Raises `NotFound` when the time is up."""
+        """Waits until the board has a job. Raises `NotFound` on timeout."""
         end = math.inf if timeout is None else now() + timeout
         while True:
             left = max(min(end - now(), POLL_S), 0)
@@ -148,8 +151,8 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     @base.check_who  # type: ignore[untyped-decorator]
     def claim(self, job: RaftqJob, who: str, expiry: float | None = None) -> None:
-        """With `expiry`, the claim ends after so many seconds. Without it, it is kept as long as this process lives."""
-        # Conductors try every job on the board, again and again. A look costs less than a claim that is refused.
+        """Claims a job for `expiry` seconds, or by default for as long as this process runs."""
+        # Conductors repeatedly try every job on the board, and a read is cheaper than a rejected claim.
         owner = self.find_owner(job) if job.row["status"] in CLAIMED else None
         if owner is not None:
             raise exceptions.UnclaimableJob(f"job {job.uuid} is claimed by {owner}")
@@ -180,20 +183,20 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     @base.check_who  # type: ignore[untyped-decorator]
     def trash(self, job: RaftqJob, who: str) -> None:
-        """The job is buried. `raftq kick` puts it on the board again."""
+        """Buries the job. `raftq kick` returns the job to the board."""
         self._end(job, who, '"do":"bury","reason":"trashed"')
 
     def register_entity(self, entity: Any) -> None:
-        """`raftq workers` shows it."""
+        """Registers the entity, so that `raftq workers` lists it."""
         metadata = entity.metadata
         self._heartbeat.enter(entity.name, kind=entity.kind, host=metadata.get("hostname"), pid=metadata.get("pid"))
 
     def look(self, job: RaftqJob) -> dict[str, Any]:
-        """The job as it is now. Raises `NotFound` if it was deleted."""
+        """Fetches the job. Raises `NotFound` if the job was deleted."""
         return self._call(endpoints.job(job.id))
 
     def look_for_change(self, job: RaftqJob, since: int, seconds: float | None) -> dict[str, Any] | None:
-        """The job as it is now, or as soon as it is newer than version `since`. `None` if it was deleted."""
+        """Fetches the job, waiting for a version newer than a nonzero `since`. Returns `None` if the job was deleted."""
         wait = POLL_S if seconds is None else min(seconds, POLL_S)
         try:
             row = self._call(endpoints.wait(job.id, since, wait if since else 0))
@@ -202,7 +205,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         return row or {"status": "queued", "version": since}
 
     def _fetch_jobs(self, ids: Iterable[int] | None = None, unclaimed: bool = False) -> Iterator[RaftqJob]:
-        """The jobs on the board, or those of these that belong to it."""
+        """Yields the board's jobs, optionally restricted to `ids`."""
         query: dict[str, Any] = {"queue": self.queue, "fields": FIELDS}
         if ids is None:
             query.update(order="priority", status=[*UNCLAIMED, *(() if unclaimed else CLAIMED)])
@@ -222,7 +225,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         if task is None or owner != who:
             self._raise_not_owner(job, who)
             return
-        # It is repeated as long as the lease holds: a job that was done should not be done again.
+        # Retry for as long as the lease is valid, so that completed work doesn't run again.
         results, _ = self._call(endpoints.leases([task.item(fields)]), max(task.ends - now(), self._client.timeout))
         self._lease_keeper.drop(task)
         self._claims.pop(job.id, None)
@@ -245,7 +248,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
                 raise exceptions.JobFailure(f"raftq: {error}") from error
 
     def _call(self, call: Request[T], timeout: float | None = None) -> T:
-        """Sends a call. What goes wrong becomes an exception of TaskFlow."""
+        """Sends a request, and converts errors to TaskFlow exceptions."""
         if not self._connected:
             raise exceptions.JobFailure(f"the job board {self.name} is not connected")
         try:
@@ -257,7 +260,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
 
 class JobIterator(base.JobBoardIterator):
-    """The jobs as one listing shows them. TaskFlow's own iterator would ask for the state of each."""
+    """Iterates over one listing. TaskFlow's default iterator would request the state of each job separately."""
 
     def __init__(
         self, board: RaftqJobBoard, fetch: Callable[..., Iterator[RaftqJob]], only_unclaimed: bool, ensure_fresh: bool

@@ -1,4 +1,4 @@
-"""A posting on the board, and how TaskFlow's words are raftq's."""
+"""A posted job, and the mapping between TaskFlow's and raftq's states and priorities."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ PRIORITIES = {
 
 
 def state_of(status: str) -> str:
-    """Ended and buried jobs are no longer on the board."""
+    """Maps a status to a TaskFlow state. Finished and buried jobs are no longer on the board."""
     if status in CLAIMED:
         return str(states.CLAIMED)
     return str(states.UNCLAIMED if status in UNCLAIMED else states.COMPLETE)
@@ -37,7 +37,7 @@ def state_of(status: str) -> str:
 
 @functools.total_ordering
 class RaftqJob(base.Job):
-    """Jobs are ordered as conductors take them: by priority, then by age."""
+    """A posted job. Jobs sort in claim order: by priority, then by age."""
 
     def __init__(self, board: RaftqJobBoard, row: dict[str, Any], backend: Any, book: Any = None) -> None:
         posting = row["ops"][0]["args"]
@@ -50,9 +50,9 @@ class RaftqJob(base.Job):
             book=book,
             book_data=posting.get("book"),
         )
-        #: The number of the job in raftq, for `raftq show`.
+        #: The raftq job ID, as used by `raftq show`.
         self.id: int = row["id"]
-        #: The job as it was listed.
+        #: The job's fields at the time of the listing.
         self.row = row
 
     @property
@@ -76,7 +76,7 @@ class RaftqJob(base.Job):
             return str(states.COMPLETE)
 
     def wait(self, timeout: float | None = None, **_: Any) -> bool:
-        """Waits until the job is off the board. The cluster tells, so there are no delays to choose."""
+        """Waits until the job leaves the board. TaskFlow's polling options are ignored, because this method uses long polls."""
         end = None if timeout is None else now() + timeout
         since = 0
         while True:
@@ -102,5 +102,5 @@ class RaftqJob(base.Job):
 
 
 def _time(ms: int) -> datetime.datetime:
-    """In UTC without saying so, as TaskFlow's other boards give it."""
+    """Returns a naive UTC time, like TaskFlow's other boards."""
     return datetime.datetime.fromtimestamp(ms / 1000, datetime.timezone.utc).replace(tzinfo=None)

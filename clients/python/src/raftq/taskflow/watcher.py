@@ -1,4 +1,4 @@
-"""Tells the listeners of a board what is posted on it and taken off."""
+"""Notifies a board's listeners when jobs are posted or removed."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# After a stream that no node goes on with.
+# The delay before retrying after all nodes failed to resume the stream.
 RETRY_S = 1.0
 ENDED = frozenset({"success", "error", "canceled", "buried"})
 
 
 class EagerNotifier(notifier.Notifier):
-    """Says when somebody begins to listen. A board that nobody listens to does not follow the events."""
+    """A notifier that reports new listeners, so that a board follows events only when it has a listener."""
 
     def __init__(self, begin: Callable[[], None]) -> None:
         super().__init__()
@@ -39,14 +39,14 @@ class EagerNotifier(notifier.Notifier):
 
 
 class BoardWatcher:
-    """One thread that follows the events of the cluster, and calls the listeners.
+    """A thread that follows cluster events and calls the listeners.
 
-    An event names a job and not its queue. So this knows the jobs of the board, and looks at each new one.
+    An event identifies a job but not its queue, so the watcher tracks the board's jobs and fetches each new job.
     """
 
     def __init__(self, client: Client, listed: Callable[[list[int] | None], list[RaftqJob]], notify: Callable[..., None]) -> None:
         self._client = client
-        #: The jobs of the board, all or those with these numbers.
+        #: Lists the board's jobs, optionally restricted to some IDs.
         self._listed = listed
         self._notify = notify
         self._known: dict[int, RaftqJob] = {}
@@ -82,8 +82,8 @@ class BoardWatcher:
                 self._remove(job_id)
 
     def _fetch(self, ids: list[int] | None) -> list[RaftqJob]:
-        """Asks until the cluster answers: an event comes only once."""
-        # A listing takes that many ids.
+        """Fetches jobs, retrying until the cluster responds, because an event is delivered only once."""
+        # A listing accepts at most 1,000 IDs.
         parts = [None] if ids is None else [ids[at : at + 1000] for at in range(0, len(ids), 1000)]
         found: list[RaftqJob] = []
         while parts and not self._closed.is_set():
@@ -96,7 +96,7 @@ class BoardWatcher:
         return found
 
     def _restart(self) -> None:
-        """This process was away for so long that no node has all events since."""
+        """Resynchronizes from a listing, after a disconnection so long that no node retains the missed events."""
         self._events = self._client.events()
         listed = {job.id: job for job in self._fetch(None)}
         for job_id in [job_id for job_id in self._known if job_id not in listed]:
@@ -113,5 +113,5 @@ class BoardWatcher:
 
 
 def _is_posting(event: Event) -> bool:
-    """A job that is new, or that somebody has kicked."""
+    """Returns whether the event is a submission or a kick."""
     return event.kind == "posted" or (event.data.get("was") in ENDED and event.data.get("status") not in ENDED)

@@ -1,8 +1,8 @@
-"""Claims jobs and hands them out as tasks.
+"""Claims jobs and delivers them to the program as tasks.
 
-POST /v1/claim, a long poll ──► ready ──► the program ──► Reports, which finishes them and claims the next
-          ▲                                                   │
-          └────────────── slots that found no job ◄───────────┘
+POST /v1/claim (long poll) ──► ready ──► program ──► LeaseKeeper, which reports outcomes and claims more jobs
+          ▲                                              │
+          └────────────── slots that remain empty ◄──────┘
 """
 
 from __future__ import annotations
@@ -38,27 +38,27 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# Short enough that a frozen leader is noticed soon, long enough to cost nothing.
+# The long-poll duration: short enough to detect a frozen leader quickly, and long enough to add negligible load.
 WAIT_MS = 10_000
-# A loop that waits for so long has perhaps not ended its tasks.
+# A loop that waits this long for a task may have failed to complete its earlier tasks.
 STALL_WARNING_S = 10.0
-# A node takes no more jobs in one claim.
+# The server's limit for one claim.
 SLOTS_MAX = 1000
 
 
 class Worker:
-    """Takes jobs of some kinds from some queues.
+    """Claims jobs of the given kinds from the given queues.
 
         with client.worker(queues="mail", slots=4) as worker:
             for task in worker:
                 with task:
                     send(task.body)
 
-    `slots` is how many tasks it holds at a time. Several threads may iterate at once. In a single loop, tasks wait for their
-    turn, which saves round trips where jobs take a few milliseconds. Without `kinds` it takes jobs with a `body`.
+    `slots` is the number of tasks that the worker holds at a time. Several threads can iterate concurrently. With a single loop,
+    the extra tasks are prefetched, which saves round trips for jobs that take a few milliseconds. The default kind is `body`.
 
-    On SIGTERM it takes no more jobs and gives those back that nobody has begun. The task that the main thread is in has `grace`
-    seconds to end; then `SystemExit` is raised in it, and its job goes back as well. A second SIGTERM does that at once.
+    On SIGTERM, the worker stops claiming and releases the jobs that have not started. The main thread's task has `grace` seconds
+    to finish. After that, or after a second SIGTERM, `SystemExit` is raised in the task and its job is released.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class Worker:
         self.name = name or f"{host}-{os.getpid()}-{uuid.uuid4().hex[:6]}"
         self.slots = slots
         self.grace = grace
-        #: No more tasks are taken.
+        #: Whether the worker has stopped claiming jobs.
         self.stopping = False
         self._client = client
         self._claim: dict[str, Any] = {
@@ -90,22 +90,22 @@ class Worker:
         }
         if lease is not None:
             self._claim["lease_ms"] = int(lease * 1000)
-        #: Tasks that nobody has begun, and one `None` at the end.
+        #: The tasks that have not started, followed by `None` after a stop.
         self._ready: SimpleQueue[Task | None] = SimpleQueue()
-        #: Called when there are some, and when the worker stops.
+        #: Called when tasks become ready, and when the worker stops.
         self.ring: Callable[[], None] = lambda: None
-        #: Numbers of slots for which the next long poll asks, and `None` at the end.
+        #: Counts of free slots for the next long poll, followed by `None` after a stop.
         self._free: SimpleQueue[int | None] = SimpleQueue()
         self._session = client.session()
         self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._granted)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
         self._rejection: ApiError | None = None
         self._stopped_at = math.inf
-        #: Whether a claim was broken off.
+        #: Whether a claim was aborted in flight.
         self._claim_interrupted = False
         self._has_warned = False
         self._heartbeat = Heartbeat(client)
-        #: The slots come one by one, and processes that are no part of this one are ended by `ends_at`.
+        #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
         self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None)
         self._cancel_poller = CancelPoller(client.session(), self.name, lambda: self._lease_keeper.held)
@@ -136,7 +136,7 @@ class Worker:
     def __next__(self) -> Task:
         task = self._take()
         if task is None:
-            self._ready.put(None)  # For the other threads.
+            self._ready.put(None)  # Wake the other iterating threads.
             if self._rejection is not None:
                 raise self._rejection
             raise StopIteration
@@ -153,7 +153,7 @@ class Worker:
         return self._ready.get()
 
     def take_ready(self) -> Iterator[Task]:
-        """The tasks that nobody has begun. It does not wait."""
+        """Yields the tasks that have not started, without blocking."""
         with suppress(Empty):
             while True:
                 task = self._ready.get_nowait()
@@ -161,9 +161,9 @@ class Worker:
                     yield task
 
     def run(self, handle: Callable[[Task], object]) -> None:
-        """Gives each task to `handle`, in as many threads as there are slots, until the worker is stopped.
+        """Calls `handle` for each task, using one thread per slot, until the worker is stopped.
 
-        What `handle` returns is the result of the job.
+        The handler's return value becomes the job's result.
         """
         if is_generator_function(handle) or inspect.iscoroutinefunction(handle):
             raise TypeError(f"a call of {handle!r} would run none of its code: give a function without `yield` and `async`")
@@ -180,32 +180,32 @@ class Worker:
         self.check()
 
     def check(self) -> None:
-        """Raises what the cluster has said against this worker's claims, if it has refused one."""
+        """Raises the error with which the cluster rejected a claim, if any."""
         if self._rejection is not None:
             raise self._rejection
 
     def open_slot(self) -> None:
-        """Takes one more task at a time."""
+        """Increases the number of concurrent tasks by one."""
         try:
             self._lease_keeper.surplus.pop()
         except IndexError:
             self._free.put(1)
 
     def close_slot(self) -> None:
-        """Takes one task less at a time, from the next one on that ends."""
+        """Decreases the number of concurrent tasks by one, taking effect when the next task finishes."""
         self._lease_keeper.surplus.append(None)
 
     @property
     def ends_at(self) -> float:
-        """When the tasks have to end that run in processes of their own."""
+        """The deadline for tasks that run in child processes."""
         return self._stopped_at + self.grace
 
     def hurry(self) -> None:
-        """The time is over that tasks had to end by themselves."""
+        """Cuts the grace period short."""
         self.grace = 0
 
     def stop(self) -> None:
-        """Takes no more jobs, and gives those back that nobody has begun. The loops over this worker end."""
+        """Stops claiming jobs and releases the jobs that have not started. Loops over this worker then exit."""
         self._stopped_at = min(self._stopped_at, now())
         self._stop_claiming()
 
@@ -216,16 +216,16 @@ class Worker:
         self._release_ready()
 
     def close(self) -> None:
-        """Stops, and waits until the cluster knows how the tasks ended.
+        """Stops the worker, and waits until the cluster has recorded the outcomes.
 
-        Tasks that run in other threads have `grace` seconds for that, counted from the stop. Python can't end a thread, so
-        the jobs of those that go on after that are given back when this process has ended.
+        Tasks in other threads have `grace` seconds from the stop to finish. Python can't kill a thread, so the jobs that are
+        still running after that are released when this process exits.
         """
         try:
             try:
                 self._signals.disarm()
             except Stopped:
-                self._signals.disarm()  # It came while the last task ended, and everything ends here anyway.
+                self._signals.disarm()  # The interrupt raced with the last task, and the worker is closing anyway.
             self.stop()
             if self._claims.ident is not None:
                 self._finish()
@@ -241,7 +241,7 @@ class Worker:
         running, unheard = self._lease_keeper.close(self._stopped_at + self.grace, self._client.timeout)
         if running:
             log.warning("jobs that still run are given back when this process has ended: %s", [task.id for task in running])
-            from .release_on_exit import release_after_exit  # noqa: PLC0415  It has a client, which has workers.
+            from .release_on_exit import release_after_exit  # noqa: PLC0415  Avoids an import cycle through the client.
 
             release_after_exit(self._client, running)
         if unheard:
@@ -269,16 +269,16 @@ class Worker:
             except Error as error:
                 if isinstance(error, ApiError) and error.code not in TRANSIENT_CODES:
                     self._rejection = error
-                    # The token may have ended. Tasks that run have all the time they need.
+                    # The token may have expired. Running tasks can finish without a deadline.
                     return self._stop_claiming()
                 log.warning("the cluster gives no jobs now, they are asked for again: %s", error)
                 self._session.pause(PAUSE_S)
             self._granted(jobs, sent, slots)
 
     def _started(self, reserved: list[dict[str, Any]]) -> tuple[float, list[dict[str, Any]]]:
-        """Starts jobs that a long poll has brought: their leases count from now, and not from when the poll began.
+        """Starts the jobs that a long poll reserved, so that their leases run from now instead of from the start of the poll.
 
-        Nothing counts as an attempt if this process was frozen meanwhile and somebody else has the jobs.
+        If this process was frozen and another worker has claimed the jobs, no attempt is consumed.
         """
         items = [to_json({"job": one["job"]["id"], "lease": one["lease"], "do": "start"}) for one in reserved]
         ends = now() + min(one["lease_ms"] for one in reserved) / 1000
@@ -288,7 +288,7 @@ class Worker:
                 results, _ = self._session.call(endpoints.leases(items), math.inf)
                 started = [one for one, result in zip(reserved, results) if result["ok"]]
                 for one in started:
-                    one["op"]["attempts"] += 1  # A reserved job has not counted this one yet.
+                    one["op"]["attempts"] += 1  # The reservation didn't include this attempt.
                 return sent, started
             except ApiError as error:
                 if error.code not in TRANSIENT_CODES or now() + PAUSE_S > ends:
@@ -296,7 +296,7 @@ class Worker:
             self._session.pause(PAUSE_S)
 
     def _free_slots(self) -> int:
-        """Waits until a slot is free, and takes all that are. 0 once the worker is stopped."""
+        """Waits for a free slot and returns the number of free slots, or 0 after a stop."""
         slots = self._free.get()
         while slots is not None and not self.stopping:
             try:
@@ -307,7 +307,7 @@ class Worker:
         return 0
 
     def _next_claim(self, slots: int) -> bytes | None:
-        """The claim that goes along with reports. It does not wait."""
+        """Returns the non-blocking claim to attach to a batch of lease calls."""
         return None if self.stopping else to_json({**self._claim, "max": slots})
 
     def _granted(self, jobs: list[dict[str, Any]], sent: float, slots: int) -> None:
@@ -328,13 +328,13 @@ class Worker:
             self._release_ready()
 
     def _release_interrupted_claim(self) -> None:
-        """A claim that is broken off may have been granted all the same. Those jobs go back too."""
+        """Releases any jobs that an aborted claim was granted."""
         if not self._claim_interrupted:
             return
         try:
             rows, _ = self._client.call(endpoints.page({"worker": self.name, "fields": "id,ops"}))
             held = {task.lease for task in self._lease_keeper.held}
-            # Another process may have the same name.
+            # Another process may use the same worker name.
             ours = {"worker": self.name, "host": self._claim["worker"]["host"], "pid": os.getpid()}
             items = [
                 to_json({"job": row["id"], "lease": op["lease"], "do": "release"})

@@ -1,4 +1,4 @@
-"""Hears of canceled jobs sooner than with the next touch, which comes after a third of a lease."""
+"""Polls for cancellations, which lease renewals would report only after a third of the lease duration."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from .task import Task
 
 log = logging.getLogger("raftq")
 
-# A person who cancels a job wants to see that it ends.
+# A short interval, because users expect a cancellation to take effect promptly.
 PAUSE_S = 0.4
 
 
 class CancelPoller:
-    """Asks for the canceled jobs of a worker as long as it has tasks that take longer than a moment."""
+    """Polls for a worker's canceled jobs while any task has been running for at least one interval."""
 
     def __init__(self, session: Session, worker: str, held: Callable[[], list[Task]]) -> None:
         self._session = session
@@ -47,6 +47,6 @@ class CancelPoller:
                     log.info("canceled jobs are heard of by touches only: %s", error)
                     return
                 except Error:
-                    pass  # A touch tells it as well.
+                    pass  # The next renewal also reports the cancellation.
             before = set(running)
             self._session.pause(PAUSE_S)

@@ -1,4 +1,4 @@
-"""Enters this process into the registry of workers, so that `raftq workers` shows it."""
+"""Registers this process as a worker, so that `raftq workers` lists it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TTL_S = 60.0
 
 
 class Heartbeat:
-    """Renews entries until it is closed. Nothing depends on them, so a cluster that does not take them is no error."""
+    """Renews registrations until closed. Registration is optional, so failures are only logged."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -28,7 +28,7 @@ class Heartbeat:
         self._thread: threading.Thread | None = None
 
     def enter(self, name: str, **entry: object) -> None:
-        """`entry` has the fields of docs/workers.md, Registration."""
+        """Adds a registration. `entry` has the fields of docs/workers.md, Registration."""
         self._entries[name] = {**entry, "ttl_ms": int(TTL_S * 1000)}
         self._changed.set()
         if self._thread is None:
@@ -36,7 +36,7 @@ class Heartbeat:
             self._thread.start()
 
     def close(self) -> None:
-        """Removes the entries."""
+        """Removes the registrations."""
         self._closed = True
         self._changed.set()
         if self._thread is not None:

@@ -1,12 +1,12 @@
-"""The thread that keeps the leases of a worker, and tells the cluster how its tasks ended.
+"""The thread that renews a worker's leases and reports task outcomes.
 
-    tasks ──► mail ──► all that has come since the last call ──► POST /v1/leases ──► results
-                       + touches that are due                                  └───► the next tasks
-                       + a claim for the slots that become free
+    tasks ──► inbox ──► everything since the last request ──► POST /v1/leases ──► results
+                        + renewals that are due                               └─► new tasks
+                        + a claim for the freed slots
 
-Only this thread knows which leases there are, so nothing here is locked. One call is under way at a time, and it is repeated
-under its key until it is answered. What comes meanwhile goes into the next one: the more there is to do, the more tasks share
-a round trip.
+Only this thread modifies the set of leases, so no locks are needed. One request is in flight at a time, and is retried with the
+same idempotency key until a response arrives. Calls that accumulate during a request form the next batch, so batches grow with
+the load.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from .task import Task
 
 log = logging.getLogger("raftq")
 
-# News of a task (progress, log lines) is told no more often than this.
+# The minimum interval between a task's updates, such as progress and log lines.
 UPDATE_INTERVAL_S = 1.0
-# After a refusal that passes by itself, such as a full disk.
+# The delay before retrying after a transient error, such as a full disk.
 PAUSE_S = 1.0
-# Short tasks that came together end together, and then share a call. So the first one waits until no other has ended for the
-# first of these times, unless they came longer ago than the second.
+# Short tasks from the same claim, called a cohort, tend to finish together and can share a request. The first outcome waits until
+# no other task has finished for the gap, but only while the cohort is younger than the window.
 COHORT_GAP_S = 0.001
 COHORT_WINDOW_S = 0.005
 ITEMS_MAX = 1000
 BYTES_MAX = 8 << 20
 
-# How the end of a task is told in the log.
+# The log wording for each outcome.
 OUTCOMES = {
     b'"outcome":"success"': "succeeded",
     b'"outcome":"failure"': "failed",
@@ -49,25 +49,25 @@ OUTCOMES = {
     b"": "was buried",
 }
 
-# The lease is no longer ours.
+# These errors mean that the worker no longer holds the lease.
 LEASE_LOST_CODES = frozenset({"stale_lease", "not_claimed", "not_found", "finished"})
-# Nothing was done, and it may be done later. What else passes by itself the line repeats.
+# These errors mean that the request was not applied but may succeed later. The session retries the other transient errors.
 TRANSIENT_CODES = frozenset({"no_space", "unavailable"})
 
 
 class LeaseCall(NamedTuple):
-    """One lease call."""
+    """One item of a lease request."""
 
     task: Task
     item: bytes
-    #: Whether the lease is over with it.
+    #: Whether the call gives up the lease.
     ends: bool
-    #: How many slots it makes free.
+    #: The number of slots that the call frees.
     slots: int
 
 
 class LeaseKeeper:
-    """Holds the leases of a worker's tasks until they have ended."""
+    """Holds the leases of a worker's tasks until the tasks finish."""
 
     def __init__(
         self,
@@ -76,21 +76,21 @@ class LeaseKeeper:
         granted: Callable[[list[dict[str, Any]], float, int], None],
     ) -> None:
         self._session = session
-        #: The claim for so many more tasks, or `None` if no more are wanted.
+        #: Returns the claim for a number of free slots, or `None` if the worker wants no more jobs.
         self._claim = claim
-        #: Takes claimed jobs, when the claim was sent, and how many slots have become free.
+        #: Receives the claimed jobs, the time at which the claim was sent, and the number of freed slots.
         self._granted = granted
-        #: Tasks to hold, reports to send, when to touch next, and `None` to wake the thread.
+        #: Contains tasks to hold or drop, calls to send, renewal times, and `None` to wake the thread.
         self._inbox: SimpleQueue[Any] = SimpleQueue()
         self._held: dict[int, Task] = {}
         self._outbox: deque[LeaseCall] = deque()
-        #: So many reports are sent alone, because a request with all of them was refused.
+        #: The number of calls to send individually, because the batch that contained them was rejected.
         self._isolated = 0
         self._next_touch = math.inf
-        #: The claim that brought the last tasks, when they came, and how many of them go on.
+        #: The latest cohort's claim time, arrival time and number of unfinished tasks.
         self._claimed_at = self._cohort_at = 0.0
         self._cohort = 0
-        #: One for each slot that is not used again once its task has ended.
+        #: One entry for each slot that must not be refilled when its task finishes.
         self.surplus: deque[None] = deque()
         self._closing = False
         self._thread = threading.Thread(target=self._run, name="raftq reports", daemon=True)
@@ -99,16 +99,16 @@ class LeaseKeeper:
         self._thread.start()
 
     def hold(self, task: Task) -> None:
-        """Keeps the lease of `task` from now on."""
+        """Starts renewing the lease of `task`."""
         self._inbox.put(task)
 
     def drop(self, task: Task) -> None:
-        """Keeps the lease no longer."""
+        """Stops renewing the lease of `task`."""
         task.left = True
         self._inbox.put(task)
 
     def end(self, task: Task, item: bytes) -> None:
-        """Tells how `task` ended, and before that what else it has told."""
+        """Reports the outcome of `task`, after its pending updates."""
         if log.isEnabledFor(logging.INFO):
             outcome = next(verb for sign, verb in OUTCOMES.items() if sign in item)
             log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.began)
@@ -122,24 +122,24 @@ class LeaseKeeper:
         self._inbox.put(LeaseCall(task, item, True, slots))
 
     def news(self, task: Task) -> None:
-        """`task` has something to tell with its next touch, which comes soon."""
+        """Schedules an early renewal to send the pending updates of `task`."""
         soon = max(now(), task.told_at + UPDATE_INTERVAL_S)
         if task.touch_at > soon:
             task.touch_at = soon
             self._inbox.put(soon)
 
     def look(self, task: Task) -> None:
-        """The answers to touches tell it by themselves."""
+        """Does nothing, because renewal responses already update the task's flags."""
 
     @property
     def held(self) -> list[Task]:
-        """The tasks whose leases are held now."""
+        """The tasks whose leases are currently held."""
         return list(self._held.copy().values())
 
     def close(self, end: float, timeout: float) -> tuple[list[Task], list[Task]]:
-        """Waits for running tasks until `end`, then `timeout` seconds until the cluster knows how they ended.
+        """Waits until `end` for running tasks, then up to `timeout` seconds for the cluster to record the outcomes.
 
-        Gives the tasks that still run, and those of whose end the cluster has not heard.
+        Returns the tasks that are still running, and the tasks whose outcomes were not recorded.
         """
         while now() < end and any(not task.ended for task in self.held):
             time.sleep(0.01)
@@ -164,12 +164,12 @@ class LeaseKeeper:
                 log.warning("the cluster takes no reports now, they are sent again: %s", error)
                 time.sleep(PAUSE_S)
             except Exception:
-                # Without this thread all leases would run out.
+                # The thread must survive, or all leases would expire.
                 log.exception("a report was not sent")
                 time.sleep(PAUSE_S)
 
     def _collect(self) -> None:
-        """Waits until there is something to send, and takes all that has come."""
+        """Waits until there is something to send, and drains the inbox."""
         try:
             if not self._outbox:
                 left = self._next_touch - now()
@@ -237,7 +237,7 @@ class LeaseKeeper:
             self._on_response(batch, results, jobs, sent)
 
     def _next_batch(self) -> list[LeaseCall]:
-        """As many reports as fit into a request."""
+        """Removes and returns as many calls as fit in one request."""
         batch: list[LeaseCall] = []
         size = 0
         while self._outbox and len(batch) < (1 if self._isolated else ITEMS_MAX) and size < BYTES_MAX:
@@ -266,11 +266,11 @@ class LeaseKeeper:
             return self._lose(task, error["message"])
         log.error("the cluster refuses a report of job %s: %s", task.id, error["message"])
         if not call.ends:
-            # Log lines, progress or checkpoint were at fault. They are gone, and the lease was not renewed.
+            # The log lines, progress or checkpoint were rejected, so the lease was not renewed. Renew without them.
             if not task.ended:
                 self._outbox.append(LeaseCall(task, task.touch(), False, 0))
             return
-        # Without what the work has left it did not succeed. Somebody has to see that.
+        # A job without its outcome data has not succeeded, so report a visible failure instead.
         reported = to_json(
             {"do": "finish", "outcome": "failure", "fail_reason": "refused", "retryable": False, "error": error["message"]}
         )

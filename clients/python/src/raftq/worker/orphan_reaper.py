@@ -1,9 +1,10 @@
-"""Ends what functions in threads have started, once their worker has ended.
+"""Kills the processes that threaded functions started, after their worker exits.
 
-Python can't end a thread, so a program that a function waits for outlives the worker, beside the next run of its job. It has the
-environment of the worker, and is known by a variable there, also if it runs in the background.
+Python can't kill a thread, so a subprocess of a function could outlive the worker and overlap with the job's next attempt.
+Subprocesses inherit the worker's environment, so a marker variable identifies them, even in the background.
 
-A worker starts this file as a process of its own. It imports nothing of the package: it starts at once, and takes little memory.
+The worker runs this file as a separate process. The file imports nothing from the package, to start quickly and use little
+memory.
 """
 
 from __future__ import annotations
@@ -21,35 +22,38 @@ VARIABLE = "RAFTQ_STARTED_BY"
 
 POLL_INTERVAL_S = 0.1
 PAUSE_S = 0.005
-# A process in the middle of a system call may take its time.
+# A process in a system call may be slow to die.
 KILL_S = 5.0
 
 
 def reexec_with_marker(arguments: list[str]) -> None:
-    """Begins `raftq-python` anew with the variable, if it hasn't one of its own: a forked process shows what was there first."""
+    """Re-executes `raftq-python` with a new marker, unless this process already has a marker.
+
+    Setting `os.environ` is not enough, because /proc shows the initial environment for a forked process.
+    """
     if not current_marker().startswith(f"{os.getpid()}-"):
         environment = {**os.environ, VARIABLE: f"{os.getpid()}-{uuid.uuid4().hex}"}
         os.execve(sys.executable, [sys.executable, "-m", "raftq", *arguments], environment)  # noqa: S606  No shell is needed.
 
 
 def current_marker() -> str:
-    """The value of the variable here. Empty if there is none."""
+    """Returns this process's marker, or an empty string."""
     return os.environ.get(VARIABLE, "")
 
 
 def watch() -> None:
-    """Starts the process that waits for the end of this one, however that comes."""
+    """Starts the reaper, which waits for this process to exit for any reason."""
     environment = {name: value for name, value in os.environ.items() if name != VARIABLE}
     command = [sys.executable, "-I", "-S", __file__, str(os.getpid()), current_marker()]
     _processes.append(subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, start_new_session=True))
 
 
-#: A process that is forgotten while it runs is a warning of Python.
+#: Python warns if a running `Popen` object is garbage-collected.
 _processes: list[subprocess.Popen[bytes]] = []
 
 
 def kill_marked(value: str) -> None:
-    """Ends the processes that have this value."""
+    """Kills the processes that have this marker."""
     end = time.monotonic() + KILL_S
     while value and time.monotonic() < end and (left := list(_marked(value))):
         for one in left:
@@ -59,7 +63,7 @@ def kill_marked(value: str) -> None:
 
 
 def _marked(value: str) -> Iterator[int]:
-    """The processes with this value. None where the system does not show environments as files."""
+    """Yields the processes that have this marker. Yields nothing on systems without /proc."""
     wanted = f"{VARIABLE}={value}".encode()
     for name in os.listdir("/proc") if os.path.exists("/proc/self/environ") else ():
         with suppress(OSError):
@@ -70,7 +74,7 @@ def _marked(value: str) -> Iterator[int]:
 
 
 def main() -> None:
-    """The process: `python leftovers.py PROCESS VALUE`."""
+    """The entry point: `python orphan_reaper.py PID MARKER`."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     while os.getppid() == int(sys.argv[1]):

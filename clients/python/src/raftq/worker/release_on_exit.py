@@ -1,7 +1,7 @@
-"""Gives jobs back as soon as this process has ended.
+"""Releases jobs as soon as this process has exited.
 
-Python can't end a thread, and a job may run elsewhere only when it has stopped here. So a second process waits for the end of the
-first one and of what that has left running, and then releases the jobs. If it is killed as well, their leases end by themselves.
+Python can't kill a thread, and a job must not run elsewhere until it has stopped here. A helper process therefore waits for the
+worker to exit, kills the worker's orphans and then releases the jobs. If the helper is also killed, the leases expire normally.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ from . import orphan_reaper
 if TYPE_CHECKING:
     from .task import Task
 
-# A process closes its pipes a moment before it has ended.
+# A process closes its pipes shortly before it exits.
 END_S = 0.5
 
 
 def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
-    """Starts that process."""
+    """Starts the helper process that releases the jobs of `tasks`."""
     items = [task.item('"do":"release"').decode() for task in tasks]
     package = str(Path(__file__).parents[2])
     path = os.pathsep.join(filter(None, [package, os.environ.get("PYTHONPATH")]))
     environment = {**os.environ, "PYTHONPATH": path, "RAFTQ_CA": client.ca or ""}
-    # The file may be gone by then, or named from another directory.
+    # The token is passed on standard input, because the file may be deleted or its path may be relative.
     environment.pop("RAFTQ_TOKEN_FILE", None)
     environment.pop(orphan_reaper.VARIABLE, None)
-    # A session of its own: what is sent to the worker's process group is not meant for it.
+    # A separate session shields the helper from signals to the worker's process group.
     process = subprocess.Popen(
         [sys.executable, "-m", __name__, client.servers],
         env=environment,
@@ -53,13 +53,13 @@ def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
     _processes.append(process)
 
 
-#: The pipes stay open until this process ends, or becomes another program.
+#: Holds the pipes open until this process exits or calls `exec`.
 _processes: list[subprocess.Popen[bytes]] = []
 
 
 def _wait_for_exit(first: int) -> bool:
-    """Waits until the first process has ended, or has become another program, which may go on with what it has started."""
-    # Processes that it has forked may hold the pipe open.
+    """Waits for the worker to exit or call `exec`. Returns false after `exec`, because the new program may need the children."""
+    # The worker's forked children may hold the pipe open, so also watch the parent PID.
     while os.getppid() == first and not select.select([sys.stdin], [], [], orphan_reaper.POLL_INTERVAL_S)[0]:
         pass
     end = time.monotonic() + END_S
@@ -69,7 +69,7 @@ def _wait_for_exit(first: int) -> bool:
 
 
 def main() -> None:
-    """The second process."""
+    """The helper's entry point."""
     given = json.loads(sys.stdin.readline())
     if _wait_for_exit(given["process"]):
         orphan_reaper.kill_marked(given["mark"])

@@ -1,4 +1,4 @@
-"""SIGTERM ends a worker in two steps: no more jobs at once, and the running task after some seconds."""
+"""Handles SIGTERM in two steps: stops claiming immediately, and interrupts the running task after a grace period."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from typing import Any
 
 
 class Stopped(SystemExit):
-    """The worker was told to end, and the time for that is over."""
+    """The worker was told to stop, and the grace period has expired."""
 
 
 class StopSignals:
-    """Calls `stop` on SIGTERM. After `grace` seconds, or a second SIGTERM, it raises `Stopped` in the main thread.
+    """Calls `stop` on SIGTERM, and raises `Stopped` in the main thread after `grace` seconds or a second SIGTERM.
 
-    A handler runs between any two instructions of the main thread, so it takes no lock: it only puts a letter into a box, which a
-    thread reads. Programs whose worker is not in the main thread handle signals themselves.
+    A signal handler can run between any two instructions of the main thread, so the handler acquires no locks and only notifies a
+    helper thread. A program that runs its worker outside the main thread must handle signals itself.
 
-    With `hurry` that is called in place of raising `Stopped`.
+    If `hurry` is given, it is called instead of raising `Stopped`.
     """
 
     def __init__(self, stop: Callable[[], None], grace: float, hurry: Callable[[], None] | None = None) -> None:
@@ -42,14 +42,14 @@ class StopSignals:
         fork_callbacks.append(self._forget)
 
     def disarm(self) -> None:
-        """The main thread is no longer interrupted: it is about to end by itself."""
+        """Prevents further interrupts of the main thread, which is already shutting down."""
         self._disarmed = True
         if self._thread is not None:
             self._inbox.put(None)
             self._thread.join()
 
     def restore(self) -> None:
-        """Signals do again what they did before."""
+        """Restores the previous signal handler."""
         if self._thread is not None:
             self._thread = None
             fork_callbacks.remove(self._forget)
@@ -79,13 +79,13 @@ class StopSignals:
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
 
 
-#: What processes do first that are forked from this one. They have nothing to do with the worker.
+#: Callbacks that detach a newly forked process from the worker.
 fork_callbacks: list[Callable[[], None]] = []
 _masks = threading.local()
 
 
 def _before_fork() -> None:
-    # A SIGTERM for the new process must not come before it has its own handler.
+    # Block SIGTERM until the new process has reset its handler.
     _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM} if fork_callbacks else ())
 
 

@@ -1,7 +1,7 @@
-"""Threads that take tasks from a worker, each one at a time.
+"""Runs a worker's tasks in one thread per slot.
 
-A task that waits for another job lends its slot, so that this job can run here. Otherwise functions that wait for functions would
-take all slots, and wait for ever.
+A task that waits for another job lends its slot, so that the awaited job can run here. Otherwise waiting functions could occupy
+all slots and deadlock.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# Each of them may have a process. Functions that call themselves this deep need another way.
+# Each lent slot can require a process, so deeper nesting must use job dependencies instead.
 LENT_MAX = 64
 TOO_DEEP = f"{LENT_MAX} tasks of this worker wait for other jobs already: submit jobs that `depends` on others, and don't wait"
 
@@ -30,33 +30,33 @@ Lend = Callable[[], AbstractContextManager[None]]
 
 
 class SlotLoan:
-    """The slot of a task. It is lent once, for however many jobs the task waits at the same time."""
+    """Lends a task's slot while the task waits. The slot is lent only once, even if the task awaits several jobs concurrently."""
 
     def __init__(self, lend: Lend) -> None:
-        #: What lends it.
+        #: Returns a context manager that opens the extra slot.
         self.lend = lend
         self._waits = 0
-        #: How many tasks have had it before.
+        #: The number of earlier tasks that used this slot.
         self._tasks = 0
         self._lent = ExitStack()
         self._lock = threading.Lock()
 
     def begin(self) -> None:
-        """The task waits for one more job. Raises `RuntimeError` if too many tasks wait."""
+        """Records the start of a wait. Raises `RuntimeError` if too many tasks are waiting."""
         with self._lock:
             if not self._waits:
                 self._lent.enter_context(self.lend())
             self._waits += 1
 
     def end(self) -> None:
-        """It waits for one job less."""
+        """Records the end of a wait."""
         with self._lock:
             self._waits = max(self._waits - 1, 0)
             if not self._waits:
                 self._lent.close()
 
     def close(self) -> None:
-        """The task has ended."""
+        """Takes the slot back when the task finishes."""
         with self._lock:
             self._waits = 0
             self._tasks += 1
@@ -69,18 +69,18 @@ class SlotLoan:
         try:
             yield
         finally:
-            if task == self._tasks:  # Otherwise a thread of an earlier task has waited on.
+            if task == self._tasks:  # Otherwise the wait belongs to a leftover thread of an earlier task.
                 self.end()
 
 
-#: For threads without a task of their own. In a process that runs one function, they belong to that.
+#: The loan for threads without a task context. In a child process, those threads belong to the only running function.
 default_loan = SlotLoan(nullcontext)
-#: The loan of the task that is under way.
+#: The loan of the current task.
 current_loan: ContextVar[SlotLoan] = ContextVar("loan", default=default_loan)
 
 
 class SlotThreads:
-    """Gives the tasks of `worker` to `carry_out`."""
+    """Passes the tasks of `worker` to `execute`."""
 
     def __init__(self, worker: Worker, execute: Callable[[Task], None]) -> None:
         self._worker = worker
@@ -90,25 +90,25 @@ class SlotThreads:
         self._threads: list[threading.Thread] = []
 
     def run(self) -> None:
-        """Returns when the worker has stopped and all tasks have ended."""
+        """Runs until the worker has stopped and all tasks have finished."""
         for _ in range(self._worker.slots):
             self._start(self._work)
         self._join()
 
     def run_here(self) -> None:
-        """The same for a single slot, in this thread."""
+        """Like `run`, but runs a single slot in the calling thread."""
         self._work()
         self._join()
 
     def _join(self) -> None:
-        """Waits until all threads have ended."""
+        """Waits for all threads to exit."""
         while self._threads:
             self._threads[-1].join()
             self._threads.pop()
 
     @contextmanager
     def lent(self) -> Iterator[None]:
-        """There is one more slot meanwhile."""
+        """Opens an extra slot for the duration of the block."""
         with self._lock:
             if self._lent == LENT_MAX:
                 raise RuntimeError(TOO_DEEP)
@@ -136,17 +136,17 @@ class SlotThreads:
             for task in self._worker:
                 run_guarded(self._execute, task)
                 if os.getpid() != process:
-                    os._exit(0)  # The function has forked, and returned in both processes. This is not the worker.
+                    os._exit(0)  # The function forked and returned in both processes, and this is the child.
                 if back is not None and back.is_set():
                     return
         except ApiError:
-            pass  # A refused claim is raised once, by the worker.
+            pass  # The worker raises a rejected claim once, in `check`.
         finally:
             current_loan.reset(before)
 
 
 def run_guarded(execute: Callable[[Task], None], task: Task) -> None:
-    """A task that can't be carried out does not keep the others from it."""
+    """Executes a task, and releases its job after an internal error so that other tasks can continue."""
     try:
         execute(task)
     except Exception:

@@ -1,4 +1,4 @@
-"""A job in the hands of this process: what is to be done, and how it ended."""
+"""A job that this process has claimed: its input, updates and outcome."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ log = logging.getLogger("raftq")
 
 PACKAGE = os.path.dirname(os.path.dirname(__file__))
 
-# What a node takes of an error (4 KiB). A character may have four bytes.
+# The server's limits are in bytes, and a character can occupy four bytes.
 ERROR_BYTES_MAX = 4 << 10
 REASON_BYTES_MAX = 200
-# A job keeps 2 MiB in all.
+# A job stores at most 2 MiB in total.
 LOG_BYTES_MAX = 1 << 20
-# What a node takes as JSON. A checkpoint has room for 256 KiB in base64.
+# The server's limits for the encoded JSON. A checkpoint can hold 256 KiB of base64-encoded data.
 UPDATE_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
 LEVELS_MAX = 100
 
@@ -42,28 +42,28 @@ Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
 
 
 class Fail(Exception):
-    """Raised by a task: it failed for this reason. `retryable=False` says that trying again is of no use."""
+    """Fails the current task with a custom reason. `retryable=False` makes the failure permanent."""
 
     def __init__(self, reason: object, error: object = "", *, retryable: bool = True, delay: Any = None) -> None:
         self.reason = str(reason)
         self.error = str(error)
         super().__init__(self.reason, self.error)
         self.retryable = retryable
-        #: Seconds until the next try, in place of the back-off. A `timedelta` will do.
+        #: The seconds before the retry, which override the job's backoff. The constructor also accepts a `timedelta`.
         self.delay: float | None = None if delay is None else _seconds(delay)
 
 
 class LeaseHolder(Protocol):
-    """Whoever keeps the lease of a task, and tells the cluster about it."""
+    """Holds a task's lease and reports to the cluster on behalf of the task."""
 
     def end(self, task: Task, item: bytes) -> None:
-        """Tells how `task` ended."""
+        """Reports the outcome of `task`."""
 
     def news(self, task: Task) -> None:
-        """`task` has something to tell."""
+        """Signals that `task` has pending updates."""
 
     def look(self, task: Task) -> None:
-        """Brings `canceled` and `lost` up to date."""
+        """Signals that user code is checking `canceled` or `lost`."""
 
 
 class Task:
@@ -72,8 +72,8 @@ class Task:
         with task:
             send(task.body)
 
-    Left in order, the task has succeeded, with `task.result` as its result. An exception is a failure with its text. If the
-    program is told to end meanwhile (`KeyboardInterrupt`, `SystemExit`), the job goes back into its queue.
+    If the block exits normally, the task succeeds with `task.result`. An exception fails the task with the traceback. If the
+    program is shutting down (`KeyboardInterrupt` or `SystemExit`), the job is requeued.
     """
 
     __slots__ = (
@@ -98,29 +98,29 @@ class Task:
     )
 
     def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder) -> None:
-        #: All that the claim has brought.
+        #: The job's entry in the claim response.
         self.claimed = claimed
         self._holder = holder
         self.id: int = claimed["job"]["id"]
-        #: The number of the lease. It rises with each grant, so it can serve as a fencing number outside.
+        #: The lease number, which increases with each claim and can serve as a fencing token.
         self.lease: int = claimed["lease"]
-        #: What a success leaves as the result, any JSON.
+        #: The JSON value to store on success.
         self.result: Any = None
-        #: The outcome is on its way.
+        #: Whether the outcome has been passed to the lease holder.
         self.ended = False
         self.gone = False
-        #: It has been told something after its end.
+        #: Whether a warning about an update after the outcome was logged.
         self.has_warned = False
         self.is_canceled = False
-        #: A success deletes the job.
+        #: Whether a success deletes the job.
         self.is_removed = False
-        #: After other exceptions trying again is of no use.
+        #: The exceptions that permit a retry.
         self.retry_on: Exceptions = BaseException
-        #: Nobody keeps the lease any longer.
+        #: Whether the lease holder has stopped renewing the lease.
         self.left = False
-        #: Names of fields and their JSON, for the next touch. Any thread may add some.
+        #: The field names and JSON values for the next renewal. Any thread can append.
         self._news: deque[tuple[str, str]] = deque()
-        #: Names of fields of which the log says that a value was not kept.
+        #: The fields for which a dropped value has been logged.
         self._dropped: tuple[str, ...] = ()
         self.began = sent
         self.ends = self.touch_at = self.told_at = 0.0
@@ -136,7 +136,7 @@ class Task:
 
     @property
     def title(self) -> str:
-        """The function that it calls, or its kind."""
+        """The name of the function, or else the job's kind."""
         return str(self.args["function"]) if isinstance(self.args, dict) and "function" in self.args else self.kind
 
     @property
@@ -145,44 +145,44 @@ class Task:
 
     @property
     def attempt(self) -> int:
-        """1 for the first run."""
+        """The attempt number, starting at 1."""
         return int(self.claimed["op"]["attempts"])
 
     @property
     def job(self) -> Mapping[str, Any]:
-        """The job as the claim shows it: `queue`, `name`, `priority`, `meta`, `checkpoint`, `results` and more."""
+        """The job's fields at claim time, including `queue`, `name`, `priority`, `meta`, `checkpoint` and `results`."""
         job: Mapping[str, Any] = self.claimed["job"]
         return job
 
     @property
     def canceled(self) -> bool:
-        """Somebody has canceled the job. End the work in order."""
+        """Whether the job was canceled. If so, stop working gracefully."""
         self._holder.look(self)
         return self.is_canceled
 
     @property
     def lost(self) -> bool:
-        """The lease is over, and somebody else may run the job. Stop at once. What came of it is not reported."""
+        """Whether the lease was lost. If so, stop immediately: another worker can run the job, and the outcome is discarded."""
         self._holder.look(self)
         return self.is_lost
 
     @property
     def is_lost(self) -> bool:
-        """The same, as far as it is known here. That the function itself asks means that it ends when it has to."""
+        """Like `lost`, but doesn't signal that the function checks its flags and will therefore stop voluntarily."""
         if not self.ended and now() >= self.ends:
             self.gone = True
         return self.gone
 
     def progress(self, value: Any) -> None:
-        """Shows any JSON up to 4 KiB while the job runs. More is dropped with a warning."""
+        """Publishes a JSON value of up to 4 KiB while the job runs. A larger value is dropped with a warning."""
         self._keep("progress", value)
 
     def checkpoint(self, value: Any) -> None:
-        """Keeps any JSON up to 341 KiB for the next attempt, in `task.job["checkpoint"]`. More is dropped with a warning."""
+        """Saves up to 341 KiB of JSON for the next attempt's `task.job["checkpoint"]`. Drops a larger value with a warning."""
         self._keep("checkpoint", value)
 
     def _keep(self, name: str, value: Any) -> None:
-        """A node would refuse the whole touch for one value that is too large, and so all else that the task has told."""
+        """Validates an update locally, because one oversized value would make the server reject all updates in the renewal."""
         text = to_json(value)
         if len(text) > UPDATE_BYTES_MAX[name]:
             why = f"it has {len(text)} bytes, and may have {UPDATE_BYTES_MAX[name]}"
@@ -197,11 +197,11 @@ class Task:
         return None
 
     def log(self, text: object) -> None:
-        """Adds a line to the job's log."""
+        """Appends a line to the job's log."""
         self.tell("log", to_json({"text": _head(str(text), ERROR_BYTES_MAX)}).decode())
 
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
-        """Ends the task well. `jobs` are submitted in the same moment. With `remove` nothing is left of the job."""
+        """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         specs = [serialize_spec(spec) for spec in jobs]
         if result is None and not specs and not remove:
             return self._send('"do":"finish","outcome":"success"')
@@ -213,7 +213,7 @@ class Task:
         self._end(fields)
 
     def fail(self, reason: str, error: str = "", *, retryable: bool = True, delay: float | None = None) -> None:
-        """Ends the task badly. What becomes of the job stands in docs/jobs.md, Failures and retries."""
+        """Fails the task. For what happens next, see docs/jobs.md, Failures and retries."""
         fields = {"do": "finish", "outcome": "failure", "fail_reason": _printable(reason) or "failed"}
         fields["error"] = _tail(str(error), ERROR_BYTES_MAX)
         more: dict[str, Any] = {} if retryable else {"retryable": False}
@@ -222,11 +222,11 @@ class Task:
         self._end({**fields, **more})
 
     def release(self, delay: float = 0, priority: Priority | None = None) -> None:
-        """Puts the job back into its queue, with a new priority if there is one. That uses no retry."""
+        """Requeues the job without using a retry, optionally with a delay or a new priority."""
         self._end({"do": "release", "delay_ms": _ms(delay), **_priority_field(priority)})
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
-        """Puts the job aside until somebody kicks it, with a new priority if there is one."""
+        """Puts the job on hold until a user kicks it, optionally with a new priority."""
         self._end({"do": "bury", "reason": _head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
 
     def __enter__(self) -> Self:
@@ -248,15 +248,15 @@ class Task:
     def _succeed(self) -> None:
         try:
             self.succeed(self.result, remove=self.is_removed)
-        except Exception as cause:  # noqa: BLE001  The encoder raises whatever an object of the user's raises.
-            # The work has been done. A failure would do it again.
+        except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
+            # The work is done, and reporting a failure would repeat it.
             log.warning("job %s has succeeded, but its result is no JSON and not kept: %s", self.id, cause)
             self.log(f"the result is no JSON, and was not kept: {cause}")
             self.succeed(remove=self.is_removed)
 
     def _fail(self, error: BaseException) -> None:
         if isinstance(error, Fail):
-            # A subclass may lack the fields, and a delay may be infinite. Then it is an exception like any other.
+            # A subclass may omit the fields, and a delay may be infinite. Treat those cases like any other exception.
             with contextlib.suppress(AttributeError, TypeError, ValueError, OverflowError):
                 return self.fail(error.reason, error.error, retryable=error.retryable, delay=error.delay)
             retryable = getattr(error, "retryable", True)
@@ -266,21 +266,21 @@ class Task:
         return self.fail(type(error).__name__, format_traceback(error), retryable=retryable)
 
     def renewed(self, sent: float, lease_ms: int) -> None:
-        """The lease holds from `sent` on, when the call was sent that renewed it. The cluster counts from later."""
+        """Extends the lease from `sent`, the send time of the renewal. The cluster starts later, so this deadline is safe."""
         self.ends = sent + lease_ms / 1000
         self.touch_at = sent + lease_ms / 3000
 
     def item(self, fields: str) -> bytes:
-        """A lease call as JSON. `fields` are JSON already."""
+        """Encodes a lease call. `fields` contains JSON-encoded members."""
         return f'{{"job":{self.id},"lease":{self.lease},{fields}}}'.encode()
 
     @property
     def has_news(self) -> bool:
-        """Whether the task has told something since the last touch."""
+        """Whether the task has updates that have not been sent."""
         return bool(self._news)
 
     def touch(self) -> bytes:
-        """The call that keeps the lease, with all that the task has told since the last one."""
+        """Encodes a renewal that includes all pending updates."""
         self.told_at = now()
         latest: dict[str, str] = {}
         lines: list[str] = []
@@ -294,13 +294,13 @@ class Task:
         return self.item('"do":"touch"' + "".join(f',"{name}":{text}' for name, text in latest.items()))
 
     def take_news(self) -> Iterator[tuple[str, str]]:
-        """What the task has told since the last touch: names of fields, and their JSON."""
+        """Removes and yields the pending updates, as field names and JSON values."""
         with contextlib.suppress(IndexError):
             while True:
                 yield self._news.popleft()
 
     def tell(self, name: str, text: str) -> None:
-        """Adds a field for the next touch. `text` is JSON already."""
+        """Queues an update for the next renewal. `text` is JSON-encoded."""
         if self.ended:
             if not self.has_warned:
                 log.warning("job %s has ended, so its %s is not kept", self.id, name)
@@ -310,7 +310,7 @@ class Task:
         self._holder.news(self)
 
     def send(self, item: bytes) -> None:
-        """Ends the task with a lease call that is JSON already."""
+        """Completes the task with a JSON-encoded lease call."""
         if self.ended:
             raise RuntimeError(f"job {self.id} has been ended already")
         if self.is_lost:
@@ -329,7 +329,7 @@ class Task:
 
 
 def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
-    """What `handle` returns. `sys.exit` in a job ends the job and not the worker."""
+    """Calls `handle` and returns the result. `sys.exit` in a handler fails the job instead of stopping the worker."""
     try:
         return handle(task)
     except Stopped:
@@ -342,29 +342,29 @@ def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
 
 
 def is_generator_function(function: object) -> bool:
-    """Whether a call only makes a generator."""
+    """Returns whether calling `function` only creates a generator."""
     return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 
 
 def _is_shutdown(error: BaseException) -> bool:
-    """Whether an exception is meant for the program around a task, and not for the task."""
+    """Returns whether an exception is meant to stop the surrounding program instead of failing the task."""
     if isinstance(error, KeyboardInterrupt):
         return threading.current_thread() is threading.main_thread()
     asyncio = sys.modules.get("asyncio")
     if asyncio is not None and isinstance(error, asyncio.CancelledError):
-        # Within a coroutine, the coroutine itself is canceled.
-        return asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises without one.
+        # Inside a running loop, the cancellation targets the surrounding coroutine.
+        return asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises if there is no loop.
     return isinstance(error, (SystemExit, GeneratorExit))
 
 
 def format_traceback(error: BaseException) -> str:
-    """The traceback through the user's code, or as much as can be said of an exception that breaks when it is printed."""
+    """Formats a traceback without this package's frames, or a short description if the exception can't be printed."""
     try:
         whole = traceback.TracebackException.from_exception(error)
         theirs = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
         whole.stack = traceback.StackSummary.from_list(theirs)
         return "".join(whole.format())
-    except Exception as cause:  # noqa: BLE001  Its `__str__` is the user's.
+    except Exception as cause:  # noqa: BLE001  The exception's `__str__` is user code.
         return f"{type(error).__name__}, which can't be printed: {type(cause).__name__}"
 
 
@@ -379,7 +379,7 @@ def _is_too_deep(value: Any) -> bool:
 
 
 def _newest(lines: list[str]) -> list[str]:
-    """As many of the last lines as a job keeps."""
+    """Returns the most recent lines that fit in a job's log."""
     size = 0
     for at in range(len(lines), 0, -1):
         size += len(lines[at - 1])
@@ -393,7 +393,7 @@ def _priority_field(priority: Priority | None) -> dict[str, Any]:
 
 
 def _seconds(time: Any) -> float:
-    """Seconds, also of a `timedelta`."""
+    """Converts a number or a `timedelta` to seconds."""
     return float(time.total_seconds() if hasattr(time, "total_seconds") else time)
 
 
@@ -402,7 +402,7 @@ def _ms(time: Any) -> int:
 
 
 def _printable(reason: str) -> str:
-    """A reason as a node takes it: a few words on one line."""
+    """Converts a failure reason to the short, single-line form that the server accepts."""
     return _head("".join(character if character.isprintable() else " " for character in str(reason)), REASON_BYTES_MAX)
 
 

@@ -1,4 +1,4 @@
-"""Starts a worker anew whenever a Python file has changed, for development."""
+"""Restarts a worker when a Python file changes, for development."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ POLL_INTERVAL_S = 0.5
 
 
 def run(command: list[str]) -> int:
-    """Ends with the worker. One that can't start, because the code has a fault, is started again after the next change."""
+    """Runs the worker until it exits cleanly. A worker that fails to start is retried after the next change."""
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, _end)
     while True:
@@ -34,7 +34,7 @@ def run(command: list[str]) -> int:
 
 
 def files() -> set[tuple[str, int]]:
-    """The Python files below this directory, but for virtual environments and hidden ones, and when each was written."""
+    """Returns the Python files below the working directory and their mtimes, skipping hidden and virtualenv paths."""
     found = set()
     for directory, below, names in os.walk("."):
         if "pyvenv.cfg" in names:
@@ -44,7 +44,7 @@ def files() -> set[tuple[str, int]]:
         for name in names:
             if name.endswith(".py"):
                 path = os.path.join(directory, name)
-                with suppress(OSError):  # An editor may be replacing it.
+                with suppress(OSError):  # An editor may be replacing the file.
                     found.add((os.path.relpath(path), os.stat(path).st_mtime_ns))
     return found
 

@@ -1,4 +1,4 @@
-"""Messages between a worker and a process that runs functions for it: a line of JSON each, over a pair of sockets."""
+"""Carries messages between a worker and a child process, as JSON lines over a socket pair."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ CHUNK_SIZE = 1 << 16
 
 
 class UnreadMessage(EOFError):
-    """The other side is gone, and has not read the last message to its end. Not every system tells that."""
+    """The peer exited without reading the entire last message. Not every system reports this condition."""
 
 
 class Channel:
-    """One end. Each direction is for one thread at a time."""
+    """One endpoint of the channel. Only one thread at a time can use each direction."""
 
     def __init__(self, end: socket.socket) -> None:
         self._socket = end
         self._poll = select.poll()
         self._poll.register(end, select.POLLIN)
         self._data = bytearray()
-        #: Up to here the data have no end of a line.
+        #: The length of the buffer prefix that is known to contain no newline.
         self._seen = 0
 
     def send(self, *message: Any) -> None:
-        """Raises an `OSError` if the other side is gone."""
+        """Sends a message. Raises `OSError` if the peer has exited."""
         self._socket.sendall(to_json(message) + b"\n")
 
     def receive(self, timeout: float | None = None) -> list[Any] | None:
-        """The next message. `None` if none came within `timeout` seconds. Raises `EOFError` if the other side is gone."""
+        """Returns the next message, or `None` after `timeout` seconds. Raises `EOFError` if the peer has exited."""
         while (message := self._next()) is None:
             if timeout is not None and not self._poll.poll(max(timeout * 1000, 0)):
                 return None
@@ -41,7 +41,7 @@ class Channel:
         return message
 
     def arrived(self) -> Iterator[list[Any]]:
-        """The messages that are whole once something has arrived. Raises `EOFError` if the other side is gone."""
+        """Reads once and yields the complete messages. Raises `EOFError` if the peer has exited."""
         self._read()
         while (message := self._next()) is not None:
             yield message

@@ -1,9 +1,10 @@
-"""The process that runs functions, one at a time and in its main thread, so that they find what an ordinary program has: signals,
-event loops, processes and threads of their own.
+"""The child process that runs functions.
 
-It knows no lease and no cluster. What a function tells goes to the worker, which started this process and ends it
-(`processes.py`). SIGTERM means that the worker has written something. Anybody else's SIGTERM is not meant for the function: a
-service manager sends it to all processes of a worker, and the worker decides what becomes of them.
+Functions run one at a time in the main thread, so they can use signals, event loops, subprocesses and threads like any program.
+The child holds no leases. The child sends all updates to the worker, which manages its lifetime (`pool.py`).
+
+SIGTERM only notifies the child that the worker has sent a message. SIGTERM from another sender doesn't interrupt the function,
+because a service manager signals all of a worker's processes and the worker must decide what happens to them.
 """
 
 from __future__ import annotations
@@ -32,23 +33,23 @@ if TYPE_CHECKING:
     from ...functions import FunctionRegistry
 
 try:
-    # That of `signal` makes an enum of the answer, which takes longer than all else that is looked at after a function.
+    # `signal.getsignal` converts its result to an enum, which costs more than all other per-job cleanup.
     from _signal import getsignal  # type: ignore[import-not-found, unused-ignore]
 except ImportError:
     from signal import getsignal
 
 T = TypeVar("T")
 
-# What a function has left running gets TERM after the first time, and KILL after the second.
+# Orphaned processes receive SIGTERM after the first delay, and SIGKILL after the second delay.
 EXIT_WAIT_S = 0.05
 TERM_WAIT_S = 5.0
 
-# Of Linux: processes whose parents have ended become children of this one, and so end with their function.
+# On Linux, a subreaper adopts orphaned descendants, so they can be terminated with their function.
 PR_SET_CHILD_SUBREAPER = 36
 
 
 class ChildRunner:
-    """Runs the functions that the worker names. It is the holder of their tasks, as a worker is."""
+    """Runs the functions that the worker sends, and acts as the lease holder for their tasks."""
 
     def __init__(self, channel: Channel, functions: FunctionRegistry) -> None:
         self._channel = channel
@@ -56,19 +57,19 @@ class ChildRunner:
         self._process = os.getpid()
         self._task: Task | None = None
         self._polls_cancellation = False
-        #: How the task has ended. The worker reports that when the function has returned.
+        #: The task's outcome, which the worker reports after the function returns.
         self._item = ""
-        #: Threads of a function may tell something at the same time.
+        #: A function's threads can send updates concurrently.
         self._lock = threading.Lock()
-        #: The main thread is in the middle of a message, and a signal has to wait.
+        #: Whether the main thread is in the middle of a message, in which case signal handling is deferred.
         self._is_busy = False
         self._signal_pending = False
-        #: What the modules have started is there for all functions.
+        #: Processes that started during import are shared by all functions.
         self._own = descendants(self._process)
         self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
 
     def run(self) -> None:
-        """Ends with the worker."""
+        """Runs functions until the worker closes the channel."""
         signal.signal(signal.SIGTERM, self._signal)
         fork_callbacks.append(self._after_fork)
         default_loan.lend = self._lent
@@ -79,7 +80,7 @@ class ChildRunner:
                     self._run(message[1])
 
     def _run(self, claimed: dict[str, Any]) -> None:
-        # The worker watches the lease.
+        # The worker enforces the lease deadline.
         task = Task(claimed, math.inf, self)
         self._polls_cancellation = False
         self._item = where = ""
@@ -91,7 +92,7 @@ class ChildRunner:
             where = format_traceback(stopped)
         self._task = None
         if not self._has_alarm:
-            signal.alarm(0)  # One that the function has left would hit the next one.
+            signal.alarm(0)  # A leftover alarm would interrupt the next function.
         default_loan.close()
         if getsignal(signal.SIGTERM) != self._signal:
             signal.signal(signal.SIGTERM, self._signal)
@@ -102,7 +103,7 @@ class ChildRunner:
         try:
             return invoke_handler(self._functions.run, task)
         except KeyboardInterrupt as error:
-            # Nobody presses Ctrl-C here, so the function has raised it.
+            # This process has no terminal, so the function raised the exception itself.
             raise Fail("KeyboardInterrupt", format_traceback(error), retryable=isinstance(error, task.retry_on)) from None
 
     def end(self, task: Task, item: bytes) -> None:
@@ -114,13 +115,13 @@ class ChildRunner:
 
     def look(self, task: Task) -> None:
         if task is self._task and not self._polls_cancellation:
-            # From now on the function is trusted to end by itself.
+            # A function that checks for cancellation is given time to return voluntarily.
             self._polls_cancellation = True
             self._notify("looks", task.lease)
 
     @contextmanager
     def _lent(self) -> Iterator[None]:
-        """The function waits for another job, which needs its slot."""
+        """Lends the function's slot while the function waits for another job."""
         lease = 0 if self._task is None else self._task.lease
         self._notify("waits", lease)
         try:
@@ -129,7 +130,7 @@ class ChildRunner:
             self._notify("goes on", lease)
 
     def _notify(self, *message: Any) -> None:
-        # The processes of a function have its task as well, but only the function itself speaks for it.
+        # Forked processes inherit the task, but only this process can report on it.
         if os.getpid() == self._process:
             self._deferring_signals(self._send, *message)
 
@@ -144,7 +145,7 @@ class ChildRunner:
             self._handle_messages()
 
     def _deferring_signals(self, act: Callable[..., T], *args: Any) -> T:
-        """Uses the channel. A signal that comes meanwhile counts after that."""
+        """Uses the channel, and defers signal handling until the operation completes."""
         if threading.current_thread() is not threading.main_thread():
             return act(*args)
         self._is_busy = True
@@ -157,7 +158,7 @@ class ChildRunner:
                 self._handle_messages()
 
     def _handle_messages(self) -> None:
-        """Reads what the worker has written while a function runs."""
+        """Handles the messages that the worker sends while a function runs."""
         task = self._task
         if task is None:
             return
@@ -173,32 +174,32 @@ class ChildRunner:
                 raise RuntimeError(TOO_DEEP)
 
     def _after_fork(self) -> None:
-        """In a process that a function has forked: SIGTERM ends it, and the worker does not wait for it."""
+        """In a process that a function forked, restores SIGTERM and closes the channel so that the worker doesn't wait for it."""
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._channel.close()
 
     def _terminate_orphans(self) -> bool:
-        """Ends what the function has left running. Returns whether there was anything."""
+        """Terminates the processes that the function left running. Returns whether there were any."""
         try:
-            # This asks the kernel only whether there is any.
+            # A cheap check for whether any child process exists.
             os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         except ChildProcessError:
             return False
         except AttributeError:  # macOS before Python 3.13
             pass
-        # Some are about to end by themselves.
+        # Some processes are already about to exit.
         if not self._orphans_remain_after(EXIT_WAIT_S):
             reap(self._own)
             return False
         for process in self._orphans():
             with suppress(OSError):
                 os.kill(process, signal.SIGTERM)
-        # The worker kills what is there after that.
+        # The worker kills any survivors.
         self._orphans_remain_after(TERM_WAIT_S)
         return True
 
     def _orphans_remain_after(self, seconds: float) -> bool:
-        """Whether there is any after this time."""
+        """Waits up to `seconds` for the orphans to exit, and returns whether any remain."""
         end = now() + seconds
         while self._orphans():
             if now() >= end:
@@ -217,7 +218,7 @@ class ChildRunner:
 
 
 def _multiprocessing_helpers() -> set[int]:
-    """Processes that `multiprocessing` starts once, and uses until this one ends."""
+    """Returns the helper processes that `multiprocessing` starts once and reuses until this process exits."""
     places = (
         ("multiprocessing.resource_tracker", "_resource_tracker", "_pid"),
         ("multiprocessing.forkserver", "_forkserver", "_forkserver_pid"),
@@ -226,21 +227,20 @@ def _multiprocessing_helpers() -> set[int]:
 
 
 def _become_subreaper() -> None:
-    """Makes this process the parent of those that lose theirs, where the system can do that."""
+    """Makes this process adopt orphaned descendants, on systems that support subreapers."""
     with suppress(Exception):
-        import ctypes  # noqa: PLC0415  Not every Python has it.
+        import ctypes  # noqa: PLC0415  Some Python builds have no ctypes.
 
         ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def main() -> None:
-    """The process: `python -m raftq.child FD MODULE...`."""
+    """The entry point: `python -m raftq.worker.prefork.child FD MODULE...`."""
     number, *names = sys.argv[1:]
     end = socket.socket(fileno=int(number))
     end.set_inheritable(False)
     channel = Channel(end)
     _become_subreaper()
-    # Ctrl-C is for the worker. What a function starts reacts to it as ever.
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     try:
         client = load(names)

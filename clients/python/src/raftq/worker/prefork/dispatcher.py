@@ -1,7 +1,7 @@
-"""The thread that gives the tasks of a worker to processes, and looks after all functions that run there.
+"""The thread that assigns a worker's tasks to child processes and supervises the running functions.
 
-It waits for all processes at once. With a thread for each of them, these would wake up for each job, and wait for each other to
-leave the interpreter. Whatever takes longer than a moment, such as the start or the end of a process, has a thread of its own.
+One thread polls all children, because a thread per child would wake for every job and contend for the GIL. Slow operations, such
+as starting or stopping a process, run in background threads.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# So many more processes than there are slots are kept: functions that wait for others soon do that again.
+# The number of idle processes to retain beyond the slot count, because functions that lend their slots tend to do so again.
 SPARE = 4
 
 
 class Dispatcher:
-    """The functions that run for `worker`."""
+    """Dispatches the tasks of `worker` to a process pool."""
 
     def __init__(self, processes: ProcessPool, worker: Worker) -> None:
         self._pool = processes
         self._worker = worker
-        #: By the number of the socket to their process.
+        #: The running functions, by the descriptor of their child's socket.
         self._executions: dict[int, Execution] = {}
-        #: Tasks for which there is no process yet.
+        #: The tasks that are waiting for a process.
         self._waiting: deque[Task] = deque()
-        #: One for each thread that starts or ends a process.
+        #: One entry for each background thread that is starting or stopping a process.
         self._background: deque[None] = deque()
         self._lent = 0
         self._wake_receiver, self._wake_sender = socket.socketpair()
@@ -51,7 +51,7 @@ class Dispatcher:
         self._thread = threading.Thread(target=self._run, name="raftq functions", daemon=True)
 
     def run(self) -> None:
-        """Returns when the worker has stopped and all functions have ended."""
+        """Runs until the worker has stopped and all functions have finished."""
         self._worker.ring = self._wake
         for _ in range(self._worker.slots):
             self._in_background(lambda: self._pool.open(self._worker))
@@ -65,8 +65,8 @@ class Dispatcher:
             raise
 
     def _wake(self) -> None:
-        """Wakes the thread. Any other may call this."""
-        with suppress(OSError):  # It has been rung often enough, or nobody is there any more.
+        """Wakes the dispatcher thread. Safe to call from any thread."""
+        with suppress(OSError):  # A wakeup is already pending, or the dispatcher has exited.
             self._wake_sender.send(b"!")
 
     def _run(self) -> None:
@@ -78,7 +78,7 @@ class Dispatcher:
                 self._take()
 
     def _wait(self) -> None:
-        """Waits until something happens, and sees to it."""
+        """Waits for a message, wakeup or timer, and handles it."""
         look_at = min([execution.check_at for execution in self._executions.values()], default=math.inf)
         for number, _ in self._poll.poll(None if look_at == math.inf else max(look_at - now(), 0) * 1000):
             if number in self._executions:
@@ -92,11 +92,11 @@ class Dispatcher:
                     execution.check()
 
     def _take(self) -> None:
-        """Begins with the tasks that have come."""
+        """Starts the newly claimed tasks."""
         idle = self._pool.idle
         for task in self._worker.take_ready():
             self._waiting.append(task)
-            if len(self._waiting) > len(idle):  # Its slot is lent by a task that waits.
+            if len(self._waiting) > len(idle):  # The task uses a lent slot, which has no process yet.
                 self._in_background(lambda: self._pool.start_with_retry(self._worker))
         while self._waiting and (idle or self._worker.stopping):
             run_guarded(self._begin, self._waiting.popleft())
@@ -125,13 +125,13 @@ class Dispatcher:
         idle = self._pool.idle
         idle.append(child)
         execution.report()
-        if len(idle) > self._worker.slots + SPARE:  # Tasks have lent their slots, and have them back.
+        if len(idle) > self._worker.slots + SPARE:  # Lent slots have been returned.
             spare = idle.pop(0)
             self._in_background(lambda: self._pool.retire([spare]))
 
     @contextmanager
     def _lend(self) -> Iterator[None]:
-        """There is one more slot meanwhile."""
+        """Opens an extra slot for the duration of the block."""
         if self._lent == LENT_MAX:
             raise RuntimeError(TOO_DEEP)
         self._lent += 1
@@ -143,7 +143,7 @@ class Dispatcher:
             self._lent -= 1
 
     def _in_background(self, work: Callable[[], None]) -> None:
-        """Does it in a thread of its own."""
+        """Runs `work` in a background thread."""
 
         def run() -> None:
             try:

@@ -1,4 +1,4 @@
-"""A function that runs in another process: hears what it tells, and sees to it that it ends when it has to."""
+"""Supervises one function in a child process: handles its messages, and stops the function when necessary."""
 
 from __future__ import annotations
 
@@ -19,20 +19,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# How often a function is looked after.
+# How often a running function is checked.
 POLL_INTERVAL_S = 0.2
-# One that was interrupted has this time to clean up. One that can't be, because it holds the interpreter, is killed at once.
+# An interrupted function has `CLEAN_UP_S` to clean up. A function that doesn't acknowledge the interrupt in time, because it
+# holds the GIL, is killed.
 CLEAN_UP_S = 5.0
 ACKNOWLEDGE_S = 0.3
 LEASE_MARGIN_S = 1.0
 
 
 class Execution:
-    """A task in the hands of `child`.
+    """A task that is running in `child`.
 
-    A function has to end if its job is canceled, its time is up, the worker stops, or the lease is lost. It is interrupted by an
-    exception, so that it can clean up, and killed if it goes on. If it has looked at `task.canceled`, it first has time to end by
-    itself.
+    A function must stop when its job is canceled, its time limit expires, the worker stops or the lease is lost. The function is
+    first interrupted with an exception so that it can clean up, and is killed if it continues. A function that has checked
+    `task.canceled` first gets time to return voluntarily.
     """
 
     def __init__(
@@ -50,29 +51,29 @@ class Execution:
         self._allow = allow
         self._limit_s = limit_s
         self._began = now()
-        #: Why it has to end, and the next steps to that.
+        #: Why the function must stop, and when to interrupt and kill it.
         self._reason = ""
         self._interrupt_at = self._kill_at = math.inf
-        #: When to look after it again.
+        #: When to call `check` next.
         self.check_at = self._next_check(self._began)
         self._polls_cancellation = self._has_sent = False
-        #: How it ended by its own word, and where it was interrupted.
+        #: The outcome that the function reported, and the traceback of an interruption.
         self._item = ""
         self._where = ""
         self._loan = SlotLoan(lend)
-        #: The log has a line about it. Short functions have only one when they end.
+        #: Whether the start was logged. Short functions are logged only when they finish.
         self._is_logged = False
-        #: The function has ended, or has to be killed.
+        #: Whether the function has finished or must be killed.
         self.is_over = False
-        #: The process has closed its end, and is about to end by itself.
+        #: Whether the child has closed the channel and is exiting.
         self.has_exited = False
-        #: Whether the process can run another function.
+        #: Whether the child can run another function.
         self.is_reusable = False
-        #: The process has not got the task, so another one may.
+        #: Whether the child never received the task, so that another child can safely run it.
         self.is_unread = False
 
     def begin(self) -> None:
-        """Gives the task to the process."""
+        """Sends the task to the child."""
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
         try:
             self.child.send("run", self.task.claimed)
@@ -82,7 +83,7 @@ class Execution:
             self.is_over = self.has_exited = True
 
     def read_messages(self) -> None:
-        """Takes what the process has written, or that it has ended."""
+        """Handles the child's pending messages, or its exit."""
         try:
             for verb, *payload in self.child.arrived():
                 if verb == "done":
@@ -93,21 +94,21 @@ class Execution:
                 self._handle_message(verb, *payload)
         except UnreadMessage:
             self.is_over = self.has_exited = True
-            # Only for these does anything follow the task.
+            # In these two cases, the unread message may be a later message instead of the task.
             self.is_unread |= not (self._reason or self._has_sent)
-        except Exception:  # noqa: BLE001  The function can write anything there, and other functions go on.
+        except Exception:  # noqa: BLE001  A function can corrupt the channel, which must not affect other functions.
             self.is_over = self.has_exited = True
 
     def close(self) -> None:
-        """The function is over."""
+        """Returns the lent slot and clears the watchdog deadline."""
         self._loan.close()
         self._allow(self.child, math.inf)
 
     def report(self, code: int = 0) -> None:
-        """Tells how the task ended. `code` is how the process ended, if it did."""
+        """Reports the task's outcome. `code` is the child's exit code, if the child exited."""
         task = self.task
         if task.lost:
-            task.release()  # Nobody hears that any more.
+            task.release()  # The lease is gone, so this call only frees the slot.
         elif self._reason == "time":
             task.fail("time", f"the function took longer than its timeout_s of {self._limit_s:g} s\n{self._where}")
         elif self._item:
@@ -124,7 +125,7 @@ class Execution:
 
     def _handle_message(self, verb: str, lease: int, *payload: Any) -> None:
         if lease != self.task.lease:
-            return  # A thread of an earlier function goes on.
+            return  # The message came from a leftover thread of an earlier function.
         self._has_sent = True
         if verb == "news":
             self.task.tell(*payload)
@@ -141,7 +142,7 @@ class Execution:
             self._loan.end()
 
     def check(self) -> None:
-        """Does what the time has brought."""
+        """Extends the watchdog deadline, and interrupts or kills the function if that is due."""
         if not self._is_logged:
             self._is_logged = True
             log.info("job %s (%s) runs in process %s", self.task.id, self.task.title, self.child.id)
@@ -165,7 +166,7 @@ class Execution:
         return min(current + POLL_INTERVAL_S, self._began + self._limit_s, self.task.ends - self._lease_margin_s)
 
     def _stop_reason(self, current: float) -> str:
-        """Why the function has to end by now. Empty if it may go on."""
+        """Returns why the function must stop, or an empty string if it can continue."""
         task = self.task
         if task.gone or current >= task.ends - self._lease_margin_s:
             return "lost"
@@ -177,7 +178,7 @@ class Execution:
 
     @property
     def _lease_margin_s(self) -> float:
-        """The last part of a lease. The function has to be dead when that ends."""
+        """The time before the lease expires that is reserved for stopping the function."""
         return min(LEASE_MARGIN_S, (self.task.ends - self.task.touch_at) / 4)
 
     def _begin_stop(self, reason: str, current: float) -> None:

@@ -1,10 +1,10 @@
-"""Runs each task in a process of its own.
+"""The pool of child processes that run functions.
 
-    worker ──► one thread for all ──► processes that run functions (`child.py`)
-    (leases, reports)  (`runs.py`)         ▲
-                  a guard (`guard.py`) ────┘ ends them if this process can't
+    worker ──► dispatcher thread ──► children that run functions (`child.py`)
+    (leases)   (`dispatcher.py`)          ▲
+              watchdog (`watchdog.py`) ───┘ kills them if this process can't
 
-This process never imports what it runs. So whatever a function does to its own process, all leases are kept.
+The worker process never imports user code, so a function can't disrupt lease renewals.
 """
 
 from __future__ import annotations
@@ -34,31 +34,31 @@ from .execution import POLL_INTERVAL_S, Execution
 
 log = logging.getLogger("raftq")
 
-# A process that is no longer needed has this time to end in order.
+# How long a retired process has to exit gracefully.
 RETIRE_S = 5.0
-# It reads what it is given at once.
+# The send timeout. A healthy child reads its messages immediately.
 SEND_S = 2
-# After modules could not be imported, perhaps because they are being replaced.
+# The delay before retrying a failed import, for example while a deployment is replacing the modules.
 RESTART_S = 2.0
 
 
 class ChildProcess:
-    """A process that runs one function at a time, as its worker sees it."""
+    """The worker's handle to a child process."""
 
     def __init__(self, modules: list[str]) -> None:
-        """Starts it. It imports the modules first."""
+        """Starts the process, which begins by importing the modules."""
         ours, theirs = socket.socketpair()
         with theirs:
             command = [sys.executable, "-m", "raftq.worker.prefork.child", str(theirs.fileno()), *modules]
-            # A session of its own: Ctrl-C is for the worker.
+            # A separate session prevents Ctrl-C from reaching the child.
             self._process = subprocess.Popen(
                 command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, start_new_session=True
             )
         self.id = self._process.pid
-        #: How many functions it has run.
+        #: The number of functions that the child has run.
         self.jobs = 0
         self._socket = ours
-        # One that is frozen must not hold up the others.
+        # A frozen child must not block the dispatcher.
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
         self._channel = Channel(ours)
         self.send = self._channel.send
@@ -66,7 +66,7 @@ class ChildProcess:
         self.arrived = self._channel.arrived
 
     def ready(self, worker: Worker | None) -> dict[str, Any]:
-        """What its modules have, once they are imported. Raises `Wrong`, also if `worker` stops meanwhile."""
+        """Waits for the imports and returns the discovered configuration. Raises `LoadError` on failure or if `worker` stops."""
         message = None
         try:
             while message is None:
@@ -82,22 +82,22 @@ class ChildProcess:
         return found
 
     def fileno(self) -> int:
-        """Readable when it has told something, or has ended."""
+        """Returns a descriptor that is readable when the child has sent a message or exited."""
         return self._socket.fileno()
 
     def tell(self, verb: str, task: Task) -> None:
-        """Says something about the task that it runs. The signal makes it read that."""
+        """Sends a message about the running task, and signals the child to read the message."""
         with suppress(OSError):
             self.send(verb, task.lease)
             os.kill(self.id, signal.SIGTERM)
 
     def retire(self) -> None:
-        """Lets it end in order. It runs no function."""
+        """Tells an idle child to exit gracefully."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def wait(self, seconds: float) -> None:
-        """Gives it so many seconds to end by itself. Its id stays taken."""
+        """Waits up to `seconds` for the child to exit. The child is not reaped, so its PID can't be reused yet."""
         end = time.monotonic() + seconds
         while os.waitid(os.P_PID, self.id, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
             if time.monotonic() >= end:
@@ -105,21 +105,21 @@ class ChildProcess:
             time.sleep(0.005)
 
     def end(self) -> int:
-        """Ends it with all that it has started. Returns its exit code, or the negative number of a signal."""
+        """Kills the child and its descendants. Returns the exit code, or the negated signal number."""
         watchdog.kill_tree(self.id)
         self._channel.close()
         return self._process.wait()
 
     @property
     def ram_mb(self) -> int:
-        """How much memory it has. 0 where the system does not say."""
+        """The child's resident memory in MiB, or 0 if the system doesn't report it."""
         with suppress(OSError):
             return int(Path(f"/proc/{self.id}/statm").read_text("ascii").split()[1]) * os.sysconf("SC_PAGE_SIZE") >> 20
         return 0
 
 
 class Watchdog:
-    """The process that ends others if this one can't."""
+    """The worker's handle to the watchdog process, which kills the children if the worker can't."""
 
     def __init__(self, processes_max: int) -> None:
         with tempfile.TemporaryFile() as file:
@@ -135,16 +135,16 @@ class Watchdog:
         self._rows: dict[ChildProcess, int] = {}
 
     def enter(self, child: ChildProcess) -> None:
-        """`child` may run as long as this process."""
+        """Allows `child` to run for as long as this process does."""
         self._rows[child] = self._free.pop()
         self.allow(child, math.inf)
 
     def allow(self, child: ChildProcess, until: float) -> None:
-        """It may run until then, and no longer than this process."""
+        """Allows `child` to run until the given time, or until this process exits."""
         watchdog.ROW.pack_into(self._table, self._rows[child] * watchdog.ROW.size, child.id, until)
 
     def remove(self, child: ChildProcess) -> None:
-        """It has ended."""
+        """Removes a child that has exited."""
         row = self._rows.pop(child)
         watchdog.ROW.pack_into(self._table, row * watchdog.ROW.size, 0, 0)
         self._free.append(row)
@@ -156,26 +156,26 @@ class Watchdog:
 
 
 class RecyclePolicy(NamedTuple):
-    """When a process is replaced by a new one: after so many jobs, or above so much memory."""
+    """The job count and memory size at which a child process is replaced."""
 
     jobs: int | None = None
     ram_mb: int | None = None
 
 
 class ProcessPool:
-    """As many processes as there are slots. They are started once, and replaced if a function has left them unfit."""
+    """One child process per slot. A child is reused until a function leaves it unusable."""
 
     def __init__(self, modules: list[str], slots: int, replace: RecyclePolicy) -> None:
-        """Starts the first one. Raises `Wrong`."""
+        """Starts the first child. Raises `LoadError` if the modules can't be loaded."""
         self._modules = modules
         self._policy = replace
-        # While one ends, another one may begin.
+        # A replacement can start while its predecessor is exiting.
         self._watchdog = Watchdog(2 * (slots + LENT_MAX))
         self.allow = self._watchdog.allow
-        #: Those that wait for a task. The last one is taken first, so the same few are busy.
+        #: The idle children. The list is used as a stack, so a light load reuses the same few processes.
         self.idle: list[ChildProcess] = []
         try:
-            #: What the modules have.
+            #: The configuration that the first child discovered.
             self.found = self._start()
         except LoadError:
             self._watchdog.close()
@@ -183,12 +183,12 @@ class ProcessPool:
         self._unopened = [None]
 
     def close(self) -> None:
-        """Ends all processes."""
+        """Stops all processes."""
         self.retire(self.idle)
         self._watchdog.close()
 
     def _start(self, worker: Worker | None = None) -> dict[str, Any]:
-        """Starts a process, and waits until it is ready."""
+        """Starts a child and waits until it is ready."""
         child = ChildProcess(self._modules)
         self._watchdog.enter(child)
         try:
@@ -200,15 +200,15 @@ class ProcessPool:
         return found
 
     def open(self, worker: Worker) -> None:
-        """Adds a slot once there is a process for it, so that no job waits here for the import of modules."""
+        """Opens a slot once a child is ready, so that a claimed job never waits for imports."""
         try:
-            self._unopened.pop()  # The first process is there already.
+            self._unopened.pop()  # The first child is already running.
         except IndexError:
             self.start_with_retry(worker)
         worker.open_slot()
 
     def start_with_retry(self, worker: Worker) -> None:
-        """Starts one more, and repeats that until it works or `worker` stops."""
+        """Starts another child, retrying until that succeeds or `worker` stops."""
         while not worker.stopping:
             try:
                 self._start(worker)
@@ -219,7 +219,7 @@ class ProcessPool:
                     time.sleep(RESTART_S)
 
     def replace(self, execution: Execution, worker: Worker) -> None:
-        """Ends the process of `run`, which is over, and starts another one."""
+        """Stops the child of a finished execution, reports the outcome and starts a replacement."""
         worker.close_slot()
         if execution.is_reusable:
             execution.report()
@@ -231,12 +231,12 @@ class ProcessPool:
         self.open(worker)
 
     def replace_idle(self, child: ChildProcess, worker: Worker) -> None:
-        """Starts a process in place of one that has died or frozen between two functions. Its slot stays taken."""
+        """Replaces a child that died or froze between jobs. The slot stays occupied."""
         log.warning("process %s took no more jobs, and is replaced: it ended with %s", child.id, self._end(child))
         self.start_with_retry(worker)
 
     def limit_s(self, task: Task) -> float:
-        """How long the function may run: as the call says, or else its decorator."""
+        """Returns the function's time limit, from the invocation or else from the decorator."""
         call = task.args if isinstance(task.args, dict) else {}
         limit = call.get("timeout_s", self.found["limits"].get(str(call.get("function"))))
         return limit if isinstance(limit, (int, float)) else math.inf
@@ -247,7 +247,7 @@ class ProcessPool:
         return (jobs is not None and child.jobs >= jobs) or (ram_mb is not None and child.ram_mb > ram_mb)
 
     def retire(self, children: list[ChildProcess]) -> None:
-        """Lets processes end in order that run no function."""
+        """Stops idle children gracefully."""
         for child in children:
             child.retire()
         end = time.monotonic() + RETIRE_S

@@ -1,9 +1,9 @@
-"""Ends functions that may no longer run, if their worker can't: it was killed, or frozen for longer than a lease.
+"""Kills functions that must no longer run when their worker has been killed, or frozen for longer than a lease.
 
-A worker starts this file as a process of its own, and shares a table with it: the processes that run functions, and until when
-each may go on. The worker itself ends functions by `end_tree` as well.
+The worker runs this file as a separate process, and shares a table of child PIDs and deadlines with that process. The worker also
+calls `kill_tree` directly.
 
-This imports nothing of the package: the process starts at once, and takes little memory.
+The file imports nothing from the package, to start quickly and use little memory.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
-#: A row of the table: the id of a process, 0 for none, and a time of `now`.
+#: A table row: a PID, or 0 for an unused row, and a deadline on the `now` clock.
 ROW = struct.Struct("qd")
 POLL_INTERVAL_S = 0.1
 PAUSE_S = 0.002
-# A process of another user can't be ended, and must not hold up the rest.
+# Bounds the wait for a process that can't be killed, such as a process of another user.
 KILL_S = 5.0
 
 
 def now() -> float:
-    """The clock of `clock.py`."""
+    """Reads the same clock as `_transport/clock.py`."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def descendants(root: int) -> set[int]:
-    """The processes that `root` has started, and those that these have started. Those that have ended do not count.
+    """Returns the live descendants of `root`.
 
-    `root` leads a session, by which they are found if it has ended itself.
+    `root` is a session leader, so the session identifies its descendants even after `root` has exited.
     """
     children: dict[int, list[int]] = {}
     found: set[int] = set()
@@ -53,7 +53,7 @@ def descendants(root: int) -> set[int]:
 
 
 def reap(keep: set[int]) -> None:
-    """Forgets the processes that have ended and have this one as their parent, but for those in `keep`."""
+    """Reaps this process's zombie children, except for the PIDs in `keep`."""
     for process, parent, _, is_dead in _processes():
         if is_dead and parent == os.getpid() and process not in keep:
             with suppress(ChildProcessError):
@@ -61,7 +61,7 @@ def reap(keep: set[int]) -> None:
 
 
 def _processes() -> Iterator[tuple[int, int, int, bool]]:
-    """Each process with its parent and session, and whether it has ended."""
+    """Yields each process's PID, parent and session, and whether the process is a zombie."""
     if not os.path.exists("/proc/self/stat"):
         listed = subprocess.run(["/bin/ps", "-Ao", "pid=,ppid=,stat="], capture_output=True, text=True, check=False).stdout
         for line in listed.splitlines():
@@ -71,15 +71,15 @@ def _processes() -> Iterator[tuple[int, int, int, bool]]:
     for name in os.listdir("/proc"):
         if name.isdecimal():
             with suppress(OSError), open(f"/proc/{name}/stat", encoding="latin-1") as file:
-                # The name of the program is in parentheses, and may have some itself.
+                # The command name is in parentheses, and can itself contain parentheses.
                 status, parent, _, session = file.read().rpartition(")")[2].split()[:4]
                 yield int(name), int(parent), int(session), status in ("Z", "X")
 
 
 def kill_tree(root: int) -> None:
-    """Ends `root` and all that it has started.
+    """Kills `root` and all its descendants.
 
-    It stands still meanwhile, so that it starts nothing new. It adopts the processes whose parents have ended, so none escapes.
+    `root` is suspended first, so it can't start new processes but still adopts orphans, which therefore can't escape.
     """
     _signal(root, signal.SIGSTOP)
     end = now() + KILL_S
@@ -96,7 +96,7 @@ def _signal(process: int, number: int) -> None:
 
 
 def main() -> None:
-    """The process: `python guard.py FD`. Its standard input ends with the worker."""
+    """The entry point: `python watchdog.py FD`. Standard input closes when the worker exits."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     with mmap.mmap(int(sys.argv[1]), 0, access=mmap.ACCESS_READ) as table:
