@@ -66,6 +66,14 @@ def test_patch_of_former_name_changes_current_name() -> None:
     assert before == lease_keeper.COHORT_WINDOW_S
 
 
+def test_monkeypatch_of_former_name_is_undone() -> None:
+    before = lease_keeper.COHORT_WINDOW_S
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("raftq.reports.TOGETHER_S", 60)
+        assert lease_keeper.COHORT_WINDOW_S == 60
+    assert before == lease_keeper.COHORT_WINDOW_S
+
+
 def test_unpickle_with_former_paths_gives_current_classes() -> None:
     failure = pickle.loads(b"craftq.task\nFail\n(Vsmtp\nVdown\ntR.")
     assert (type(failure), failure.reason) == (raftq.Fail, "smtp")

@@ -132,9 +132,13 @@ def test_paused_queue_says_so(client: raftq.Client, queue: str) -> None:
 
 
 def test_events_go_on_behind_an_id_at_any_node(cluster: Cluster, client: raftq.Client, queue: str) -> None:
+    # A node that another test has restarted no longer has the earliest events.
+    stream = client.events()
+    client.submit(queue=queue, body="marker")
+    since = next(stream).id
+    stream.close()
     jobs = [client.submit(queue=queue, body="x") for _ in range(3)]
     seen: list[raftq.Event] = []
-    since = "0.0"
     for node in cluster.nodes.values():
         for event in raftq.Client(node).events(since):
             since = event.id

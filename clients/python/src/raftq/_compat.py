@@ -216,6 +216,8 @@ RENAMED_MEMBERS = {
 
 #: The entries of `RENAMED` that apply to each loaded module.
 _aliases: dict[str, dict[str, str]] = {}
+#: The values that assignments to each former name have replaced.
+_overridden: dict[str, list[object]] = {}
 
 
 def install() -> None:
@@ -241,10 +243,18 @@ class _CompatibleModule(ModuleType):
         raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
 
     def __setattr__(self, name: str, value: object) -> None:
-        super().__setattr__(_current_name(self, name), value)
+        current = _current_name(self, name)
+        if current != name:
+            _overridden.setdefault(f"{self.__name__}.{name}", []).append(getattr(self, current))
+        super().__setattr__(current, value)
 
     def __delattr__(self, name: str) -> None:
-        super().__delattr__(_current_name(self, name))
+        # A former name is not in the module's dictionary, so patching tools undo an assignment by deleting the name.
+        previous = _overridden.get(f"{self.__name__}.{name}")
+        if previous:
+            super().__setattr__(_current_name(self, name), previous.pop())
+        else:
+            super().__delattr__(name)
 
 
 def _current_name(module: ModuleType, name: str) -> str:
