@@ -116,7 +116,7 @@ def test_function_can_be_defined_again_but_no_other_by_its_name() -> None:
         @client.task("name")
         def one() -> None: ...
 
-    with pytest.raises(ValueError, match="already"):
+    with pytest.raises(ValueError, match="already has this name"):
 
         @client.task("name")
         def other() -> None: ...
@@ -154,10 +154,9 @@ def test_refusal_that_does_not_pass_is_raised_at_once(mock: Mock) -> None:
     status, body = refusal("busy", 429)
     body["error"]["message"] = "there are 10000 limit groups already; remove one"
     mock.otherwise = lambda _: (status, body)
-    began = time.monotonic()
     with pytest.raises(raftq.Busy, match="limit groups"):
         raftq.Client(mock.address).submit(sleep=0)
-    assert time.monotonic() - began < 5
+    assert len(mock.requests) == 1
 
 
 def test_asynchronous_client_works_in_one_event_loop_after_another(mock: Mock) -> None:

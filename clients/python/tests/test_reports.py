@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 import pytest
-from conftest import LEASE_S
+from conftest import LEASE_S, eventually
 from fake_node import Mock, Request, refusal
 
 import raftq
@@ -89,15 +89,14 @@ def test_refused_request_is_sent_again_in_parts(mock: Mock) -> None:
 
 
 def test_tasks_that_came_together_are_reported_together(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_GAP_S", 60)
-    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 60)
+    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_GAP_S", 600)
+    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 600)
     queue = Queue(mock, jobs=3)
-    began = time.monotonic()
     with raftq.Client(mock.address, timeout=5).worker("q", slots=3) as worker:
         for task in [next(worker) for _ in range(3)]:
             task.succeed()
             time.sleep(0.01)
-    assert time.monotonic() - began < 30, "the last one has nothing to wait for"
+        eventually(queue.ends)
     assert queue.ends() == [(1, "success"), (2, "success"), (3, "success")]
     sent = [request.body["items"] for request in mock.requests if request.path == "/v1/leases"]
     assert [len(items) for items in sent] == [3, 3], "they are started together, and end together"

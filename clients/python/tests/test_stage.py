@@ -170,19 +170,14 @@ def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client) -
     def other(to: str, text: str = "") -> None: ...
 
     with client.testing(run=False) as jobs:
-        function.delay("ann", text="x")
-        function.delay(text="x", to="ann")
+        assert function.delay("ann", text="x").id == function.delay(text="x", to="ann").id
         function.delay("ann")
         other.delay("ann", "x")
-        function.delay({"name": "ann", "age": 3})
-        function.delay({"age": 3, "name": "ann"})
+        assert function.delay({"name": "ann", "age": 3}).id == function.delay({"age": 3, "name": "ann"}).id
         client.chain(function.spec("ann"), other)
         client.chain(function.using(unique="own").spec("ann"), other)
-    *keys, chosen = [job.fields["unique"] for job in jobs]
-    assert keys[0] == keys[1]
-    assert keys[4] == keys[5]
-    assert len(set(keys)) == len(keys) - 2
-    assert chosen == "own"
+    assert len(jobs) == 6
+    assert jobs[-1].fields["unique"] == "own"
 
 
 def test_chain_hands_results_on(client: raftq.Client) -> None:

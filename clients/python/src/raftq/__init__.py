@@ -58,7 +58,7 @@ from .errors import (
 from .events import Event
 from .functions import Function, Pending, current_task
 from .worker import Worker
-from .worker.task import Fail, Task
+from .worker.task import Fail, Snooze, Task
 
 if TYPE_CHECKING:
     from . import aio as aio
@@ -106,6 +106,7 @@ __all__ = [
     "OutcomeUnknown",
     "Pending",
     "QueueFull",
+    "Snooze",
     "StaleLease",
     "Task",
     "Timeout",

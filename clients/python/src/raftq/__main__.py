@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import logging
+import os
 import sys
 from contextlib import closing
 
@@ -11,7 +12,7 @@ from .client import Client
 from .errors import ApiError
 from .functions.loader import LoadError, load
 from .functions.schedules import sync_in_background
-from .worker import Worker, orphan_reaper
+from .worker import Worker, log_setup, orphan_reaper
 from .worker.prefork import autoreload
 from .worker.prefork.dispatcher import Dispatcher
 from .worker.prefork.pool import ProcessPool, RecyclePolicy
@@ -21,22 +22,32 @@ log = logging.getLogger("raftq")
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Returns 0 after a requested stop, and 2 after a usage error or a rejected claim."""
-    parser = argparse.ArgumentParser(prog="raftq-python", description="Runs Python functions that are jobs of raftq.")
+    parser = argparse.ArgumentParser(prog="raftq-python", description="Runs Python functions as raftq jobs.")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
-    worker = commands.add_parser("worker", help="run the functions that modules decorate with @client.task")
+    worker = commands.add_parser("worker", help="run the functions that the modules register with @client.task")
     worker.add_argument("modules", nargs="+", metavar="MODULE", help="a module to import, such as my.module")
-    worker.add_argument("-q", "--queue", help="queues to take jobs from, with commas; default: those of the functions")
-    worker.add_argument("--slots", type=int, default=8, help="functions at once (default: %(default)s)")
-    worker.add_argument("--threads", action="store_true", help="run them in threads of one process, and not in processes")
-    worker.add_argument("--grace", type=float, default=5, help="seconds for functions to end on SIGTERM (default: %(default)s)")
-    worker.add_argument("--name", help="what `raftq workers` calls it")
-    worker.add_argument("--jobs-per-process", type=int, metavar="N", help="replace a process after so many jobs")
-    worker.add_argument("--ram-per-process", type=_megabytes, metavar="SIZE", help="replace one that has more memory: 500M, 2G")
-    worker.add_argument("--reload", action="store_true", help="for development: start anew when a Python file here has changed")
+    worker.add_argument("-q", "--queue", help="comma-separated queues to serve (default: the queues of the functions)")
+    worker.add_argument("--slots", type=int, default=8, help="the number of concurrent functions (default: %(default)s)")
+    worker.add_argument("--threads", action="store_true", help="run functions in threads instead of child processes")
+    worker.add_argument(
+        "--grace", type=float, default=5, help="seconds to let functions finish after SIGTERM (default: %(default)s)"
+    )
+    worker.add_argument("--name", help="the name shown in `raftq workers`")
+    worker.add_argument("--jobs-per-process", type=int, metavar="N", help="replace a child process after N jobs")
+    worker.add_argument(
+        "--ram-per-process", type=_megabytes, metavar="SIZE", help="replace a child process above SIZE, such as 500M"
+    )
+    worker.add_argument("--reload", action="store_true", help="restart when a Python file changes (for development)")
     # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args(arguments)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    if os.name == "nt":
+        parser.error("cannot start a worker on Windows: workers require Linux or macOS; use WSL or a container")
+    if args.threads and (args.loaded or not args.reload):
+        log_setup.install_fallback_handler()
+    else:
+        # This process imports no user code, so there is no application configuration to respect.
+        logging.basicConfig(level=logging.INFO, format=log_setup.FORMAT)
     try:
         if args.reload and not args.loaded:
             command, *options = sys.argv[1:] if arguments is None else arguments
@@ -77,6 +88,7 @@ def _run_in_processes(args: argparse.Namespace) -> int:
 
 def _run_in_threads(args: argparse.Namespace) -> int:
     client = load(args.modules)
+    log_setup.set_default_levels()
     functions = client.functions
     if functions.limits:
         log.warning("a thread can't be stopped, so these have no time limit: %s", ", ".join(functions.limits))
@@ -99,7 +111,7 @@ def _megabytes(text: str) -> int:
     """Parses a size such as `500M` or `2G`."""
     number, unit = text[:-1], text[-1:].upper()
     if not number.isdecimal() or unit not in ("M", "G"):
-        raise argparse.ArgumentTypeError(f"{text!r} is no size: write 500M or 2G")
+        raise argparse.ArgumentTypeError(f"invalid size {text!r}: expected a value such as 500M or 2G")
     return int(number) << (10 if unit == "G" else 0)
 
 

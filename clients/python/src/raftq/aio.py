@@ -273,7 +273,7 @@ class Job(JobFields):
         """
         waiter = JobWaiter(self, timeout)
         if not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
-            with current_loan.get()():
+            with current_loan.get()(self.id):
                 while not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
                     pass
         if waiter.is_late:

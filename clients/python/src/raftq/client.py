@@ -19,12 +19,14 @@ from ._transport.session import Session
 from ._transport.tls import Path
 from .errors import ApiError, NotFound
 from .events import EventStream
-from .functions import A, AsyncFunction, Decorator, Function, FunctionRegistry, Pending, build_chain
+from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
+from .functions.chain import build_chain
 from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, Priority, Spec
-from .testing import FakeCluster
+from .testing import FakeCluster, Handler
 from .worker import Worker
-from .worker.slots import current_loan
+from .worker.middleware import A
+from .worker.slots import blocking_wait
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -205,7 +207,7 @@ class Client(PicklableClient):
         """Submits one job that calls functions in sequence, for example `client.chain(fetch.spec(url), parse, store)`.
 
         Each function receives the previous result as its only argument. The first function sets the queue, retries and other job
-        options.
+        options. Raises `ValueError` if a later function declares different job options.
         """
         spec = first.spec() if isinstance(first, Function) else first
         return Pending(self.submit(**cast("Any", build_chain(spec, others))))
@@ -221,18 +223,20 @@ class Client(PicklableClient):
                 finally:
                     disconnect()
 
-        If the function raises an exception, the exception is raised at the `yield`.
+        If the function raises an exception, the exception is raised at the `yield`. The hook can be an `async def`.
         """
         return self.functions.around(hook)
 
     @contextmanager
-    def testing(self, *, run: bool = True) -> Iterator[list[Job]]:
+    def testing(self, *, run: bool = True, handlers: Mapping[str, Handler] | None = None) -> Iterator[list[Job]]:
         """Replaces the cluster with an in-memory fake, and yields the list of submitted jobs.
 
-        Functions run immediately in the calling thread. With `run=False`, the jobs are only recorded.
+        Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
         """
         before = self.fake_cluster
-        self.fake_cluster = fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run)
+        self.fake_cluster = fake = FakeCluster(
+            self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers
+        )
         try:
             yield fake.jobs
         finally:
@@ -269,7 +273,7 @@ class Job(JobFields):
         """
         waiter = JobWaiter(self, timeout)
         if not waiter.ended(self.client.call(waiter.call(), waiter.left)):
-            with current_loan.get()():
+            with blocking_wait(self.id):
                 while not waiter.ended(self.client.call(waiter.call(), waiter.left)):
                     pass
         if waiter.is_late:

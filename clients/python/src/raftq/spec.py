@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from datetime import datetime, timedelta
@@ -127,6 +128,17 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     if sent.get("ops"):
         sent["ops"] = [serialize_spec(op) for op in sent["ops"]]
     return sent
+
+
+def unknown_field(fields: Mapping[str, Any], *types: type) -> tuple[str, str] | None:
+    """Returns the first field that none of these types has, with an explanation."""
+    # `seconds` is an alias of `sleep`.
+    known = {"seconds", *(name for one in types for name in one.__annotations__)}
+    for name in fields:
+        if name not in known:
+            similar = difflib.get_close_matches(name, known, n=1)
+            return name, f"unknown name; did you mean {similar[0]}?" if similar else "unknown name; see docs/jobs.md"
+    return None
 
 
 def times_to_ms(fields: Mapping[str, Any]) -> dict[str, Any]:

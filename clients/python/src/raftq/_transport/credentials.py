@@ -90,6 +90,8 @@ def _checked(text: str, source: str) -> str:
 
 def _is_world_readable(file: Path) -> bool:
     """Returns whether all users can read the file and traverse its parent directories."""
+    if os.name == "nt":
+        return False  # Windows uses access control lists, and reports every file as readable.
     with contextlib.suppress(OSError):
         path = pathlib.Path(os.path.realpath(file))
         is_readable = path.is_file() and bool(path.stat().st_mode & stat.S_IROTH)

@@ -14,20 +14,22 @@ from __future__ import annotations
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
-from types import AsyncGeneratorType, GeneratorType, TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Union, cast, overload
+from types import AsyncGeneratorType, GeneratorType
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
 from .. import _endpoints as endpoints
 from .._transport.request import encoder
 from ..errors import Forbidden, NotFound
 from ..job import SETTLED
 from ..spec import FunctionOptions, Spec
+from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, is_generator_function
 from . import options as function_options
-from .naming import origin_of, qualified_name, unimportable_reason
+from .naming import job_name, qualified_name, unimportable_reason
+from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, kind_of
 from .schedules import FIELDS, schedule
 
@@ -43,13 +45,8 @@ else:
 P = ParamSpec("P")
 T = TypeVar("T")
 
-#: Code that wraps each function: a generator function with one `yield`, or a function that returns a context manager.
-Middleware = Callable[[Task], Union[Iterator[None], AbstractContextManager[Any]]]
-A = TypeVar("A", bound=Middleware)
-
 # A claim can list 1,000 kinds, including the generic kind.
 FUNCTIONS_MAX = 999
-NAME_BYTES_MAX = 200
 # The delays and attempt limits for releasing a job with an unknown function. A job that `delay` submitted refers to a real
 # function whose worker may start late, so that job gets the longer limits.
 ELSEWHERE_S = 0.5
@@ -134,7 +131,9 @@ class Function(Generic[P, T]):
         """Returns the invocation for a chain step, which receives the previous step's result."""
         self._check_name()
         self._check((None,), {})
-        return {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
+        call = {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
+        function_options.write_expiry(self.options, call)
+        return call
 
     @property
     def schedule(self) -> dict[str, Any] | None:
@@ -147,7 +146,7 @@ class Function(Generic[P, T]):
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
         call: dict[str, Any] = {"function": self.name, **self.client.functions.plain({"args": args, "kwargs": kwargs})}
-        options = {"name": _job_name(self.name), **self.options}
+        options = {"name": job_name(self.name), **self.options}
         function_options.write(options, call)
         for name in (*function_options.CLIENT_OPTIONS, *FIELDS):
             options.pop(name, None)
@@ -170,6 +169,8 @@ class Function(Generic[P, T]):
         why = unimportable_reason(self.name)
         if why is not None:
             raise ValueError(why)
+        if self.client.functions.is_shadowed(self.body):
+            raise ValueError(f"cannot submit {self.name}: a later function has the same name and would run instead; rename one")
 
     def _check(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         if self._signature is not None:
@@ -189,22 +190,8 @@ class Function(Generic[P, T]):
         return f"<function {self.name} of raftq>"
 
 
-def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]) -> dict[str, Any]:
-    """Builds a job that calls functions in sequence. Each function in `others` receives the previous result."""
-    whole = {name: value for name, value in first.items() if name not in ("kind", "args")}
-    calls = [first["args"], *(function.call_after() for function in others)]
-    names = [call["function"] for call in calls]
-    if whole["name"] == _job_name(names[0]):
-        whole["name"] = _job_name(" | ".join(names))
-    if others and isinstance(whole.get("unique"), function_options.CallKey):
-        whole["unique"] = function_options.key_of_chain(whole["unique"], names[1:])
-    calls[:-1] = [{**call, "hands_on": True} for call in calls[:-1]]
-    # Avoid the generic kind, because version 0.5 workers claim that kind but don't support chains.
-    return {**whole, "ops": [{"kind": kind_of(name), "args": call} for name, call in zip(names, calls)]}
-
-
 class AsyncFunction(Function[P, T]):
-    """A registered `async def` function."""
+    """A registered `async def` function. All such functions in a worker process share one event loop."""
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:  # type: ignore[override]
         result: Coroutine[Any, Any, T] = self.body(*args, **kwargs)
@@ -248,8 +235,11 @@ class Pending(Generic[T]):
         return self.job.refresh().status
 
     def ready(self) -> bool:
-        """Returns whether the job has finished or is buried."""
-        return self.status in SETTLED
+        """Returns whether the job has finished, is buried or was deleted."""
+        try:
+            return self.status in SETTLED
+        except NotFound:  # With `remove=True`, a success deletes the job.
+            return True
 
     def __repr__(self) -> str:
         return f"<result of {self.job!r}>"
@@ -264,8 +254,9 @@ class FunctionRegistry:
         self._encodes = encode is not None
         self._aio: aio.Client | None = None
         self._known: dict[str, Function[..., Any]] = {}
-        self._origins: dict[str, list[str]] = {}
-        self._middleware: list[Callable[[Task], AbstractContextManager[Any]]] = []
+        self._definitions: dict[str, Definition] = {}
+        self._shadowed: list[Callable[..., Any]] = []
+        self.pipeline = Pipeline()
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
@@ -276,21 +267,31 @@ class FunctionRegistry:
                 raise TypeError(f"{name or qualified_name(body)} {NEVER_RUNS}")
             kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
             function: Function[..., Any] = kind(self._client, name or qualified_name(body), body, options)
-            origin = origin_of(body)
-            # A module reload, a notebook cell or a script that imports itself can legitimately redefine a function.
-            if self._origins.setdefault(function.name, origin) != origin:
-                advice = "give this one a name of its own, or use functools.wraps in its decorator"
-                raise ValueError(f"there is a task {function.name} already: {advice}")
+            self._define(function.name, Definition(body))
             self._known[function.name] = function
             _clients.add(self._client)
             return function
 
         return cast("Decorator", decorate)
 
+    def _define(self, name: str, definition: Definition) -> None:
+        previous = self._definitions.get(name)
+        if previous is not None and not definition.replaces(previous):
+            if not definition.shadows(previous):
+                raise ValueError(
+                    f"cannot register {name}: a different function already has this name; "
+                    'pass a unique name, as in @client.task("name"), or use functools.wraps in your decorator'
+                )
+            self._shadowed.append(previous.body)
+        self._definitions[name] = definition
+
+    def is_shadowed(self, body: Callable[..., Any]) -> bool:
+        """Returns whether a different function with the same name has replaced `body`."""
+        return any(body is shadowed for shadowed in self._shadowed)
+
     def around(self, hook: A) -> A:
         """Registers middleware for all functions."""
-        made: Any = contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook
-        self._middleware.append(made)
+        self.pipeline.add(hook)
         return hook
 
     def plain(self, value: Any) -> Any:
@@ -349,16 +350,7 @@ class FunctionRegistry:
         task.retry_on = function.options.get("retry_on", BaseException)
         before = _running.set(task)
         try:
-            with ExitStack() as stack:
-                for hook in self._middleware:
-                    stack.enter_context(_Middleware(hook(task)))
-                result = function.body(*function_options.arguments(call, task), **call.get("kwargs", {}))
-                # A decorator can hide a generator function. A decorator that consumes the generator is fine.
-                if isinstance(result, (GeneratorType, AsyncGeneratorType)) and is_generator_function(
-                    inspect.unwrap(function.body)
-                ):
-                    raise Fail("TypeError", f"{name} {NEVER_RUNS}", retryable=False)
-                task.result = _awaited(result) if inspect.iscoroutine(result) else result
+            self.pipeline.run(functools.partial(_invoke, function, call), task)
             task.is_removed = bool(call.get("remove", function.options.get("remove")))
             return self._encoded(task.result, call) if self._encodes or "hands_on" in call else task.result
         finally:
@@ -380,34 +372,18 @@ class FunctionRegistry:
         """
         if task.attempt < ELSEWHERE_MAX or self.workers.may_serve(name):
             return task.release(ELSEWHERE_S)
-        if task.attempt < LATE_MAX and task.job.get("name") == _job_name(name):
+        if task.attempt < LATE_MAX and task.job.get("name") == job_name(name):
             return task.release(LATE_S)
         known = ", ".join(sorted(self._known))
         raise Fail("not_found", f"this worker has no function {name}; it has {known}", retryable=False)
 
 
-def _awaited(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    import asyncio  # noqa: PLC0415
-
-    return asyncio.run(coroutine)
-
-
-def _job_name(function: str) -> str:
-    """Returns the job name for calls to this function."""
-    return function.encode()[:NAME_BYTES_MAX].decode("utf-8", "ignore")
-
-
-class _Middleware(AbstractContextManager[None]):
-    """Wraps a middleware context manager, so that it can replace the function's exception but can't suppress it."""
-
-    def __init__(self, hook: AbstractContextManager[Any]) -> None:
-        self._hook = hook
-
-    def __enter__(self) -> None:
-        self._hook.__enter__()
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        self._hook.__exit__(kind, error, trace)
+def _invoke(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
+    result = function.body(*function_options.arguments(call, task), **call.get("kwargs", {}))
+    # A decorator can hide a generator function. A decorator that consumes the generator is fine.
+    if isinstance(result, (GeneratorType, AsyncGeneratorType)) and is_generator_function(inspect.unwrap(function.body)):
+        raise Fail("TypeError", f"{function.name} {NEVER_RUNS}", retryable=False)
+    return result
 
 
 def _retry_if_failed(job: Job) -> None:

@@ -11,6 +11,12 @@ from typing import Any
 
 # The names of the main module, in a regular process and in a process that `multiprocessing` spawns.
 MAIN_MODULES = ("__main__", "__mp_main__")
+NAME_BYTES_MAX = 200
+
+
+def job_name(function: str) -> str:
+    """Returns the job name for calls to this function."""
+    return function.encode()[:NAME_BYTES_MAX].decode("utf-8", "ignore")
 
 
 def qualified_name(body: Callable[..., Any]) -> str:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from ..spec import times_to_ms
+from ..spec import FunctionOptions, Spec, times_to_ms, unknown_field
 from ..worker.task import Fail, Task
 
 #: These options are not sent as job fields.
@@ -21,6 +21,9 @@ Invocation = dict[str, Any]
 
 def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     """Validates the options and returns a deep copy, because the caller may mutate them. Raises `ValueError` or `TypeError`."""
+    unknown = unknown_field(options, FunctionOptions, Spec)
+    if unknown is not None:
+        raise TypeError(f"cannot use the option {unknown[0]}: {unknown[1]}")
     own = copy.deepcopy(times_to_ms(options))
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):

@@ -16,17 +16,20 @@ import threading
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
 from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.request import to_json
-from .._transport.session import SessionClosed
+from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error, Forbidden
 from .cancel_poller import CancelPoller
 from .heartbeat import Heartbeat
 from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
+from .lender import Lender
+from .middleware import A, Pipeline
 from .signals import Stopped, StopSignals
 from .slots import SlotThreads
 from .task import Task, invoke_handler, is_generator_function
@@ -109,6 +112,9 @@ class Worker:
         self._in_processes = in_processes
         self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None)
         self._cancel_poller = CancelPoller(client.session(), self.name, lambda: self._lease_keeper.held)
+        self._pipeline = Pipeline()
+        #: Fills the slots of tasks that are waiting for other jobs.
+        self.lender = Lender(self, client.session(), self._claim["queues"])
 
     def __enter__(self) -> Self:
         self._signals.install()
@@ -160,6 +166,16 @@ class Worker:
                 if task is not None:
                     yield task
 
+    @property
+    def held(self) -> list[Task]:
+        """The tasks whose leases this worker holds."""
+        return self._lease_keeper.held
+
+    def around(self, hook: A) -> A:
+        """Registers middleware for the handler of `run`; see `Client.around`."""
+        self._pipeline.add(hook)
+        return hook
+
     def run(self, handle: Callable[[Task], object]) -> None:
         """Calls `handle` for each task, using one thread per slot, until the worker is stopped.
 
@@ -170,7 +186,7 @@ class Worker:
 
         def execute(task: Task) -> None:
             with task:
-                task.result = invoke_handler(handle, task)
+                task.result = invoke_handler(partial(self._pipeline.run, handle), task)
 
         slots = SlotThreads(self, execute)
         if self.slots == 1:
@@ -183,6 +199,21 @@ class Worker:
         """Raises the error with which the cluster rejected a claim, if any."""
         if self._rejection is not None:
             raise self._rejection
+
+    def claim_by_id(self, session: Session, job_id: int) -> Task | None:
+        """Claims a job for a lent slot and delivers its task. Returns `None` if the job can't be claimed."""
+        request = {name: value for name, value in self._claim.items() if name != "queues"}
+        sent = now()
+        try:
+            jobs = session.call(endpoints.claim({**request, "ids": [job_id]}), math.inf)
+        except SessionClosed:
+            self._claim_interrupted = True
+            raise
+        tasks = self._accept(jobs, sent)
+        for task in tasks:
+            task.is_borrowed = True
+        self._deliver(tasks)
+        return next(iter(tasks), None)
 
     def open_slot(self) -> None:
         """Increases the number of concurrent tasks by one."""
@@ -212,6 +243,7 @@ class Worker:
     def _stop_claiming(self) -> None:
         self.stopping = True
         self._session.close()
+        self.lender.stop()
         self._free.put(None)
         self._release_ready()
 
@@ -234,6 +266,7 @@ class Worker:
 
     def _finish(self) -> None:
         self._claims.join()
+        self.lender.join()
         self._release_ready()
         self._cancel_poller.close()
         self._heartbeat.close()
@@ -311,19 +344,24 @@ class Worker:
         return None if self.stopping else to_json({**self._claim, "max": slots})
 
     def _granted(self, jobs: list[dict[str, Any]], sent: float, slots: int) -> None:
-        for claimed in jobs:
-            if not claimed.get("ok", True):
-                continue
-            task = Task(claimed, sent, self._lease_keeper)
+        tasks = self._accept(jobs, sent)
+        self._deliver(tasks)
+        if slots > len(tasks):
+            self._free.put(slots - len(tasks))
+
+    def _accept(self, jobs: list[dict[str, Any]], sent: float) -> list[Task]:
+        """Creates a task for each claimed job whose lease is still valid."""
+        tasks = [Task(claimed, sent, self._lease_keeper) for claimed in jobs if claimed.get("ok", True)]
+        for task in tasks:
             if task.lost:
                 log.warning("job %s came too late: this process was frozen, or the cluster was away", task.id)
-                continue
-            slots -= 1
+        return [task for task in tasks if not task.gone]
+
+    def _deliver(self, tasks: list[Task]) -> None:
+        for task in tasks:
             self._lease_keeper.hold(task)
             self._ready.put(task)
         self.ring()
-        if slots:
-            self._free.put(slots)
         if self.stopping:
             self._release_ready()
 

@@ -114,8 +114,8 @@ class LeaseKeeper:
             log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.began)
         if task.has_news:
             self._inbox.put(LeaseCall(task, task.touch(), False, 0))
-        slots = 1
-        if self.surplus:
+        slots = 0 if task.is_borrowed else 1
+        if slots and self.surplus:
             with contextlib.suppress(IndexError):
                 self.surplus.pop()
                 slots = 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import signal
 import threading
@@ -39,7 +40,7 @@ class StopSignals:
         self._thread = threading.Thread(target=self._watch, name="raftq signals", daemon=True)
         self._thread.start()
         self._before = signal.signal(signal.SIGTERM, self._handle)
-        fork_callbacks.append(self._forget)
+        on_fork(self._forget)
 
     def disarm(self) -> None:
         """Prevents further interrupts of the main thread, which is already shutting down."""
@@ -99,4 +100,14 @@ def _after_fork_in_child() -> None:
     _after_fork()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child)
+def on_fork(callback: Callable[[], None]) -> None:
+    """Calls `callback` in each process that is forked from now on."""
+    _register_fork_hooks()
+    fork_callbacks.append(callback)
+
+
+@functools.cache
+def _register_fork_hooks() -> None:
+    # Windows has no fork.
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child)

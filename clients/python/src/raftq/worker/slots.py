@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -22,9 +23,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# Each lent slot can require a process, so deeper nesting must use job dependencies instead.
+# The base limit for waiting tasks. Each lent slot can require a process, so deep nesting must use job dependencies instead.
 LENT_MAX = 64
-TOO_DEEP = f"{LENT_MAX} tasks of this worker wait for other jobs already: submit jobs that `depends` on others, and don't wait"
+TOO_DEEP = "cannot wait for another job: too many tasks in this worker are already waiting; use `depends` instead of waiting"
 
 Lend = Callable[[], AbstractContextManager[None]]
 
@@ -32,9 +33,13 @@ Lend = Callable[[], AbstractContextManager[None]]
 class SlotLoan:
     """Lends a task's slot while the task waits. The slot is lent only once, even if the task awaits several jobs concurrently."""
 
-    def __init__(self, lend: Lend) -> None:
+    def __init__(self, lend: Lend, on_change: Callable[[], None] = lambda: None) -> None:
         #: Returns a context manager that opens the extra slot.
         self.lend = lend
+        #: Called when the task starts or stops waiting for a particular job.
+        self.on_change = on_change
+        #: The IDs of the jobs that the task is waiting for.
+        self.awaited: list[int] = []
         self._waits = 0
         #: The number of earlier tasks that used this slot.
         self._tasks = 0
@@ -60,16 +65,24 @@ class SlotLoan:
         with self._lock:
             self._waits = 0
             self._tasks += 1
+            self.awaited = []
             self._lent.close()
 
     @contextmanager
-    def __call__(self) -> Iterator[None]:
+    def __call__(self, job_id: int | None = None) -> Iterator[None]:
+        """Lends the slot while the task waits for the job `job_id`."""
         task = self._tasks
         self.begin()
         try:
+            if job_id is not None:
+                self.awaited.append(job_id)
+                self.on_change()
             yield
         finally:
             if task == self._tasks:  # Otherwise the wait belongs to a leftover thread of an earlier task.
+                if job_id is not None:
+                    self.awaited.remove(job_id)
+                    self.on_change()
                 self.end()
 
 
@@ -79,14 +92,21 @@ default_loan = SlotLoan(nullcontext)
 current_loan: ContextVar[SlotLoan] = ContextVar("loan", default=default_loan)
 
 
+@contextmanager
+def blocking_wait(job_id: int) -> Iterator[None]:
+    """Lends the current task's slot during a synchronous wait, which may also be blocking the shared event loop."""
+    # There is no shared loop unless a job has imported its module.
+    blocking = getattr(sys.modules.get(f"{__package__}.event_loop"), "blocking", nullcontext)
+    with blocking(), current_loan.get()(job_id):
+        yield
+
+
 class SlotThreads:
     """Passes the tasks of `worker` to `execute`."""
 
     def __init__(self, worker: Worker, execute: Callable[[Task], None]) -> None:
         self._worker = worker
         self._execute = execute
-        self._lent = 0
-        self._lock = threading.Lock()
         self._threads: list[threading.Thread] = []
 
     def run(self) -> None:
@@ -108,29 +128,21 @@ class SlotThreads:
 
     @contextmanager
     def lent(self) -> Iterator[None]:
-        """Opens an extra slot for the duration of the block."""
-        with self._lock:
-            if self._lent == LENT_MAX:
-                raise RuntimeError(TOO_DEEP)
-            self._lent += 1
+        """Provides a thread for a lent slot. The thread exits after its next task once the slot is returned."""
         back = threading.Event()
         self._start(lambda: self._work(back))
-        self._worker.open_slot()
         try:
             yield
         finally:
             back.set()
-            self._worker.close_slot()
-            with self._lock:
-                self._lent -= 1
 
     def _start(self, work: Callable[[], None]) -> None:
         thread = threading.Thread(target=work, name="raftq task", daemon=True)
-        self._threads.insert(0, thread)
         thread.start()
+        self._threads.insert(0, thread)
 
     def _work(self, back: threading.Event | None = None) -> None:
-        before = current_loan.set(SlotLoan(self.lent))
+        before = current_loan.set(self._worker.lender.new_loan(self.lent))
         process = os.getpid()
         try:
             for task in self._worker:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
+import math
 import os
 import sys
 import threading
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Union
 
@@ -29,11 +31,17 @@ PACKAGE = os.path.dirname(os.path.dirname(__file__))
 # The server's limits are in bytes, and a character can occupy four bytes.
 ERROR_BYTES_MAX = 4 << 10
 REASON_BYTES_MAX = 200
+# The limit for each message in a traceback that is too long, so that a message can't displace the frames.
+MESSAGE_BYTES_MAX = 1500
+ELLIPSIS = "\n[... truncated ...]\n"
 # A job stores at most 2 MiB in total.
 LOG_BYTES_MAX = 1 << 20
 # The server's limits for the encoded JSON. A checkpoint can hold 256 KiB of base64-encoded data.
 UPDATE_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
 LEVELS_MAX = 100
+
+#: The leading members of every lease call that reports a success.
+SUCCESS = '"do":"finish","outcome":"success"'
 
 NEVER_RUNS = "has a `yield`, so a call would run none of its code: return a list instead"
 
@@ -51,6 +59,16 @@ class Fail(Exception):
         self.retryable = retryable
         #: The seconds before the retry, which override the job's backoff. The constructor also accepts a `timedelta`.
         self.delay: float | None = None if delay is None else _seconds(delay)
+
+
+class Snooze(Exception):
+    """Requeues the current job without using a retry. `delay` is a number of seconds or a `timedelta`."""
+
+    def __init__(self, delay: float | timedelta) -> None:
+        self.delay = _seconds(delay)
+        if not math.isfinite(self.delay):
+            raise ValueError(f"cannot snooze for {delay!r}: expected a finite number of seconds")
+        super().__init__(self.delay)
 
 
 class LeaseHolder(Protocol):
@@ -87,6 +105,7 @@ class Task:
         "gone",
         "has_warned",
         "id",
+        "is_borrowed",
         "is_canceled",
         "is_removed",
         "lease",
@@ -112,6 +131,8 @@ class Task:
         #: Whether a warning about an update after the outcome was logged.
         self.has_warned = False
         self.is_canceled = False
+        #: Whether the task runs in a lent slot, which a regular claim must not refill.
+        self.is_borrowed = False
         #: Whether a success deletes the job.
         self.is_removed = False
         #: The exceptions that permit a retry.
@@ -204,7 +225,7 @@ class Task:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         specs = [serialize_spec(spec) for spec in jobs]
         if result is None and not specs and not remove:
-            return self._send('"do":"finish","outcome":"success"')
+            return self._send(SUCCESS)
         fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result}
         if specs:
             fields["jobs"] = specs
@@ -215,7 +236,7 @@ class Task:
     def fail(self, reason: str, error: str = "", *, retryable: bool = True, delay: float | None = None) -> None:
         """Fails the task. For what happens next, see docs/jobs.md, Failures and retries."""
         fields = {"do": "finish", "outcome": "failure", "fail_reason": _printable(reason) or "failed"}
-        fields["error"] = _tail(str(error), ERROR_BYTES_MAX)
+        fields["error"] = _shorten(str(error), ERROR_BYTES_MAX)
         more: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
             more["delay_ms"] = _ms(delay)
@@ -241,6 +262,8 @@ class Task:
             self._succeed()
         elif ends:
             self.release()
+        elif isinstance(error, Snooze):
+            self.release(error.delay)
         else:
             self._fail(error)
         return not ends
@@ -273,6 +296,10 @@ class Task:
     def item(self, fields: str) -> bytes:
         """Encodes a lease call. `fields` contains JSON-encoded members."""
         return f'{{"job":{self.id},"lease":{self.lease},{fields}}}'.encode()
+
+    def is_success(self, item: str) -> bool:
+        """Returns whether an encoded lease call of this task reports a success."""
+        return item.startswith(self.item(SUCCESS).decode().removesuffix("}"))
 
     @property
     def has_news(self) -> bool:
@@ -363,7 +390,10 @@ def format_traceback(error: BaseException) -> str:
         whole = traceback.TracebackException.from_exception(error)
         theirs = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
         whole.stack = traceback.StackSummary.from_list(theirs)
-        return "".join(whole.format())
+        parts = list(whole.format())
+        if sum(len(part.encode("utf-8", "replace")) for part in parts) > ERROR_BYTES_MAX:
+            parts = [_shorten(part, MESSAGE_BYTES_MAX) for part in parts]
+        return "".join(parts)
     except Exception as cause:  # noqa: BLE001  The exception's `__str__` is user code.
         return f"{type(error).__name__}, which can't be printed: {type(cause).__name__}"
 
@@ -404,6 +434,15 @@ def _ms(time: Any) -> int:
 def _printable(reason: str) -> str:
     """Converts a failure reason to the short, single-line form that the server accepts."""
     return _head("".join(character if character.isprintable() else " " for character in str(reason)), REASON_BYTES_MAX)
+
+
+def _shorten(text: str, size: int) -> str:
+    """Limits `text` to `size` bytes of valid UTF-8, by removing the middle."""
+    if len(text.encode("utf-8", "replace")) <= size:
+        return _head(text, size)
+    available = size - len(ELLIPSIS)
+    # The tail gets more space, because the innermost frames and the message come last.
+    return _head(text, available // 3) + ELLIPSIS + _tail(text, available - available // 3)
 
 
 def _head(text: str, size: int) -> str:

@@ -9,25 +9,23 @@ because a service manager signals all of a worker's processes and the worker mus
 
 from __future__ import annotations
 
-import logging
 import math
 import os
 import signal
 import socket
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ..._transport.clock import now
 from ...functions.loader import LoadError, load
-from ..signals import Stopped, fork_callbacks
+from .. import log_setup
+from ..signals import Stopped, on_fork
 from ..slots import TOO_DEEP, default_loan
 from ..task import Fail, Task, format_traceback, invoke_handler
 from .channel import Channel
-from .watchdog import descendants, reap
+from .orphans import Orphans, become_subreaper
 
 if TYPE_CHECKING:
     from ...functions import FunctionRegistry
@@ -40,12 +38,8 @@ except ImportError:
 
 T = TypeVar("T")
 
-# Orphaned processes receive SIGTERM after the first delay, and SIGKILL after the second delay.
-EXIT_WAIT_S = 0.05
-TERM_WAIT_S = 5.0
-
-# On Linux, a subreaper adopts orphaned descendants, so they can be terminated with their function.
-PR_SET_CHILD_SUBREAPER = 36
+# The number of awaited jobs that the worker is told about at a time.
+AWAITED_MAX = 100
 
 
 class ChildRunner:
@@ -64,15 +58,17 @@ class ChildRunner:
         #: Whether the main thread is in the middle of a message, in which case signal handling is deferred.
         self._is_busy = False
         self._signal_pending = False
-        #: Processes that started during import are shared by all functions.
-        self._own = descendants(self._process)
+        self._orphans = Orphans()
+        self._directory = os.getcwd()
         self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
 
     def run(self) -> None:
         """Runs functions until the worker closes the channel."""
         signal.signal(signal.SIGTERM, self._signal)
-        fork_callbacks.append(self._after_fork)
+        on_fork(self._after_fork)
         default_loan.lend = self._lent
+        default_loan.on_change = self._send_awaited
+        self._functions.pipeline.owns_process = True
         with suppress(EOFError, OSError):
             while True:
                 message = self._deferring_signals(self._channel.receive)
@@ -96,8 +92,11 @@ class ChildRunner:
         default_loan.close()
         if getsignal(signal.SIGTERM) != self._signal:
             signal.signal(signal.SIGTERM, self._signal)
+        with suppress(OSError):  # A deployment may have deleted the directory.
+            os.chdir(self._directory)
         self._flush()
-        self._deferring_signals(self._channel.send, "done", self._item, where, self._terminate_orphans())
+        clean_up = self._orphans.clean_up_after_success if task.is_success(self._item) else self._orphans.clean_up_after_failure
+        self._deferring_signals(self._channel.send, "done", self._item, where, clean_up())
 
     def _call(self, task: Task) -> Any:
         try:
@@ -128,6 +127,11 @@ class ChildRunner:
             yield
         finally:
             self._notify("goes on", lease)
+
+    def _send_awaited(self) -> None:
+        task = self._task
+        if task is not None:
+            self._notify("awaits", task.lease, *default_loan.awaited[:AWAITED_MAX])
 
     def _notify(self, *message: Any) -> None:
         # Forked processes inherit the task, but only this process can report on it.
@@ -178,60 +182,11 @@ class ChildRunner:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._channel.close()
 
-    def _terminate_orphans(self) -> bool:
-        """Terminates the processes that the function left running. Returns whether there were any."""
-        try:
-            # A cheap check for whether any child process exists.
-            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        except ChildProcessError:
-            return False
-        except AttributeError:  # macOS before Python 3.13
-            pass
-        # Some processes are already about to exit.
-        if not self._orphans_remain_after(EXIT_WAIT_S):
-            reap(self._own)
-            return False
-        for process in self._orphans():
-            with suppress(OSError):
-                os.kill(process, signal.SIGTERM)
-        # The worker kills any survivors.
-        self._orphans_remain_after(TERM_WAIT_S)
-        return True
-
-    def _orphans_remain_after(self, seconds: float) -> bool:
-        """Waits up to `seconds` for the orphans to exit, and returns whether any remain."""
-        end = now() + seconds
-        while self._orphans():
-            if now() >= end:
-                return True
-            time.sleep(0.005)
-        return False
-
-    def _orphans(self) -> set[int]:
-        return descendants(self._process) - self._own - _multiprocessing_helpers()
-
     @staticmethod
     def _flush() -> None:
         for stream in (sys.stdout, sys.stderr):
             with suppress(Exception):
                 stream.flush()
-
-
-def _multiprocessing_helpers() -> set[int]:
-    """Returns the helper processes that `multiprocessing` starts once and reuses until this process exits."""
-    places = (
-        ("multiprocessing.resource_tracker", "_resource_tracker", "_pid"),
-        ("multiprocessing.forkserver", "_forkserver", "_forkserver_pid"),
-    )
-    return {getattr(getattr(sys.modules.get(module), name, None), field, None) or 0 for module, name, field in places}
-
-
-def _become_subreaper() -> None:
-    """Makes this process adopt orphaned descendants, on systems that support subreapers."""
-    with suppress(Exception):
-        import ctypes  # noqa: PLC0415  Some Python builds have no ctypes.
-
-        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def main() -> None:
@@ -240,13 +195,14 @@ def main() -> None:
     end = socket.socket(fileno=int(number))
     end.set_inheritable(False)
     channel = Channel(end)
-    _become_subreaper()
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    become_subreaper()
+    log_setup.install_fallback_handler()
     try:
         client = load(names)
     except LoadError as error:
         channel.send("wrong", str(error))
         return
+    log_setup.set_default_levels()
     functions = client.functions
     found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
     found["schedules"] = functions.schedules

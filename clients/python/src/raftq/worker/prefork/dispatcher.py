@@ -12,12 +12,12 @@ import select
 import socket
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
-from ..slots import LENT_MAX, TOO_DEEP, run_guarded
+from ..slots import run_guarded
 from .execution import Execution
 
 if TYPE_CHECKING:
@@ -43,7 +43,6 @@ class Dispatcher:
         self._waiting: deque[Task] = deque()
         #: One entry for each background thread that is starting or stopping a process.
         self._background: deque[None] = deque()
-        self._lent = 0
         self._wake_receiver, self._wake_sender = socket.socketpair()
         self._wake_sender.setblocking(False)
         self._poll = select.poll()
@@ -79,14 +78,14 @@ class Dispatcher:
 
     def _wait(self) -> None:
         """Waits for a message, wakeup or timer, and handles it."""
-        look_at = min([execution.check_at for execution in self._executions.values()], default=math.inf)
-        for number, _ in self._poll.poll(None if look_at == math.inf else max(look_at - now(), 0) * 1000):
+        check_at = min([execution.check_at for execution in self._executions.values()], default=math.inf)
+        for number, _ in self._poll.poll(None if check_at == math.inf else max(check_at - now(), 0) * 1000):
             if number in self._executions:
                 self._executions[number].read_messages()
             else:
                 self._wake_receiver.recv(1024)
         current = now()
-        if current >= look_at:
+        if current >= check_at:
             for execution in self._executions.values():
                 if current >= execution.check_at and not execution.is_over:
                     execution.check()
@@ -106,7 +105,8 @@ class Dispatcher:
             return task.release()
         limit_s = self._pool.limit_s(task)
         child = self._pool.idle.pop()
-        execution = self._executions[child.fileno()] = Execution(task, limit_s, child, self._worker, self._pool.allow, self._lend)
+        execution = Execution(task, limit_s, child, self._worker, self._pool.allow, self._worker.lender.new_loan)
+        self._executions[child.fileno()] = execution
         self._poll.register(child, select.POLLIN)
         return execution.begin()
 
@@ -128,19 +128,6 @@ class Dispatcher:
         if len(idle) > self._worker.slots + SPARE:  # Lent slots have been returned.
             spare = idle.pop(0)
             self._in_background(lambda: self._pool.retire([spare]))
-
-    @contextmanager
-    def _lend(self) -> Iterator[None]:
-        """Opens an extra slot for the duration of the block."""
-        if self._lent == LENT_MAX:
-            raise RuntimeError(TOO_DEEP)
-        self._lent += 1
-        self._worker.open_slot()
-        try:
-            yield
-        finally:
-            self._worker.close_slot()
-            self._lent -= 1
 
     def _in_background(self, work: Callable[[], None]) -> None:
         """Runs `work` in a background thread."""

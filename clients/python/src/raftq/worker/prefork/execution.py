@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
-from ..slots import Lend, SlotLoan
+from ..slots import SlotLoan
 from .channel import UnreadMessage
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class Execution:
         child: ChildProcess,
         worker: Worker,
         allow: Callable[[ChildProcess, float], None],
-        lend: Lend,
+        new_loan: Callable[[], SlotLoan],
     ) -> None:
         self.task = task
         self.child = child
@@ -60,13 +60,15 @@ class Execution:
         #: The outcome that the function reported, and the traceback of an interruption.
         self._item = ""
         self._where = ""
-        self._loan = SlotLoan(lend)
+        self._loan = new_loan()
         #: Whether the start was logged. Short functions are logged only when they finish.
         self._is_logged = False
         #: Whether the function has finished or must be killed.
         self.is_over = False
         #: Whether the child has closed the channel and is exiting.
         self.has_exited = False
+        #: Whether the function left processes that require a new child.
+        self.has_orphans = False
         #: Whether the child can run another function.
         self.is_reusable = False
         #: Whether the child never received the task, so that another child can safely run it.
@@ -87,8 +89,8 @@ class Execution:
         try:
             for verb, *payload in self.child.arrived():
                 if verb == "done":
-                    self._item, self._where, has_left = payload
-                    self.is_reusable = not (self._reason or has_left)
+                    self._item, self._where, self.has_orphans = payload
+                    self.is_reusable = not (self._reason or self.has_orphans)
                     self.is_over = True
                     return
                 self._handle_message(verb, *payload)
@@ -98,6 +100,20 @@ class Execution:
             self.is_unread |= not (self._reason or self._has_sent)
         except Exception:  # noqa: BLE001  A function can corrupt the channel, which must not affect other functions.
             self.is_over = self.has_exited = True
+
+    @property
+    def has_succeeded(self) -> bool:
+        """Whether the function succeeded without being stopped, so that its job won't run again."""
+        return not self._reason and self.task.is_success(self._item)
+
+    @property
+    def replacement_reason(self) -> str:
+        """Why the child is being replaced, for the log."""
+        if self.is_reusable:
+            return "it reached the limit of --jobs-per-process or --ram-per-process"
+        if self._reason:
+            return f"job {self.task.id} was interrupted ({self._reason})"
+        return f"job {self.task.id} left processes running" if self.has_orphans else f"it exited during job {self.task.id}"
 
     def close(self) -> None:
         """Returns the lent slot and clears the watchdog deadline."""
@@ -138,6 +154,9 @@ class Execution:
                 self._loan.begin()
             except RuntimeError:
                 self.child.tell("refuse", self.task)
+        elif verb == "awaits":
+            self._loan.awaited = [int(job_id) for job_id in payload]
+            self._loan.on_change()
         elif verb == "goes on":
             self._loan.end()
 

@@ -26,11 +26,12 @@ from typing import Any, NamedTuple
 
 from ...functions.loader import LoadError
 from .. import Worker
-from ..slots import LENT_MAX
+from ..lender import waiting_max
 from ..task import Task
 from . import watchdog
 from .channel import Channel
 from .execution import POLL_INTERVAL_S, Execution
+from .orphans import TERM_WAIT_S
 
 log = logging.getLogger("raftq")
 
@@ -99,7 +100,7 @@ class ChildProcess:
     def wait(self, seconds: float) -> None:
         """Waits up to `seconds` for the child to exit. The child is not reaped, so its PID can't be reused yet."""
         end = time.monotonic() + seconds
-        while os.waitid(os.P_PID, self.id, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+        while not watchdog.has_exited(self.id):
             if time.monotonic() >= end:
                 return
             time.sleep(0.005)
@@ -113,8 +114,12 @@ class ChildProcess:
     @property
     def ram_mb(self) -> int:
         """The child's resident memory in MiB, or 0 if the system doesn't report it."""
-        with suppress(OSError):
-            return int(Path(f"/proc/{self.id}/statm").read_text("ascii").split()[1]) * os.sysconf("SC_PAGE_SIZE") >> 20
+        with suppress(OSError, ValueError):
+            if watchdog.has_procfs():
+                return int(Path(f"/proc/{self.id}/statm").read_text("ascii").split()[1]) * os.sysconf("SC_PAGE_SIZE") >> 20
+            return (
+                int(subprocess.run(["/bin/ps", "-o", "rss=", "-p", str(self.id)], capture_output=True, check=False).stdout) >> 10
+            )
         return 0
 
 
@@ -170,7 +175,7 @@ class ProcessPool:
         self._modules = modules
         self._policy = replace
         # A replacement can start while its predecessor is exiting.
-        self._watchdog = Watchdog(2 * (slots + LENT_MAX))
+        self._watchdog = Watchdog(2 * (slots + waiting_max(slots)))
         self.allow = self._watchdog.allow
         #: The idle children. The list is used as a stack, so a light load reuses the same few processes.
         self.idle: list[ChildProcess] = []
@@ -220,15 +225,25 @@ class ProcessPool:
 
     def replace(self, execution: Execution, worker: Worker) -> None:
         """Stops the child of a finished execution, reports the outcome and starts a replacement."""
-        worker.close_slot()
+        log.info("replacing process %s: %s", execution.child.id, execution.replacement_reason)
+        if not execution.task.is_borrowed:
+            worker.close_slot()
         if execution.is_reusable:
             execution.report()
             self.retire([execution.child])
+        elif execution.has_succeeded:
+            # No other attempt can overlap with the leftover processes, so the result doesn't have to wait for them.
+            execution.report()
+            deadline = time.monotonic() + TERM_WAIT_S
+            while watchdog.descendants(execution.child.id) and time.monotonic() < deadline:
+                time.sleep(POLL_INTERVAL_S)
+            self._end(execution.child)
         else:
             if execution.has_exited:
                 execution.child.wait(1)
             execution.report(self._end(execution.child))
-        self.open(worker)
+        if not execution.task.is_borrowed:
+            self.open(worker)
 
     def replace_idle(self, child: ChildProcess, worker: Worker) -> None:
         """Replaces a child that died or froze between jobs. The slot stays occupied."""

@@ -52,6 +52,38 @@ def descendants(root: int) -> set[int]:
     return found
 
 
+def subtrees(roots: set[int]) -> set[int]:
+    """Returns `roots` and all their live descendants."""
+    parents = {process: parent for process, parent, _, is_dead in _processes() if not is_dead} if roots else {}
+    found = set(roots)
+    while new := {process for process, parent in parents.items() if parent in found} - found:
+        found |= new
+    return found
+
+
+def has_children() -> bool:
+    """Returns whether this process has any child, running or not."""
+    if not hasattr(os, "waitid"):  # macOS before Python 3.13
+        return any(parent == os.getpid() for _, parent, _, _ in _processes())
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
+
+
+def has_exited(child: int) -> bool:
+    """Returns whether a child has exited. The child is not reaped, so its PID can't be reused yet."""
+    if not hasattr(os, "waitid"):  # macOS before Python 3.13
+        return all(is_dead for process, _, _, is_dead in _processes() if process == child)
+    return os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+
+def has_procfs() -> bool:
+    """Returns whether the system describes processes in /proc, as Linux does."""
+    return os.path.exists("/proc/self/stat")
+
+
 def reap(keep: set[int]) -> None:
     """Reaps this process's zombie children, except for the PIDs in `keep`."""
     for process, parent, _, is_dead in _processes():
@@ -62,12 +94,27 @@ def reap(keep: set[int]) -> None:
 
 def _processes() -> Iterator[tuple[int, int, int, bool]]:
     """Yields each process's PID, parent and session, and whether the process is a zombie."""
-    if not os.path.exists("/proc/self/stat"):
-        listed = subprocess.run(["/bin/ps", "-Ao", "pid=,ppid=,stat="], capture_output=True, text=True, check=False).stdout
-        for line in listed.splitlines():
-            process, parent, state = line.split()[:3]
-            yield int(process), int(parent), 0, state.startswith("Z")
-        return
+    return _read_procfs() if has_procfs() else _read_ps()
+
+
+def _read_ps() -> Iterator[tuple[int, int, int, bool]]:
+    with subprocess.Popen(["/bin/ps", "-Ao", "pid=,ppid=,stat="], stdout=subprocess.PIPE, text=True) as ps:
+        listed = ps.communicate()[0]
+    for line in listed.splitlines():
+        process, parent, state = line.split()[:3]
+        # `ps` lists itself as a child of this process, and would be mistaken for an orphan.
+        if int(process) != ps.pid:
+            yield int(process), int(parent), _session_of(int(process)), state.startswith("Z")
+
+
+def _session_of(process: int) -> int:
+    try:
+        return os.getsid(process)
+    except OSError:
+        return 0
+
+
+def _read_procfs() -> Iterator[tuple[int, int, int, bool]]:
     for name in os.listdir("/proc"):
         if name.isdecimal():
             with suppress(OSError), open(f"/proc/{name}/stat", encoding="latin-1") as file:

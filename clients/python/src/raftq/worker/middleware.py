@@ -1,0 +1,95 @@
+"""Runs a job's handler inside its middleware, either of which can be synchronous or asynchronous."""
+
+from __future__ import annotations
+
+import contextvars
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, asynccontextmanager, contextmanager
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, TypeVar, Union
+
+from .task import Task
+
+if TYPE_CHECKING:
+    from .event_loop import JobPortal
+
+T = TypeVar("T")
+
+#: Code that wraps each job: a generator function with one `yield`, or a function that returns a context manager.
+Middleware = Callable[
+    [Task], Union[Iterator[None], AsyncIterator[None], AbstractContextManager[Any], AbstractAsyncContextManager[Any]]
+]
+A = TypeVar("A", bound=Middleware)
+
+
+class Pipeline:
+    """A list of middleware, from the outermost to the innermost."""
+
+    def __init__(self) -> None:
+        self._hooks: list[Callable[[Task], Any]] = []
+        #: Whether jobs run one at a time in this process, and can therefore run the event loop in the main thread.
+        self.owns_process = False
+
+    def add(self, hook: Callable[[Task], Any]) -> None:
+        if inspect.iscoroutinefunction(hook):
+            raise TypeError(f"cannot use {hook!r} as middleware: it has no `yield`; add a `yield` where the job should run")
+        if inspect.isgeneratorfunction(hook):
+            hook = contextmanager(hook)
+        elif inspect.isasyncgenfunction(hook):
+            hook = asynccontextmanager(hook)
+        self._hooks.append(hook)
+
+    def run(self, handle: Callable[[Task], object], task: Task) -> Any:
+        """Calls `handle` and returns the result. Changes to context variables don't leak into the next job."""
+        return contextvars.copy_context().run(self._run, handle, task)
+
+    def _run(self, handle: Callable[[Task], object], task: Task) -> Any:
+        awaiter = _Awaiter(owns_process=self.owns_process)
+        with ExitStack() as stack:
+            stack.callback(awaiter.close)
+            for hook in self._hooks:
+                stack.enter_context(_Middleware(hook(task), awaiter))
+            result = handle(task)
+            task.result = awaiter.run(result) if inspect.iscoroutine(result) else result
+        return task.result
+
+
+class _Awaiter:
+    """Connects a job to the event loop on first use, so that synchronous jobs don't pay for asyncio."""
+
+    def __init__(self, *, owns_process: bool) -> None:
+        self._owns_process = owns_process
+        self._portal: JobPortal | None = None
+
+    def run(self, awaitable: Awaitable[T]) -> T:
+        if self._portal is None:
+            from .event_loop import JobPortal  # noqa: PLC0415
+
+            self._portal = JobPortal(owns_process=self._owns_process)
+        return self._portal.run(awaitable)
+
+    def close(self) -> None:
+        if self._portal is not None:
+            self._portal.close()
+
+
+class _Middleware(AbstractContextManager[None]):
+    """Wraps a middleware context manager, so that it can replace the handler's exception but can't suppress it."""
+
+    def __init__(self, manager: Any, awaiter: _Awaiter) -> None:
+        self._manager = manager
+        self._awaiter = awaiter
+        self._is_async = not hasattr(manager, "__enter__") and hasattr(manager, "__aenter__")
+
+    def __enter__(self) -> None:
+        if self._is_async:
+            self._awaiter.run(self._manager.__aenter__())
+        else:
+            self._manager.__enter__()
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        if self._is_async:
+            self._awaiter.run(self._manager.__aexit__(kind, error, trace))
+        else:
+            self._manager.__exit__(kind, error, trace)

@@ -1,0 +1,127 @@
+"""Function options, chains and the in-memory cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+import raftq
+
+
+@pytest.fixture
+def client() -> raftq.Client:
+    return raftq.Client("127.0.0.1:1")
+
+
+def chain(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> raftq.Pending[Any]:
+    return client.chain(client.task("fetch", **first)(lambda: 1), client.task("charge", **second)(lambda number: number))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ({"retries": 3}, {"retries": 0}),
+        ({}, {"rerun_on_loss": False}),
+        ({"limits": ["web:5"]}, {"limits": ["smtp:1"]}),
+        ({}, {"queue": "gpu"}),
+        ({}, {"needs": {"ram_mb": 8000}}),
+        ({}, {"unique_call": True}),
+    ],
+)
+def test_chain_with_conflicting_step_raises(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> None:
+    with client.testing() as jobs, pytest.raises(ValueError, match=f"cannot chain charge: it declares {next(iter(second))}="):
+        chain(client, first, second)
+    assert not jobs
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ({"retries": 3, "queue": "web"}, {"retries": 3}),
+        ({}, {"retries": 0, "rerun_on_loss": True, "queue": "default"}),
+        ({"limits": ["web:5", "smtp:1"]}, {"limits": ["smtp:1"]}),
+        ({}, {"timeout_s": 5, "retry_on": OSError, "priority": "high"}),
+    ],
+)
+def test_chain_with_compatible_step_runs(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> None:
+    with client.testing() as jobs:
+        assert chain(client, first, second).get() == 1
+    assert jobs[0].fields["ops"][1].get("priority") == second.get("priority")
+
+
+def test_chain_with_expired_step_fails(client: raftq.Client) -> None:
+    with client.testing(), pytest.raises(raftq.JobFailed, match="expired"):
+        chain(client, {}, {"expire_ms": -1000}).get()
+
+
+def test_misspelled_option_raises_with_suggestion(client: raftq.Client) -> None:
+    typo: Any = {"retrys": 3}
+    with pytest.raises(TypeError, match="did you mean retries"):
+        client.task(**typo)(print)
+    with pytest.raises(TypeError, match="did you mean retries"):
+        client.task(print).using(**typo)
+    with client.testing() as jobs:
+        with pytest.raises(raftq.Invalid, match="did you mean retries"):
+            client.submit(body="x", **typo)
+        assert [type(result) for result in client.submit_each([{"body": "x"}, typo])] == [raftq.Job, raftq.Invalid]
+    assert len(jobs) == 1
+
+
+def test_unique_call_after_failure_retries_the_same_job(client: raftq.Client) -> None:
+    @client.task(unique_call=True)
+    def flaky() -> int:
+        return 1 // (raftq.current_task().attempt - 1)
+
+    with client.testing() as jobs:
+        assert flaky.delay().status == "buried"
+        assert flaky.delay().get() == 1
+        assert len(jobs) == 1
+        assert flaky.delay().id == 2
+
+
+def test_ready_after_removal_is_true(client: raftq.Client) -> None:
+    with client.testing():
+        assert client.task("forget", remove=True)(lambda: 1).delay().ready()
+
+
+def test_delay_of_async_function_inside_running_loop_runs(client: raftq.Client) -> None:
+    @client.task
+    async def count(depth: int) -> int:
+        await asyncio.sleep(0)
+        return count.delay(depth - 1).get() + 1 if depth else 0
+
+    async def main() -> int:
+        return count.delay(3).get()
+
+    with client.testing():
+        assert asyncio.run(main()) == 3
+
+
+@pytest.mark.parametrize("filler", ["x", "\N{GRINNING FACE}", "\ud83d", "line\n"])
+def test_failure_with_huge_message_keeps_traceback_and_both_ends(client: raftq.Client, filler: str) -> None:
+    @client.task
+    def explode() -> None:
+        raise ValueError(f"start {filler * 12_000} finish")
+
+    with client.testing(), pytest.raises(raftq.JobFailed) as raised:
+        explode.delay().get()
+    error = raised.value.error
+    assert len(error.encode()) <= 4096
+    assert [part for part in ("Traceback", "in explode", "ValueError: start", " finish") if part not in error] == []
+
+
+def test_snooze_requeues_without_a_failure() -> None:
+    holder = Mock()
+    with raftq.Task({"job": {"id": 1}, "op": {}, "lease": 2, "lease_ms": 1000}, float("inf"), holder):
+        raise raftq.Snooze(datetime.timedelta(minutes=1))
+    assert holder.end.call_args.args[1] == b'{"job":1,"lease":2,"do":"release","delay_ms":60000}'
+
+
+def test_testing_with_handler_runs_custom_kind(client: raftq.Client) -> None:
+    with client.testing(handlers={"sum": lambda task: sum(task.args)}):
+        assert client.submit(kind="sum", args=[1, 2]).wait().result == 3
+        assert client.submit(kind="other").refresh().status == "queued"
