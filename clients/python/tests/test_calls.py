@@ -171,6 +171,18 @@ def test_write_whose_answer_a_load_balancer_lost_is_repeated(mock: Mock) -> None
     assert mock.requests[0].key == mock.requests[1].key
 
 
+def test_read_after_bad_gateway_is_retried(mock: Mock) -> None:
+    mock.answers = [(502, {"detail": "bad gateway"}), (200, {"queues": []})]
+    assert raftq.Client(mock.address).queues() == []
+
+
+def test_deadline_after_busy_and_lost_connections_reports_busy(mock: Mock) -> None:
+    mock.answers = [refusal("busy", 429)]
+    mock.otherwise = lambda _: None
+    with pytest.raises(raftq.Busy):
+        raftq.Client(mock.address, timeout=2).queues()
+
+
 def test_read_that_fails_on_one_node_is_retried_on_the_next(mock: Mock) -> None:
     with Mock() as corrupt:
         corrupt.otherwise = lambda _: refusal("internal", 500)

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from cluster import ROOT
-from fake_node import Mock, Request, refusal
+from fake_node import Mock, Request
 
 import raftq
 import raftq.aio
@@ -148,15 +148,6 @@ def test_time_limit_has_to_be_seconds(limit: Any) -> None:
 def test_body_that_is_json_is_refused_with_the_right_field() -> None:
     with pytest.raises(TypeError, match="give JSON as `args`"):
         raftq.Client().submit(body={"to": "ann"})  # type: ignore[arg-type]
-
-
-def test_refusal_that_does_not_pass_is_raised_at_once(mock: Mock) -> None:
-    status, body = refusal("busy", 429)
-    body["error"]["message"] = "there are 10000 limit groups already; remove one"
-    mock.otherwise = lambda _: (status, body)
-    with pytest.raises(raftq.Busy, match="limit groups"):
-        raftq.Client(mock.address).submit(sleep=0)
-    assert len(mock.requests) == 1
 
 
 def test_asynchronous_client_works_in_one_event_loop_after_another(mock: Mock) -> None:

@@ -18,7 +18,8 @@ def client() -> raftq.Client:
 
 
 def chain(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> raftq.Pending[Any]:
-    return client.chain(client.task("fetch", **first)(lambda: 1), client.task("charge", **second)(lambda number: number))
+    fetch: Any = client.task("fetch", **first)(lambda: 1)
+    return client.chain(fetch, client.task("charge", **second)(lambda number: number))
 
 
 @pytest.mark.parametrize(

@@ -74,6 +74,14 @@ def test_report_is_kept_while_the_disks_are_full(mock: Mock) -> None:
     assert queue.ends() == [(1, "success")]
 
 
+def test_success_after_lost_response_and_full_disk_stays_a_success(mock: Mock) -> None:
+    queue = Queue(mock, jobs=1)
+    queue.refusals = [refusal("outcome_unknown", 504), refusal("no_space", 507)] * 2
+    with raftq.Client(mock.address, timeout=60).worker("q") as worker:
+        next(worker).succeed()
+    assert queue.ends() == [(1, "success")]
+
+
 def test_job_is_started_once_there_is_space_again(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
     queue.start_refusals = [refusal("no_space", 507)]

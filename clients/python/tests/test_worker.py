@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import threading
 import time
+from collections.abc import Iterator
 
 import pytest
 from conftest import LEASE_S, OUTLIVED_S, eventually, until
@@ -176,6 +177,23 @@ def test_threads_share_a_worker(client: raftq.Client, queue: str) -> None:
 
         worker.run(handle)
     assert [job.wait(10).result for job in jobs] == [job.id for job in jobs]
+
+
+def test_run_with_middleware_wraps_handler_and_snoozes(client: raftq.Client, queue: str) -> None:
+    job = client.submit(queue=queue, body="x")
+    seen: list[int] = []
+    with client.worker(queue) as worker:
+
+        @worker.around
+        def snooze_once(task: raftq.Task) -> Iterator[None]:
+            seen.append(task.id)
+            if len(seen) == 1:
+                raise raftq.Snooze(0.01)
+            yield
+            worker.stop()
+
+        worker.run(lambda task: task.body)
+    assert (job.wait(60).result, seen) == ("x", [job.id] * 2)
 
 
 def test_worker_is_in_the_registry(client: raftq.Client, queue: str) -> None:

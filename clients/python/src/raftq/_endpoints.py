@@ -7,7 +7,7 @@ from typing import Any
 
 from ._transport.request import Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
-from .spec import serialize_spec
+from .spec import serialize_spec, times_to_ms
 
 Fields = dict[str, Any]
 #: The ID of a submitted job, and whether an unfinished job with the same `unique` key already existed.
@@ -20,6 +20,13 @@ PAGE = 1000
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
     return write("POST", "/v1/jobs", serialize_spec(spec), lambda response: _submitted(response["results"][0]))
+
+
+def submit_encoded(jobs: list[bytes], key: str) -> Request[list[Submitted | ApiError]]:
+    """Submits JSON-encoded specs, which the server accepts or rejects independently."""
+    if len(jobs) == 1:
+        return Request("POST", "/v1/jobs", jobs[0], lambda response: [_submitted(response["results"][0])], 0, False, key=key)
+    return Request("POST", "/v1/jobs", b'{"jobs":[%b]}' % b",".join(jobs), _results, 0, False, key=key)
 
 
 def submit_each(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Request[list[Submitted | ApiError]]:
@@ -35,7 +42,11 @@ def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Requ
     jobs = b",".join([to_json(serialize_spec(spec)) for spec in specs])
     # Omit `once` unless it is set, because older nodes reject the field.
     body = b'{"jobs":[%b],"atomic":%b%b}' % (jobs, to_json(atomic), b',"once":true' if once else b"")
-    return Request("POST", "/v1/jobs", body, lambda response: [_submitted_or_error(one) for one in response["results"]], 0, False)
+    return Request("POST", "/v1/jobs", body, _results, 0, False)
+
+
+def _results(response: Fields) -> list[Submitted | ApiError]:
+    return [_submitted_or_error(result) for result in response["results"]]
 
 
 def _submitted(result: Fields) -> Submitted:
@@ -139,6 +150,18 @@ def queues() -> Request[list[Fields]]:
 def pause(queue: str, paused: bool, seconds: float | None = None) -> Request[Any]:
     lasting = {} if seconds is None else {"for_ms": int(seconds * 1000)}
     return write("PUT", f"/v1/queues/{segment(queue)}", {"paused": paused, **lasting}, identity)
+
+
+def schedules() -> Request[list[Fields]]:
+    return get("/v1/schedules", lambda response: response["schedules"])
+
+
+def set_schedule(name: str, spec: Mapping[str, Any], timing: Mapping[str, Any]) -> Request[Fields]:
+    return write("PUT", f"/v1/schedules/{segment(name)}", {**times_to_ms(timing), "spec": serialize_spec(spec)}, identity)
+
+
+def remove_schedule(name: str) -> Request[Any]:
+    return write("DELETE", f"/v1/schedules/{segment(name)}", {}, identity)
 
 
 def enter_worker(name: str, entry: Mapping[str, Any]) -> Request[Any]:

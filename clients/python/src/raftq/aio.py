@@ -11,11 +11,14 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from . import _endpoints as endpoints
+from ._batching.queue import is_mergeable
+from ._batching.tasks import TaskBatcher
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
+from ._submission import H, SubmitHooks
 from ._transport.clock import now
 from ._transport.connection import CHUNK_SIZE, CONNECT_S, HANDSHAKE_S
 from ._transport.credentials import Credentials
@@ -27,7 +30,7 @@ from ._transport.tls import Path, explain_tls_error
 from .errors import ApiError, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .job import JobFields, JobWaiter
-from .spec import Priority, Spec
+from .spec import Priority, Spec, Timing, serialize_spec
 from .worker.slots import current_loan
 
 if TYPE_CHECKING:
@@ -117,6 +120,13 @@ class _Session:
             self._streams = None
 
 
+class _LoopState(NamedTuple):
+    """A client's state in one event loop. Connections and futures work only in the loop that created them."""
+
+    idle: deque[_Session]
+    batcher: TaskBatcher
+
+
 class Client(PicklableClient):
     """An asyncio client; see `raftq.Client`. Several event loops can use the client, sequentially or in separate threads."""
 
@@ -134,45 +144,57 @@ class Client(PicklableClient):
         self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
         super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
         self._user = user
-        self._idle: dict[asyncio.AbstractEventLoop, deque[_Session]] = {}
+        self._hooks = SubmitHooks()
+        self._loops: dict[asyncio.AbstractEventLoop, _LoopState] = {}
 
     async def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends a prebuilt request."""
-        idle = self._idle_sessions()
+        idle = self._loop_state().idle
         session = idle.pop() if idle else _Session(self._nodes, self._user)
         try:
             return await session.call(call, self.timeout if timeout is None else timeout)
         finally:
             idle.append(session)
 
-    def _idle_sessions(self) -> deque[_Session]:
-        """Returns the idle sessions of the running event loop, because a connection works only in the loop that opened it."""
+    def _loop_state(self) -> _LoopState:
         loop = asyncio.get_running_loop()
-        if loop not in self._idle:
-            for ended in [other for other in list(self._idle) if other.is_closed()]:
-                del self._idle[ended]
-            self._idle[loop] = deque()
-        return self._idle[loop]
+        if loop not in self._loops:
+            for closed in [other for other in list(self._loops) if other.is_closed()]:
+                self._loops.pop(closed, None)
+            self._loops[loop] = _LoopState(deque(), TaskBatcher(self.call))
+        return self._loops[loop]
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
         """Calls any route of docs/http.md, for example `await client.request("GET", "/v1/stats")`."""
         return await self.call(endpoints.custom_request(method, path, body, query))
 
-    async def submit(self, **spec: Unpack[Spec]) -> Job:
-        """Submits a job."""
-        return Job(self, *await self.call(endpoints.submit(spec)))
+    async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[Spec]) -> Job:
+        """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
+        prepared = self._hooks.apply(spec)
+        encodable = serialize_spec(prepared)
+        if idempotency_key is None and is_mergeable(encodable):
+            return Job(self, *await self._loop_state().batcher.submit(encodable, self.timeout))
+        return Job(self, *await self.call(endpoints.submit(prepared).with_key(idempotency_key)))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
 
         With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
-        return [Job(self, *one) for one in endpoints.raise_first_error(await self.call(endpoints.submit_all(specs, once)))]
+        return [
+            Job(self, *one)
+            for one in endpoints.raise_first_error(await self.call(endpoints.submit_all(self._hooks.apply_all(specs), once)))
+        ]
 
     async def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
-        results = await self.call(endpoints.submit_each(specs, once))
+        results = await self.call(endpoints.submit_each(self._hooks.apply_all(specs), once))
         return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
+
+    def before_submit(self, hook: H) -> H:
+        """Registers a function that can modify each job's spec before it is submitted, for example to add trace context."""
+        self._hooks.add(hook)
+        return hook
 
     async def job(self, job_id: int) -> Job:
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
@@ -210,6 +232,18 @@ class Client(PicklableClient):
         """Resumes a paused queue."""
         await self.call(endpoints.pause(queue, False))
 
+    async def schedules(self) -> list[dict[str, Any]]:
+        """Lists the schedules."""
+        return await self.call(endpoints.schedules())
+
+    async def set_schedule(self, name: str, spec: Spec, **timing: Unpack[Timing]) -> dict[str, Any]:
+        """Creates or replaces a schedule that submits `spec`, and returns the schedule."""
+        return await self.call(endpoints.set_schedule(name, spec, timing))
+
+    async def remove_schedule(self, name: str) -> None:
+        """Removes a schedule. Jobs that the schedule has already submitted are unaffected."""
+        await self.call(endpoints.remove_schedule(name))
+
     async def enter_worker(self, name: str, **entry: object) -> None:
         """Registers a worker for `raftq workers`. Call this method again before `ttl_ms` expires to renew the registration."""
         await self.call(endpoints.enter_worker(name, entry))
@@ -243,7 +277,7 @@ class Client(PicklableClient):
 
     async def close(self) -> None:
         """Closes idle connections. The client remains usable."""
-        idle = self._idle_sessions()
+        idle = self._loop_state().idle
         while idle:
             idle.pop().close()
 

@@ -10,8 +10,11 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _endpoints as endpoints
+from ._batching.queue import is_mergeable
+from ._batching.threads import ThreadBatcher
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
+from ._submission import H, SubmitHooks
 from ._transport.credentials import Credentials
 from ._transport.nodes import NodeSelector
 from ._transport.request import Request
@@ -22,7 +25,7 @@ from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
 from .functions.chain import build_chain
 from .job import JobFields, JobWaiter
-from .spec import FunctionOptions, Priority, Spec
+from .spec import FunctionOptions, Priority, Spec, Timing, serialize_spec
 from .testing import FakeCluster, Handler
 from .worker import Worker
 from .worker.middleware import A
@@ -64,9 +67,11 @@ class Client(PicklableClient):
         self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
         super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
         self._user = user
+        self._hooks = SubmitHooks()
         self._idle: deque[Session] = deque()
+        self._batcher = ThreadBatcher(self.call)
         self._process = os.getpid()
-        self.functions = FunctionRegistry(self, encode)
+        self.functions = FunctionRegistry(self, encode, self._hooks)
         #: Replaces the cluster inside a `testing` block.
         self.fake_cluster: FakeCluster | None = None
 
@@ -74,9 +79,7 @@ class Client(PicklableClient):
         """Sends a prebuilt request."""
         if self.fake_cluster is not None:
             return self.fake_cluster.respond(call)
-        if self._process != os.getpid():
-            # After a fork, the connections and idempotency keys belong to the parent.
-            self._idle, self._process = deque(), os.getpid()
+        self._reset_after_fork()
         try:
             session = self._idle.pop()
         except IndexError:
@@ -85,6 +88,11 @@ class Client(PicklableClient):
             return session.call(call, self.timeout if timeout is None else timeout)
         finally:
             self._idle.append(session)
+
+    def _reset_after_fork(self) -> None:
+        """Discards the connections, idempotency keys and queued calls that belong to the parent process."""
+        if self._process != os.getpid():
+            self._idle, self._batcher, self._process = deque(), ThreadBatcher(self.call), os.getpid()
 
     @property
     def servers(self) -> str:
@@ -109,21 +117,38 @@ class Client(PicklableClient):
         """Calls any route of docs/http.md, for example `client.request("GET", "/v1/stats")`."""
         return self.call(endpoints.custom_request(method, path, body, query))
 
-    def submit(self, **spec: Unpack[Spec]) -> Job:
-        """Submits a job, for example `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`."""
-        return Job(self, *self.call(endpoints.submit(spec)))
+    def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[Spec]) -> Job:
+        """Submits a job, for example `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`.
+
+        Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
+        """
+        prepared = self._hooks.apply(spec)
+        self._reset_after_fork()
+        if idempotency_key is None and self.fake_cluster is None and not self._batcher.is_reentered:
+            encodable = serialize_spec(prepared)
+            if is_mergeable(encodable):
+                return Job(self, *self._batcher.submit(encodable, self.timeout))
+        return Job(self, *self.call(endpoints.submit(prepared).with_key(idempotency_key)))
 
     def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
 
         With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
-        return [Job(self, *one) for one in endpoints.raise_first_error(self.call(endpoints.submit_all(specs, once)))]
+        return [
+            Job(self, *one)
+            for one in endpoints.raise_first_error(self.call(endpoints.submit_all(self._hooks.apply_all(specs), once)))
+        ]
 
     def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
-        results = self.call(endpoints.submit_each(specs, once))
+        results = self.call(endpoints.submit_each(self._hooks.apply_all(specs), once))
         return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
+
+    def before_submit(self, hook: H) -> H:
+        """Registers a function that can modify each job's spec before it is submitted, for example to add trace context."""
+        self._hooks.add(hook)
+        return hook
 
     def job(self, job_id: int) -> Job:
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
@@ -160,6 +185,18 @@ class Client(PicklableClient):
     def resume(self, queue: str) -> None:
         """Resumes a paused queue."""
         self.call(endpoints.pause(queue, False))
+
+    def schedules(self) -> list[dict[str, Any]]:
+        """Lists the schedules."""
+        return self.call(endpoints.schedules())
+
+    def set_schedule(self, name: str, spec: Spec, **timing: Unpack[Timing]) -> dict[str, Any]:
+        """Creates or replaces a schedule that submits `spec`, and returns the schedule."""
+        return self.call(endpoints.set_schedule(name, spec, timing))
+
+    def remove_schedule(self, name: str) -> None:
+        """Removes a schedule. Jobs that the schedule has already submitted are unaffected."""
+        self.call(endpoints.remove_schedule(name))
 
     def enter_worker(self, name: str, **entry: object) -> None:
         """Registers a worker for `raftq workers`. Call this method again before `ttl_ms` expires to renew the registration."""

@@ -61,7 +61,17 @@ class Options(TypedDict, total=False):
     reason: str
 
 
-class FunctionOptions(Options, total=False):
+class Timing(TypedDict, total=False):
+    """When a schedule submits its job; see docs/schedules.md."""
+
+    cron: str
+    time_zone: str
+    every_ms: int | timedelta
+    missed: Literal["once", "skip"]
+    overlap: Literal["allow", "skip"]
+
+
+class FunctionOptions(Options, Timing, total=False):
     """The job options plus the function options of docs/python.md, Functions.
 
     `cron` or `every_ms` makes a function periodic, with the fields of docs/schedules.md.
@@ -72,11 +82,6 @@ class FunctionOptions(Options, total=False):
     expire_ms: int | timedelta
     unique_call: bool
     remove: bool
-    cron: str
-    time_zone: str
-    every_ms: int | timedelta
-    missed: Literal["once", "skip"]
-    overlap: Literal["allow", "skip"]
 
 
 class Work(TypedDict, total=False):

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import unquote
 
 from ._transport.request import Request
 from .errors import Invalid, NotFound
@@ -51,6 +52,8 @@ class FakeCluster:
     ) -> None:
         self._functions = functions
         self._handlers = handlers or {}
+        self._schedules: dict[str, Fields] = {}
+        self._by_key: dict[str, Fields] = {}
         self._lock = threading.Lock()
         self._make = make
         self._run = run
@@ -68,10 +71,13 @@ class FakeCluster:
         path, _, query = call.path.partition("?")
         route, *rest = path[len("/v1/") :].split("/")
         if call.method == "POST" and path == "/v1/jobs":
-            return self._submit_all(json.loads(call.body or b"{}"))
+            response = self._by_key.get(call.key or "") or self._submit_all(json.loads(call.body or b"{}"))
+            return self._by_key.setdefault(call.key, response) if call.key else response
         if call.method == "POST" and path == "/v1/jobs/bulk" and (bulk := json.loads(call.body or b"{}")).get("do") == "kick":
             self._kick(bulk["select"]["ids"])
             return {"refusals": []}
+        if route == "schedules" and len(rest) <= 1:
+            return self._schedule_response(call, unquote(rest[0]) if rest else None)
         if call.method == "GET" and path == "/v1/workers":
             return {"workers": []}
         if call.method == "GET" and route == "jobs" and rest:
@@ -126,6 +132,15 @@ class FakeCluster:
         if op["kind"] in self._handlers:
             return partial(Pipeline().run, self._handlers[op["kind"]])
         return self._functions.run if self._functions.knows(op.get("args")) else None
+
+    def _schedule_response(self, call: Request[Any], name: str | None) -> Fields:
+        if name is None:
+            return {"schedules": list(self._schedules.values())}
+        if call.method == "PUT":
+            self._schedules[name] = {"name": name, **json.loads(call.body or b"{}")}
+        if name not in self._schedules:
+            raise NotFound(f"there is no schedule {name}")
+        return self._schedules.pop(name) if call.method == "DELETE" else self._schedules[name]
 
     def _job_response(self, number: int, what: list[str], query: str) -> Any:
         if not 1 <= number <= len(self.jobs) or number in self.removed:

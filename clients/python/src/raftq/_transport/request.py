@@ -7,9 +7,11 @@ from collections.abc import Callable, Mapping
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
-from .http11 import Response
+from .http11 import Response, header_value
 
 T = TypeVar("T")
+
+KEY_BYTES_MAX = 200
 
 
 def encoder(default: Callable[[Any], Any] | None = None) -> Callable[[object], str]:
@@ -39,6 +41,10 @@ class _Request(NamedTuple):
     headers: str = ""
     #: Whether `read` receives the `Response` instead of the decoded body.
     is_raw: bool = False
+    #: The idempotency key. By default, the session generates a key.
+    key: str | None = None
+    #: Whether an earlier call with the same key may have been applied.
+    is_uncertain: bool = False
 
 
 class Request(_Request, Generic[T]):
@@ -49,6 +55,16 @@ class Request(_Request, Generic[T]):
     @property
     def is_write(self) -> bool:
         return self.method != "GET"
+
+    def with_key(self, key: str | None) -> Request[T]:
+        """Returns this request with the given idempotency key."""
+        if key is not None and not (0 < len(header_value(key)) <= KEY_BYTES_MAX and key == key.strip()):
+            raise ValueError(f"invalid idempotency key {key!r}: expected 1 to {KEY_BYTES_MAX} characters without outer spaces")
+        return self._replace(key=key)
+
+    def resumed(self) -> Request[T]:
+        """Returns this request for another call, after a call whose outcome is unknown."""
+        return self._replace(is_uncertain=True)
 
 
 def identity(response: Any) -> Any:

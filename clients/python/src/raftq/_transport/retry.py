@@ -87,7 +87,7 @@ class RetryState(Generic[T]):
     def __init__(self, call: Request[T], nodes: NodeSelector, keys: IdempotencyKeys, user: str | None, timeout: float) -> None:
         self._call = call
         self._nodes = nodes
-        self._key = keys.next() if call.is_write else None
+        self._key = (call.key or keys.next()) if call.is_write else None
         self._headers = f"idempotency-key: {self._key}\r\n" if self._key else ""
         self._headers += call.headers + nodes.credentials.headers
         if user:
@@ -98,11 +98,12 @@ class RetryState(Generic[T]):
         self._deadline = self._started + timeout
         self._failures = 0
         self._redirects = 0
-        self._maybe_applied = False
+        self._maybe_applied = call.is_uncertain
         # How many nodes have returned an error that another node might not return.
         self._node_errors = 0
         self._last: Exception | None = None
-        self._leaderless: errors.ApiError | None = None
+        #: The last transient error response, which explains a failure better than a later connection error.
+        self._last_rejection: errors.ApiError | None = None
         self._redirected_to: str | None = None
         # Whether the node should forward the request because the leader is unreachable, for example behind a load balancer.
         self._forwards = False
@@ -129,7 +130,7 @@ class RetryState(Generic[T]):
         try:
             error = _parse_error(response)
         except errors.BadAnswer as bad:
-            if self._call.is_write and response.status in GATEWAY:
+            if response.status in GATEWAY:
                 return self.on_failure(TransportFailure(str(bad), sent=True))
             raise (self._unknown(bad) if self._maybe_applied else bad) from None
         leader = _parse_leader(response, error)
@@ -144,12 +145,15 @@ class RetryState(Generic[T]):
         if self._should_try_another_node(error):
             self._nodes.avoid(self.node)
             return self._within_deadline(0)
-        if not self._is_transient(error):
-            raise self._unknown(error) if self._maybe_applied and not self._is_stored_error(error) else error
+        # A response with job results is the verdict on the jobs. In particular, `busy` then means a cluster limit.
+        is_verdict = _has_results(response) and isinstance(error, (errors.Busy, errors.Invalid, errors.TooLarge))
+        if is_verdict or not self._is_transient(error):
+            is_settled = is_verdict or not self._maybe_applied or self._is_stored_error(error)
+            raise error if is_settled else self._unknown(error)
         if isinstance(error, (errors.OutcomeUnknown, errors.Internal)):
             self._maybe_applied |= self._call.is_write
-        if isinstance(error, errors.NoLeader):
-            self._leaderless = error
+        if isinstance(error, (errors.NoLeader, errors.Busy, errors.Timeout)):
+            self._last_rejection = error
         return self._failed(error)
 
     def on_failure(self, failure: TransportFailure) -> float:
@@ -168,11 +172,9 @@ class RetryState(Generic[T]):
         return value
 
     def _is_transient(self, error: errors.ApiError) -> bool:
-        if isinstance(error, errors.Busy) and error.message.startswith("there are "):
-            return False  # The limit on groups or queues persists until an operator removes some.
-        passing = (errors.NoLeader, errors.NotLeader, errors.Busy, errors.Timeout, errors.OutcomeUnknown)
+        transient = (errors.NoLeader, errors.NotLeader, errors.Busy, errors.Timeout, errors.OutcomeUnknown)
         # A node may have applied a write before failing. Only a retry with the same key reveals the outcome.
-        return isinstance(error, passing) or (self._call.is_write and isinstance(error, errors.Internal))
+        return isinstance(error, transient) or (self._call.is_write and isinstance(error, errors.Internal))
 
     def _should_try_another_node(self, error: errors.ApiError) -> bool:
         """Returns whether to try another node, because this node's clock may have expired the token or its disk failed a read."""
@@ -220,11 +222,9 @@ class RetryState(Generic[T]):
         if self._maybe_applied:
             return self._unknown(self._last or errors.Timeout("no time was left for it"))
         cause = str(self._last)
-        if isinstance(self._last, errors.Busy):
-            return self._last
-        if self._leaderless:
-            return self._leaderless
-        if isinstance(self._last, errors.Timeout) or (isinstance(self._last, TransportFailure) and self._last.sent):
+        if self._last_rejection is not None:
+            return self._last_rejection
+        if isinstance(self._last, TransportFailure) and self._last.sent:
             return errors.Timeout(f"no answer in time: {cause}")
         return errors.Unreachable(f"no node answers ({self._nodes.named}): {cause}")
 
@@ -235,6 +235,10 @@ def _parse_error(response: Response) -> errors.ApiError:
         return errors.ApiError.of(body["error"])
     except (ValueError, LookupError, TypeError):
         raise errors.BadAnswer(f"status {response.status} without an error that raftq would give") from None
+
+
+def _has_results(response: Response) -> bool:
+    return "results" in json.loads(response.body)
 
 
 def _parse_leader(response: Response, error: errors.ApiError) -> str | None:

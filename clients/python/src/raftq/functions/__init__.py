@@ -21,6 +21,7 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
 from .. import _endpoints as endpoints
+from .._submission import SubmitHooks
 from .._transport.request import encoder
 from ..errors import Forbidden, NotFound
 from ..job import SETTLED
@@ -114,7 +115,13 @@ class Function(Generic[P, T]):
         """Submits a call without blocking the event loop."""
         import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
 
-        return await asyncio.to_thread(self.delay, *args, **kwargs)
+        if self.client.fake_cluster is not None:
+            return await asyncio.to_thread(self.delay, *args, **kwargs)
+        # Building the spec can request the list of workers. The submission needs no thread, so batches can be of any size.
+        job = await self.client.functions.submit(await asyncio.to_thread(self.spec, *args, **kwargs))
+        if job.existed and self.options.get("unique_call"):
+            await asyncio.to_thread(_retry_if_failed, job)
+        return Pending(job)
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
@@ -248,8 +255,9 @@ class Pending(Generic[T]):
 class FunctionRegistry:
     """The functions of one client, indexed by name."""
 
-    def __init__(self, client: Client, encode: Callable[[Any], Any] | None) -> None:
+    def __init__(self, client: Client, encode: Callable[[Any], Any] | None, hooks: SubmitHooks | None = None) -> None:
         self._client = client
+        self._hooks = hooks or SubmitHooks()
         self._encode = encoder(encode)
         self._encodes = encode is not None
         self._aio: aio.Client | None = None
@@ -304,9 +312,22 @@ class FunctionRegistry:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
 
+        return (await aio.Job(self._aio_client(), job.id).wait(timeout)).result
+
+    async def submit(self, spec: Spec) -> Job:
+        """Submits a job without blocking the event loop, and returns a handle for the blocking client."""
+        from ..client import Job  # noqa: PLC0415  The client module imports this module.
+
+        submitted = await self._aio_client().submit(**cast("Any", self._hooks.apply(spec)))
+        return Job(self._client, submitted.id, submitted.existed)
+
+    def _aio_client(self) -> aio.Client:
+        from .. import aio  # noqa: PLC0415
+
         if self._aio is None:
             self._aio = aio.Client(**self._client.settings)
-        return (await aio.Job(self._aio, job.id).wait(timeout)).result
+        self._aio.timeout = self._client.timeout
+        return self._aio
 
     def __len__(self) -> int:
         return len(self._known)

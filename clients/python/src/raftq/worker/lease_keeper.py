@@ -51,8 +51,9 @@ OUTCOMES = {
 
 # These errors mean that the worker no longer holds the lease.
 LEASE_LOST_CODES = frozenset({"stale_lease", "not_claimed", "not_found", "finished"})
-# These errors mean that the request was not applied but may succeed later. The session retries the other transient errors.
-TRANSIENT_CODES = frozenset({"no_space", "unavailable"})
+# After these errors, the request may succeed later. The session retries the other transient errors. An unknown outcome means
+# that a lost response was followed by another error, and resending is safe because lease calls are idempotent.
+TRANSIENT_CODES = frozenset({"no_space", "unavailable", "outcome_unknown"})
 
 
 class LeaseCall(NamedTuple):

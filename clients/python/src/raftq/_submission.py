@@ -1,0 +1,36 @@
+"""Prepares job specs for submission in both clients."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, TypeVar, cast
+
+from .spec import Spec
+
+H = TypeVar("H", bound=Callable[[Spec], object])
+
+
+class SubmitHooks:
+    """Functions that inspect or modify each job before it is submitted."""
+
+    def __init__(self) -> None:
+        self._hooks: list[Callable[[Spec], object]] = []
+
+    def add(self, hook: Callable[[Spec], object]) -> None:
+        if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
+            raise TypeError(f"cannot use {hook!r} as a submit hook: its code would never run; remove `async` and `yield`")
+        self._hooks.append(hook)
+
+    def apply(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Runs the hooks in the caller's thread and context, so that they can read the current trace or tenant."""
+        if not self._hooks:
+            return spec
+        # Copy the containers that a hook might extend, because they can belong to the caller or to a decorator.
+        copied = {name: value.copy() if isinstance(value, (dict, list)) else value for name, value in spec.items()}
+        for hook in self._hooks:
+            hook(cast("Spec", copied))
+        return copied
+
+    def apply_all(self, specs: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
+        return map(self.apply, specs)

@@ -1,0 +1,57 @@
+"""Idempotency keys, submit hooks and schedules."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import datetime
+
+import pytest
+from fake_node import Mock, refusal
+
+import raftq
+from raftq.spec import Spec
+
+
+def test_submit_with_same_idempotency_key_creates_one_job(client: raftq.Client, queue: str) -> None:
+    first, second = (client.submit(queue=queue, body="x", idempotency_key=queue) for _ in range(2))
+    assert first == second
+    with client.testing() as jobs:
+        assert client.submit(body="x", idempotency_key="k") == client.submit(body="x", idempotency_key="k")
+    assert len(jobs) == 1
+    for key in ("", "k\r\nhost: b", "k" * 201):
+        with pytest.raises(ValueError, match=r"key|header"):
+            client.submit(body="x", idempotency_key=key)
+
+
+def test_submit_hook_sees_callers_context_and_leaves_spec_unchanged(client: raftq.Client, queue: str) -> None:
+    tenant = contextvars.ContextVar[str]("tenant")
+    spec: Spec = {"queue": queue, "body": "x", "meta": {"source": "test"}}
+    client.before_submit(lambda job: job.setdefault("meta", {}).update(tenant=tenant.get()))
+    function = client.task("hooked", queue=queue)(lambda: None)
+    tenant.set("ann")
+    jobs = [client.submit(**spec), *client.submit_all([spec]), function.delay().job, asyncio.run(function.adelay()).job]
+    assert [job.refresh().fields["meta"]["tenant"] for job in jobs] == ["ann"] * 4
+    assert spec["meta"] == {"source": "test"}
+
+
+def test_set_schedule_is_listed_until_removed(client: raftq.Client, queue: str) -> None:
+    def check() -> None:
+        created = client.set_schedule(queue, {"queue": queue, "body": b"x"}, every_ms=datetime.timedelta(days=1))
+        assert created["every_ms"] == 86_400_000
+        assert queue in [schedule["name"] for schedule in client.schedules()]
+        client.remove_schedule(queue)
+        with pytest.raises(raftq.NotFound):
+            client.remove_schedule(queue)
+
+    check()
+    with client.testing():
+        check()
+
+
+def test_submit_rejected_by_cluster_limit_is_not_retried(mock: Mock) -> None:
+    status, body = refusal("busy", 429)
+    mock.otherwise = lambda _: (status, {**body, "results": [{"ok": False, **body}]})
+    with pytest.raises(raftq.Busy):
+        raftq.Client(mock.address).submit(body="x")
+    assert len({request.key for request in mock.requests}) == len(mock.requests) == 1
