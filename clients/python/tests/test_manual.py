@@ -12,29 +12,44 @@ from collections.abc import Callable
 
 import pytest
 from cluster import ROOT, Cluster
-from package import PACKAGE, run
+from package import PACKAGE, install, run
 
 import raftq
 
-SERVERS = re.compile(r"127\.0\.0\.1:7401[0-9.,:]*")
+PAGE = (ROOT / "docs/python.md").read_text()
 
 # The examples in page order. The last example is not run or type-checked, because TaskFlow has separate tests and no types.
 FILES = [
-    "submit.py",
-    "aio.py",
     "tasks.py",
     "call.py",
     "reports.py",
     "half.py",
+    "tracing.py",
     "test_tasks.py",
     "shop/worker.py",
     "shop/tasks.py",
     "shop/views.py",
     "web.py",
+    "submit.py",
+    "aio.py",
     "loop.py",
     "board.py",
 ]
 
+TRACED = """
+from opentelemetry import trace
+from tracing import client
+
+@client.task(queue="traced")
+def trace_id():
+    return format(trace.get_current_span().get_span_context().trace_id, "032x")
+"""
+TRACED_CALL = """
+from opentelemetry import context, propagate
+from traced import trace_id
+context.attach(propagate.extract({"traceparent": "00-" + "ab" * 16 + "-" + "cd" * 8 + "-01"}))
+print(trace_id.delay().get(60))
+"""
 DJANGO = """
 SECRET_KEY = "secret"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes"]
@@ -62,8 +77,7 @@ Start = Callable[..., "subprocess.Popen[str]"]
 @pytest.fixture
 def manual(tmp_path: pathlib.Path) -> pathlib.Path:
     """A directory that contains the examples."""
-    page = (ROOT / "docs/python.md").read_text()
-    programs = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    programs = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     assert len(programs) == len(FILES)
     (tmp_path / "shop").mkdir()
     for name, program in zip(FILES, programs):
@@ -76,8 +90,6 @@ def manual(tmp_path: pathlib.Path) -> pathlib.Path:
 @pytest.fixture
 def environment(cluster: Cluster, manual: pathlib.Path) -> dict[str, str]:
     """The environment for programs that use the test cluster."""
-    submit = manual / "submit.py"
-    submit.write_text(SERVERS.sub(cluster.servers, submit.read_text()))
     paths = os.pathsep.join([str(manual), str(PACKAGE / "src"), os.environ.get("PYTHONPATH", "")])
     return {**os.environ, "RAFTQ_SERVER": cluster.servers, "PYTHONPATH": paths, "DJANGO_SETTINGS_MODULE": "shop.settings"}
 
@@ -97,17 +109,43 @@ def end(process: subprocess.Popen[str]) -> str:
     return output
 
 
+def documented_output(manual: pathlib.Path, name: str) -> str:
+    """Returns the output block that follows an example."""
+    return PAGE.split((manual / name).read_text() + "```\n\n```text\n")[1].split("```")[0]
+
+
+def test_quick_start_prints_documented_output(manual: pathlib.Path, environment: dict[str, str]) -> None:
+    section = PAGE.split("## Quick start\n\n")[1].split("\n\n## ")[0]
+    assert len(section.splitlines()) <= 30
+    lines = re.findall(r"```console\n(.*?)```", section, re.DOTALL)[-1].splitlines(keepends=True)
+    site = install("wheel", manual)
+    (site / "bin/python3").symlink_to(sys.executable)
+    installed = {**environment, "PATH": f"{site}/bin:{os.environ['PATH']}", "PYTHONPATH": str(site)}
+    script = "".join(line[2:] for line in lines if line.startswith("$ ")) + "wait\n"
+    assert run("sh", "-c", script, cwd=manual, env=installed) == "".join(line for line in lines if not line.startswith("$ "))
+
+
 def test_programs_of_the_manual_run(
     client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
 ) -> None:
     for program in ("submit.py", "aio.py"):
-        run(sys.executable, program, cwd=manual, env=environment)
+        assert run(sys.executable, program, cwd=manual, env=environment) == documented_output(manual, program)
     with start("loop.py") as process:
         assert client.submit(queue="mail", body="to ann").wait(60).result == {"sent": True}
         assert end(process) == "sending to ann\n"
     with start("-m", "raftq", "worker", "tasks") as process:
-        assert run(sys.executable, "call.py", cwd=manual, env=environment) == "sent to ann\n"
+        assert run(sys.executable, "call.py", cwd=manual, env=environment) == documented_output(manual, "call.py")
         end(process)
+
+
+def test_tracing_example_continues_trace_in_worker(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
+    pytest.importorskip("opentelemetry.propagate")
+    (manual / "traced.py").write_text(TRACED)
+    with start("-m", "raftq", "worker", "traced", "--slots", "1") as process:
+        try:
+            assert run(sys.executable, "-c", TRACED_CALL, cwd=manual, env=environment) == "ab" * 16 + "\n"
+        finally:
+            end(process)
 
 
 def test_functions_of_the_manual_need_no_cluster(manual: pathlib.Path, environment: dict[str, str]) -> None:
@@ -120,7 +158,7 @@ with numbers.client.testing() as jobs:
     print(jobs[1].fields["fail_reason"], jobs[1].fields["ops"][0]["attempts"])
 """
     printed = run(sys.executable, "-c", program, cwd=manual, env=environment).splitlines()
-    assert printed == ["job 1, half:half: attempt 1", "gave 2", "2", "job 2, half:half: attempt 1", "bad value 1"]
+    assert printed == ["job 1, half:half: attempt 1", "returned 2", "2", "job 2, half:half: attempt 1", "bad value 1"]
 
 
 def test_functions_use_django(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
@@ -138,7 +176,7 @@ def test_fastapi_calls_functions(manual: pathlib.Path, environment: dict[str, st
 
 
 def test_programs_of_the_manual_are_typed(manual: pathlib.Path) -> None:
-    for package in ("mypy", "django", "fastapi"):
+    for package in ("mypy", "django", "fastapi", "opentelemetry.propagate"):
         pytest.importorskip(package)
     environment = {**os.environ, "MYPYPATH": str(PACKAGE / "src")}
     # Django has no type annotations.

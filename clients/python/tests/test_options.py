@@ -19,7 +19,8 @@ def client() -> raftq.Client:
 
 def chain(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> raftq.Pending[Any]:
     fetch: Any = client.task("fetch", **first)(lambda: 1)
-    return client.chain(fetch, client.task("charge", **second)(lambda number: number))
+    charge: Any = client.task("charge", **second)(abs)
+    return client.chain(fetch, charge)
 
 
 @pytest.mark.parametrize(
