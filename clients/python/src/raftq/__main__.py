@@ -62,7 +62,7 @@ def main(arguments: list[str] | None = None) -> int:
     except LoadError as error:
         parser.error(str(error))
     except ApiError as error:
-        log.error("the cluster refuses this worker: %s", error)
+        log.error("cannot claim jobs: %s", error)
         return 2
     except KeyboardInterrupt:
         return 130
@@ -103,7 +103,7 @@ def _worker(
 ) -> Worker:
     if args.queue:
         queues = args.queue.split(",")
-    log.info("%s run jobs from %s", ", ".join(args.modules), ", ".join(queues))
+    log.info("running the functions of %s from the queues %s", ", ".join(args.modules), ", ".join(queues))
     return Worker(client, queues, kinds, args.slots, lease=None, grace=args.grace, name=args.name, in_processes=in_processes)
 
 

@@ -66,7 +66,7 @@ class OutputReader:
 
     def __init__(self, job_id: int, name: str, of: tuple[int, int] | None = None, first: int = CHUNK_SIZE) -> None:
         if name not in ("stdout", "stderr"):
-            raise ValueError(f"{name!r} is no stream; there are stdout and stderr")
+            raise ValueError(f"invalid stream {name!r}: expected stdout or stderr")
         self._job_id = job_id
         self._name = name
         self._of = of

@@ -87,11 +87,11 @@ class _Session:
             except OSError as error:
                 raise TransportFailure(f"{node}: {error}", sent=False) from None
             self._node = node
-        reader, response, cause = ResponseParser(), None, "it closed the connection"
+        reader, response, cause = ResponseParser(), None, "the node closed the connection"
         try:
             response = await asyncio.wait_for(self._round_trip(reader, data), max(deadline - now(), 0.001))
         except asyncio.TimeoutError:
-            cause, idle = "it does not answer", False
+            cause, idle = "the node is not responding", False
         except OSError as error:
             cause = str(error)
         finally:
@@ -267,7 +267,7 @@ class Client(PicklableClient):
                         yield event
                     if parser.has_ended:
                         break
-                failover.lost(ConnectionError("the node ended the stream"))
+                failover.lost(ConnectionError("the node closed the stream"))
             except (OSError, ApiError, asyncio.TimeoutError) as error:
                 failover.lost(error)
             finally:

@@ -80,7 +80,7 @@ class EventParser:
         try:
             raise ApiError.of(json.loads(bytes(self._raw))["error"])
         except (ValueError, LookupError):
-            raise BadAnswer(f"status {head.status} without an error that raftq would give") from None
+            raise BadAnswer(f"status {head.status} without a raftq error body; check the server address") from None
 
 
 class StreamFailover:
@@ -117,7 +117,7 @@ class StreamFailover:
             self._untrusted = 0
 
     def _final_error(self, error: Exception) -> Unreachable:
-        return Unreachable(f"no node gives events ({self._nodes.named}): {error}")
+        return Unreachable(f"cannot stream events from any node ({self._nodes.named}): {error}")
 
 
 class EventStream(Iterator[Event]):
@@ -174,7 +174,7 @@ class EventStream(Iterator[Event]):
             connection.send(self._parser.request(self._failover.node), SILENCE_MAX_S)
         data = b"" if self._parser.has_ended else connection.receive(SILENCE_MAX_S)
         if not data:
-            raise ConnectionError("the node ended the stream")
+            raise ConnectionError("the node closed the stream")
         events = self._parser.feed(data)
         self._failover.on_data()
         return events

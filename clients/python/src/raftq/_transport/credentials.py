@@ -32,7 +32,7 @@ class Credentials:
 
     def __init__(self, token: str | None = None, token_file: Path | None = None) -> None:
         if token is not None and token_file is not None:
-            raise ValueError("give either token or token_file")
+            raise ValueError("cannot use both token and token_file: pass either argument alone")
         file = (token_file or os.environ.get("RAFTQ_TOKEN_FILE")) if token is None else None
         # The process may change its working directory later.
         self._file = os.path.abspath(file) if file else None
@@ -113,4 +113,4 @@ def _read(file: Path) -> str:
     except UnicodeDecodeError:
         raise ValueError(f"what stands in {file} is no raftq token") from None
     except OSError as error:
-        raise ValueError(f"no token can be read from {file}: {error.strerror}") from None
+        raise ValueError(f"cannot read the token file {file}: {error.strerror}") from None

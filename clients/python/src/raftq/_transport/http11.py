@@ -35,7 +35,7 @@ def encode(method: str, path: str, node: str, headers: str, body: bytes | None) 
 def header_value(text: str) -> str:
     """Validates a header value, to prevent header injection."""
     if not (text.isascii() and text.isprintable()):
-        raise ValueError(f"{text!r} can't stand in a header; use printable ASCII")
+        raise ValueError(f"invalid header value {text!r}: expected printable ASCII")
     return text
 
 
@@ -62,13 +62,13 @@ def read_head(data: bytearray) -> ResponseHead | None:
     end = data.find(b"\r\n\r\n")
     if end < 0:
         if len(data) > HEAD_MAX:
-            raise BadAnswer("an answer whose headers do not end")
+            raise BadAnswer("cannot parse the response: the headers are too long")
         return None
     first, *lines = data[:end].decode("latin-1").split("\r\n")
     del data[: end + 4]
     version, _, rest = first.partition(" ")
     if not version.startswith("HTTP/1.") or not rest[:3].isdecimal():
-        raise BadAnswer(f"this is no HTTP: {first[:80]!r}")
+        raise BadAnswer(f"cannot parse the response: invalid status line {first[:80]!r}")
     pairs = (line.partition(":") for line in lines)
     return ResponseHead(int(rest[:3]), {name.strip().lower(): value.strip() for name, _, value in pairs})
 
@@ -115,7 +115,7 @@ def chunks(data: bytearray) -> Iterator[bytes]:
         try:
             size = int(bytes(data[:end]).split(b";")[0], 16)
         except ValueError:
-            raise BadAnswer("a chunk without a size") from None
+            raise BadAnswer("cannot parse the response: invalid chunk size") from None
         if len(data) < end + 4 + size:
             return
         chunk = bytes(data[end + 2 : end + 2 + size])

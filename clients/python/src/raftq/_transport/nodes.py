@@ -26,7 +26,7 @@ def authority(text: str) -> str:
     host, _, port = rest.rpartition(":")
     plain = host and "@" not in host and " " not in rest and rest.isprintable()
     if not (plain and port.isdecimal() and 0 < int(port) < 65536):
-        raise ValueError(f"{text!r} is no server address; write host:port")
+        raise ValueError(f"invalid server address {text!r}: expected host:port")
     return rest
 
 
@@ -50,7 +50,7 @@ class NodeSelector:
         self.given = ",".join(listed)
         self._known = list(dict.fromkeys(authority(part) for part in listed))
         if not self._known:
-            raise ValueError("no server is named; give host:port")
+            raise ValueError("the server list is empty: expected host:port")
         self.security = TlsConfig(listed, ca)
         self.credentials = credentials or Credentials()
         self.named = ",".join(self.security.scheme + node for node in self._known)

@@ -168,7 +168,7 @@ class RetryState(Generic[T]):
         try:
             value: T = self._call.read(response if self._call.is_raw else json.loads(response.body))
         except (ValueError, LookupError, TypeError) as error:
-            raise errors.BadAnswer(f"{self.node} gave an answer that can't be read: {error!r}") from error
+            raise errors.BadAnswer(f"cannot decode the response from {self.node}: {error!r}") from error
         return value
 
     def _is_transient(self, error: errors.ApiError) -> bool:
@@ -190,7 +190,7 @@ class RetryState(Generic[T]):
         return known and not self._call.path.startswith("/v1/cluster")
 
     def _unknown(self, cause: Exception) -> errors.OutcomeUnknown:
-        return errors.OutcomeUnknown(f"nobody knows whether it was done: {cause}", {"key": self._key})
+        return errors.OutcomeUnknown(f"the request might or might not have been applied: {cause}", {"key": self._key})
 
     def _failed(self, why: Exception) -> float:
         self._last = why
@@ -220,13 +220,13 @@ class RetryState(Generic[T]):
     def _final_error(self) -> Exception:
         """Returns the error that best describes the outcome at the deadline."""
         if self._maybe_applied:
-            return self._unknown(self._last or errors.Timeout("no time was left for it"))
+            return self._unknown(self._last or errors.Timeout("the timeout expired"))
         cause = str(self._last)
         if self._last_rejection is not None:
             return self._last_rejection
         if isinstance(self._last, TransportFailure) and self._last.sent:
-            return errors.Timeout(f"no answer in time: {cause}")
-        return errors.Unreachable(f"no node answers ({self._nodes.named}): {cause}")
+            return errors.Timeout(f"the request timed out: {cause}")
+        return errors.Unreachable(f"cannot reach any node ({self._nodes.named}): {cause}")
 
 
 def _parse_error(response: Response) -> errors.ApiError:
@@ -234,7 +234,7 @@ def _parse_error(response: Response) -> errors.ApiError:
         body: Any = json.loads(response.body)
         return errors.ApiError.of(body["error"])
     except (ValueError, LookupError, TypeError):
-        raise errors.BadAnswer(f"status {response.status} without an error that raftq would give") from None
+        raise errors.BadAnswer(f"status {response.status} without a raftq error body; check the server address") from None
 
 
 def _has_results(response: Response) -> bool:

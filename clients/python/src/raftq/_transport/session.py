@@ -80,7 +80,7 @@ class Session:
         return opened
 
     def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
-        reader, keep, cause = ResponseParser(), False, "it closed the connection"
+        reader, keep, cause = ResponseParser(), False, "the node closed the connection"
         try:
             connection.send(data, deadline - now())
             while part := connection.receive(deadline - now()):
@@ -89,7 +89,7 @@ class Session:
                     keep = not response.closes
                     return response
         except socket.timeout:
-            cause, idle = "it does not answer", False
+            cause, idle = "the node is not responding", False
         except OSError as error:
             cause = str(error)
         finally:

@@ -67,7 +67,7 @@ def _context(ca: str | None) -> ssl.SSLContext:
     except ssl.SSLError:
         raise ValueError(f"{ca} has no certificate in PEM form; give the cluster's api-ca.pem") from None
     except OSError as error:
-        raise ValueError(f"the CA in {ca} can't be read: {error.strerror}") from None
+        raise ValueError(f"cannot read the CA file {ca}: {error.strerror}") from None
     return context
 
 
@@ -89,7 +89,7 @@ def _explain_certificate(error: ssl.SSLCertVerificationError, host: str) -> str:
     if error.verify_code in OTHER_HOST:
         return f"its certificate is not for {host}; ask by a name that it has, or make one with --host {host}"
     if error.verify_code == EXPIRED:
-        return "its certificate has ended, or its CA; renew it with `raftq certs renew`, or set this machine's clock"
+        return "the node's certificate or its CA has expired; run `raftq certs renew`, or correct this machine's clock"
     if error.verify_code == NOT_YET_VALID:
-        return "its certificate is not valid yet; look at the clocks of this machine and of the one that made it"
-    return f"its certificate can't be used: {error.verify_message}"
+        return "the node's certificate is not valid yet; check the clocks of this machine and the issuing machine"
+    return f"cannot verify the node's certificate: {error.verify_message}"

@@ -71,7 +71,7 @@ def current_task() -> Task:
     try:
         return _running.get()
     except LookupError:
-        raise RuntimeError("no function of a job runs here") from None
+        raise RuntimeError("cannot get the current task: no job is running in this thread or context") from None
 
 
 class Function(Generic[P, T]):

@@ -83,4 +83,4 @@ def arguments(call: Invocation, task: Task) -> list[Any]:
 def reject_expired(call: Invocation) -> None:
     """Raises `Fail` if the invocation has expired."""
     if time.time() * 1000 > call.get("expires_at", float("inf")):
-        raise Fail("expired", "the function did not begin within its expire_ms: submit a new call", retryable=False)
+        raise Fail("expired", "the function did not start within its expire_ms; submit a new call", retryable=False)

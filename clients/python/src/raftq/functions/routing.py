@@ -64,7 +64,7 @@ class WorkerDirectory:
         try:
             workers = [entry.get("metadata", {}) for entry in self._list_workers() if entry.get("kind") == GENERIC_KIND]
         except Error as error:
-            log.info("the workers can't be listed, so jobs are of the kind that all of them take: %s", error)
+            log.info("cannot list the workers, so jobs will use the generic kind: %s", error)
             workers = [{}]
         self._has_legacy_workers = any("kinds" not in worker for worker in workers)
         functions = [worker for worker in workers if GENERIC_KIND in worker.get("kinds", ())]

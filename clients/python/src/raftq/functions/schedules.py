@@ -44,9 +44,9 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
         try:
             _define(client, name, wanted)
         except (Invalid, TooLarge, Forbidden, Unauthorized) as error:
-            log.error("%s does not run by itself, because the cluster refuses its schedule: %s", name, error)
+            log.error("cannot create the schedule for %s: %s", name, error)
         except Error as error:
-            log.info("the schedule of %s is defined later: %s", name, error)
+            log.info("cannot create the schedule for %s, retrying: %s", name, error)
             pause.wait(PAUSE_S)
             continue
         del schedules[name]
@@ -61,4 +61,4 @@ def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
     except (NotFound, KeyError, TypeError, ValueError):  # The schedule is missing, or was created manually.
         pass
     client.request("PUT", path, wanted)
-    log.info("%s runs by itself", name)
+    log.info("updated the schedule for %s", name)

@@ -235,7 +235,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
     def _raise_not_owner(self, job: RaftqJob, who: str) -> None:
         owner = self.find_owner(job)
         if owner is None:
-            raise exceptions.NotFound(f"nobody has claimed job {job.uuid}, or it is not on the board")
+            raise exceptions.NotFound(f"job {job.uuid} is unclaimed or not on the board")
         raise exceptions.JobFailure(f"job {job.uuid} is claimed by {owner}, and not by this {who}")
 
     def _follow(self) -> None:

@@ -68,7 +68,7 @@ class BoardWatcher:
             except Gone:
                 self._restart()
             except Error as error:
-                log.warning("a job board hears no news now: %s", error)
+                log.warning("cannot follow events for a job board, retrying: %s", error)
                 self._closed.wait(RETRY_S)
 
     def _dispatch(self, batch: list[Event]) -> None:
@@ -91,7 +91,7 @@ class BoardWatcher:
                 found += self._listed(parts[0])
                 del parts[0]
             except exceptions.JobFailure as error:
-                log.warning("a job board can't look at its jobs now: %s", error)
+                log.warning("cannot list the jobs of a job board, retrying: %s", error)
                 self._closed.wait(PAUSE_S)
         return found
 

@@ -77,7 +77,7 @@ class Worker:
         in_processes: bool = False,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
-            raise ValueError(f"slots is {slots}; it may be 1 to {SLOTS_MAX}")
+            raise ValueError(f"invalid slots {slots}: expected 1 to {SLOTS_MAX}")
         host = socket.gethostname()
         self.name = name or f"{host}-{os.getpid()}-{uuid.uuid4().hex[:6]}"
         self.slots = slots
@@ -155,7 +155,9 @@ class Worker:
             open_tasks = [task.id for task in self._lease_keeper.held if not task.ended]
             if len(open_tasks) >= self.slots:
                 self._has_warned = True
-                log.warning("no job is taken until one of these has ended: %s; put `with task:` around the work", open_tasks)
+                log.warning(
+                    "cannot claim more jobs until one of these finishes: %s; put `with task:` around the work", open_tasks
+                )
         return self._ready.get()
 
     def take_ready(self) -> Iterator[Task]:
@@ -273,12 +275,12 @@ class Worker:
         self._release_interrupted_claim()
         running, unheard = self._lease_keeper.close(self._stopped_at + self.grace, self._client.timeout)
         if running:
-            log.warning("jobs that still run are given back when this process has ended: %s", [task.id for task in running])
+            log.warning("jobs that are still running will be released when this process exits: %s", [task.id for task in running])
             from .release_on_exit import release_after_exit  # noqa: PLC0415  Avoids an import cycle through the client.
 
             release_after_exit(self._client, running)
         if unheard:
-            log.warning("the cluster has not heard how these jobs ended, so they run again: %s", [task.id for task in unheard])
+            log.warning("cannot report the outcomes of these jobs, so they will run again: %s", [task.id for task in unheard])
 
     def _release_ready(self) -> None:
         for task in self.take_ready():
@@ -304,7 +306,7 @@ class Worker:
                     self._rejection = error
                     # The token may have expired. Running tasks can finish without a deadline.
                     return self._stop_claiming()
-                log.warning("the cluster gives no jobs now, they are asked for again: %s", error)
+                log.warning("cannot claim jobs, retrying: %s", error)
                 self._session.pause(PAUSE_S)
             self._granted(jobs, sent, slots)
 
@@ -354,7 +356,7 @@ class Worker:
         tasks = [Task(claimed, sent, self._lease_keeper) for claimed in jobs if claimed.get("ok", True)]
         for task in tasks:
             if task.lost:
-                log.warning("job %s came too late: this process was frozen, or the cluster was away", task.id)
+                log.warning("cannot start job %s: its lease expired while this process was frozen or disconnected", task.id)
         return [task for task in tasks if not task.gone]
 
     def _deliver(self, tasks: list[Task]) -> None:
@@ -383,6 +385,6 @@ class Worker:
             if items:
                 self._client.call(endpoints.leases(items))
         except Forbidden as error:
-            log.info("jobs that were claimed at the last moment can't be looked for: %s", error)
+            log.info("cannot look for jobs that were claimed during shutdown: %s", error)
         except Error as error:
-            log.warning("jobs that were claimed at the last moment may wait for the end of their leases: %s", error)
+            log.warning("cannot release jobs that were claimed during shutdown, so their leases must expire: %s", error)

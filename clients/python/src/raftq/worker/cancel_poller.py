@@ -44,7 +44,7 @@ class CancelPoller:
                 except SessionClosed:
                     return
                 except (Forbidden, Unauthorized) as error:
-                    log.info("canceled jobs are heard of by touches only: %s", error)
+                    log.info("cannot poll for cancellations, so only lease renewals will report them: %s", error)
                     return
                 except Error:
                     pass  # The next renewal also reports the cancellation.

@@ -56,4 +56,4 @@ class Heartbeat:
         try:
             call(*args, **entry)
         except Error as error:
-            log.info("the registry of workers was not told: %s", error)
+            log.info("cannot update the worker registration: %s", error)

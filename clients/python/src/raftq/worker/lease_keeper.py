@@ -45,7 +45,7 @@ BYTES_MAX = 8 << 20
 OUTCOMES = {
     b'"outcome":"success"': "succeeded",
     b'"outcome":"failure"': "failed",
-    b'"do":"release"': "went back into its queue",
+    b'"do":"release"': "was requeued",
     b"": "was buried",
 }
 
@@ -162,11 +162,11 @@ class LeaseKeeper:
             except SessionClosed:
                 return
             except Error as error:
-                log.warning("the cluster takes no reports now, they are sent again: %s", error)
+                log.warning("cannot send lease calls, retrying: %s", error)
                 time.sleep(PAUSE_S)
             except Exception:
                 # The thread must survive, or all leases would expire.
-                log.exception("a report was not sent")
+                log.exception("cannot send lease calls")
                 time.sleep(PAUSE_S)
 
     def _collect(self) -> None:
@@ -208,7 +208,7 @@ class LeaseKeeper:
         self._next_touch = math.inf
         for task in [task for task in self._held.values() if not task.ended]:
             if task.lost:
-                self._lose(task, "its lease ended before the cluster heard of it")
+                self._lose(task, "its lease expired before it could be renewed")
             elif task.touch_at <= current:
                 self._outbox.append(LeaseCall(task, task.touch(), False, 0))
             else:

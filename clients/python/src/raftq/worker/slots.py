@@ -162,6 +162,6 @@ def run_guarded(execute: Callable[[Task], None], task: Task) -> None:
     try:
         execute(task)
     except Exception:
-        log.exception("job %s can't be carried out here, and goes back", task.id)
+        log.exception("cannot run job %s, so it will be requeued", task.id)
         if not task.ended:
             task.release(delay=1)

@@ -339,9 +339,9 @@ class Task:
     def send(self, item: bytes) -> None:
         """Completes the task with a JSON-encoded lease call."""
         if self.ended:
-            raise RuntimeError(f"job {self.id} has been ended already")
+            raise RuntimeError(f"cannot complete job {self.id}: it already has an outcome")
         if self.is_lost:
-            log.warning("job %s was lost before it ended: what came of it is not reported", self.id)
+            log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
         self.ended = True
         self._holder.end(self, item)
 

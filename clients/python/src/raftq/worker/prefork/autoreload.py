@@ -30,7 +30,7 @@ def run(command: list[str]) -> int:
                     time.sleep(POLL_INTERVAL_S)
             finally:
                 worker.terminate()
-        log.info("%s has changed, so the worker starts anew", min(changed)[0])
+        log.info("%s has changed, so the worker is restarting", min(changed)[0])
 
 
 def files() -> set[tuple[str, int]]:

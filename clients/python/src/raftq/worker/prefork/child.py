@@ -173,7 +173,7 @@ class ChildRunner:
             task.is_canceled |= verb == "cancel"
             if verb == "stop" and not task.ended:
                 self._notify("heard", lease)
-                raise Stopped("the worker has ended this function")
+                raise Stopped("the worker stopped this function")
             if verb == "refuse":
                 raise RuntimeError(TOO_DEEP)
 

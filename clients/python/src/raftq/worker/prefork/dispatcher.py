@@ -136,7 +136,7 @@ class Dispatcher:
             try:
                 work()
             except Exception:
-                log.exception("a process was not replaced")
+                log.exception("cannot replace a child process")
             finally:
                 self._background.pop()
                 self._wake()

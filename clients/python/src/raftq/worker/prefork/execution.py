@@ -137,7 +137,7 @@ class Execution:
             hint = ", perhaps because memory ran out" if name == "SIGKILL" else ""
             task.fail("signal", f"the process that ran the function was ended by {name}{hint}")
         else:
-            task.fail("exited", f"the function ended its process with exit code {code}")
+            task.fail("exited", f"the function's process terminated with exit code {code}")
 
     def _handle_message(self, verb: str, lease: int, *payload: Any) -> None:
         if lease != self.task.lease:

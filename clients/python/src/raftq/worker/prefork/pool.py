@@ -72,7 +72,7 @@ class ChildProcess:
         try:
             while message is None:
                 if worker is not None and worker.stopping:
-                    raise LoadError("the worker stops")
+                    raise LoadError("the worker is stopping")
                 message = self.receive(POLL_INTERVAL_S)
         except EOFError:
             raise LoadError("the modules can't be imported") from None
@@ -220,7 +220,7 @@ class ProcessPool:
                 return
             except (LoadError, OSError) as error:
                 if not worker.stopping:
-                    log.error("a process can't be started, and is tried again: %s", error)
+                    log.error("cannot start a child process, retrying: %s", error)
                     time.sleep(RESTART_S)
 
     def replace(self, execution: Execution, worker: Worker) -> None:
@@ -247,7 +247,7 @@ class ProcessPool:
 
     def replace_idle(self, child: ChildProcess, worker: Worker) -> None:
         """Replaces a child that died or froze between jobs. The slot stays occupied."""
-        log.warning("process %s took no more jobs, and is replaced: it ended with %s", child.id, self._end(child))
+        log.warning("replacing process %s: it stopped accepting jobs and exited with code %s", child.id, self._end(child))
         self.start_with_retry(worker)
 
     def limit_s(self, task: Task) -> float:
