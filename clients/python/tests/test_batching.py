@@ -50,7 +50,7 @@ class Node:
 
     @property
     def requests(self) -> list[Request]:
-        """The requests after job 0. A slow machine can make the client retry job 0."""
+        """The requests after job 0."""
         return [request for request in self.mock.requests if request.body.get("args") != 0]
 
     @property
@@ -59,7 +59,9 @@ class Node:
 
 
 @pytest.fixture
-def node(mock: Mock) -> Iterator[Node]:
+def node(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
+    # A stall must not cause a retry, which would make the outcome of a batch uncertain.
+    monkeypatch.setattr("raftq._transport.retry.ATTEMPT_S", 120)
     node = Node(mock)
     yield node
     node.gate.set()

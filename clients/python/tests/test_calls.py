@@ -11,6 +11,10 @@ import pytest
 from fake_node import Mock, redirect, refusal
 
 import raftq
+from raftq import _endpoints as endpoints
+from raftq._transport import retry
+from raftq._transport.http11 import Response
+from raftq._transport.nodes import NodeSelector
 
 SUBMITTED = (200, {"results": [{"ok": True, "id": 7, "existed": False}]})
 
@@ -176,11 +180,14 @@ def test_read_after_bad_gateway_is_retried(mock: Mock) -> None:
     assert raftq.Client(mock.address).queues() == []
 
 
-def test_deadline_after_busy_and_lost_connections_reports_busy(mock: Mock) -> None:
-    mock.answers = [refusal("busy", 429)]
-    mock.otherwise = lambda _: None
+def test_deadline_after_busy_and_failed_connections_reports_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = [0.0]
+    monkeypatch.setattr(retry, "now", lambda: clock[0])
+    state = retry.RetryState(endpoints.queues(), NodeSelector("a:1"), retry.IdempotencyKeys(), None, 10)
+    state.on_response(Response(429, {}, json.dumps(refusal("busy")[1]).encode()))
+    clock[0] = 10
     with pytest.raises(raftq.Busy):
-        raftq.Client(mock.address, timeout=2).queues()
+        state.on_failure(retry.TransportFailure("connection refused", sent=False))
 
 
 def test_read_that_fails_on_one_node_is_retried_on_the_next(mock: Mock) -> None:

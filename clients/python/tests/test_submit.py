@@ -49,9 +49,10 @@ def test_set_schedule_is_listed_until_removed(client: raftq.Client, queue: str) 
         check()
 
 
-def test_submit_rejected_by_cluster_limit_is_not_retried(mock: Mock) -> None:
+def test_submit_rejected_by_cluster_limit_is_not_retried(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftq._transport.retry.ATTEMPT_S", 120)
     status, body = refusal("busy", 429)
     mock.otherwise = lambda _: (status, {**body, "results": [{"ok": False, **body}]})
     with pytest.raises(raftq.Busy):
-        raftq.Client(mock.address).submit(body="x")
-    assert len({request.key for request in mock.requests}) == len(mock.requests) == 1
+        raftq.Client(mock.address, timeout=120).submit(body="x")
+    assert len(mock.requests) == 1
