@@ -1,0 +1,48 @@
+import { closedError } from "./errors.js";
+import { withLinkedController } from "./signals.js";
+import type { Call, Transport } from "./transport/call.js";
+
+/** Applies the client's deadline to each call, and tracks the calls that `close` must wait for or abort. */
+export class Api {
+  readonly #pending = new Set<Promise<unknown>>();
+  readonly #closing = new AbortController();
+
+  constructor(
+    readonly transport: Transport,
+    readonly timeoutMs: number,
+  ) {}
+
+  async send<Response>(call: Call, signal?: AbortSignal): Promise<Response> {
+    const deadline = performance.now() + this.timeoutMs;
+    const response = await this.track(() =>
+      call.isWrite
+        ? this.transport.send(call, deadline, signal)
+        : withLinkedController([signal, this.#closing.signal], (linked) =>
+            this.transport.send(call, deadline, linked.signal),
+          ),
+    );
+    return response as Response;
+  }
+
+  async track<T>(action: () => Promise<T>): Promise<T> {
+    this.checkOpen();
+    const promise = action();
+    this.#pending.add(promise);
+    try {
+      return await promise;
+    } finally {
+      this.#pending.delete(promise);
+    }
+  }
+
+  checkOpen(): void {
+    if (this.#closing.signal.aborted) throw closedError();
+  }
+
+  /** Aborts reads, and waits for writes so that their outcome is known. */
+  async close(): Promise<void> {
+    this.#closing.abort(closedError());
+    await Promise.allSettled(this.#pending);
+    this.transport.close();
+  }
+}

@@ -1,0 +1,30 @@
+/** The seam between the client and a real or in-memory cluster. */
+
+import { type MessagePort, Worker as Thread } from "node:worker_threads";
+import type { Transport } from "./transport/call.js";
+import { resolveConfig } from "./transport/config.js";
+import { Connection } from "./transport/connection.js";
+import type { ClientOptions } from "./transport/options.js";
+import type { KeeperSettings, ThreadData } from "./worker/protocol.js";
+
+export interface Backend {
+  transport: Transport;
+  /** Runs a lease keeper that talks to its worker through `port`, and settles when the keeper has exited. */
+  runKeeper(settings: KeeperSettings, port: MessagePort): Promise<void>;
+}
+
+export function createClusterBackend(options: ClientOptions): Backend {
+  const config = resolveConfig(options);
+  return {
+    transport: new Connection(config),
+    runKeeper: (settings, port) =>
+      new Promise((resolve, reject) => {
+        const workerData: ThreadData = { config, settings, port };
+        // The thread needs none of the application's loaders, and flags such as `--input-type` would break it.
+        const options = { workerData, transferList: [port], execArgv: [] };
+        const thread = new Thread(new URL("./worker/thread.js", import.meta.url), options);
+        thread.on("error", reject);
+        thread.on("exit", () => resolve());
+      }),
+  };
+}

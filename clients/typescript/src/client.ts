@@ -1,0 +1,101 @@
+import { Api } from "./api.js";
+import { type Backend, createClusterBackend } from "./backend.js";
+import type { JobDefinition, JobOptions, JobRequest } from "./definition.js";
+import { Job } from "./job.js";
+import { Schedules } from "./schedules.js";
+import type { SubmitMiddleware } from "./submit/draft.js";
+import { Submitter } from "./submit/submitter.js";
+import type { CallOptions, ClientOptions } from "./transport/options.js";
+import { checkOptionNames, checkRange, invalid } from "./validate.js";
+import { Worker, type WorkerOptions } from "./worker/worker.js";
+
+const DEFAULT_TIMEOUT_MS = 10_000;
+const BATCH_OPTION_NAMES = ["once", "idempotencyKey", "signal"];
+
+export interface WriteOptions extends CallOptions {
+  /** Makes the call safe to repeat for 15 minutes, even from another process. The repeated call must be identical. */
+  idempotencyKey?: string | undefined;
+}
+
+export interface SubmitOptions extends JobOptions, WriteOptions {}
+
+export interface BatchOptions extends WriteOptions {
+  /** Also treats a unique key as taken by a job that has succeeded. Every job must have a unique key. */
+  once?: boolean | undefined;
+}
+
+type JobOf<Request> = Request extends JobRequest<infer Result> ? Job<Result> : never;
+
+/** A client for one cluster. Share one client within a process, so that concurrent submissions share requests. */
+export class Raftq {
+  readonly schedules: Schedules;
+  readonly #backend: Backend;
+  readonly #api: Api;
+  readonly #submitter: Submitter;
+  readonly #runningWorkers = new Set<Worker>();
+
+  constructor(options?: ClientOptions);
+  /** @internal */
+  constructor(options: ClientOptions, backend: Backend);
+  constructor(options: ClientOptions = {}, backend: Backend = createClusterBackend(options)) {
+    this.#backend = backend;
+    this.#api = new Api(
+      backend.transport,
+      checkRange("timeoutMs", options.timeoutMs ?? DEFAULT_TIMEOUT_MS, 1, Infinity),
+    );
+    this.#submitter = new Submitter(this.#api);
+    this.schedules = new Schedules(this.#api, this.#submitter);
+  }
+
+  /** Adds middleware around submissions. The first middleware is the outermost. */
+  use(middleware: SubmitMiddleware): this {
+    this.#submitter.middleware.push(middleware);
+    return this;
+  }
+
+  /** Submits a job, and resolves when a majority of the nodes has stored the job. */
+  submit<Result, Input>(
+    definition: JobDefinition<unknown, Result, Input>,
+    payload: NoInfer<Input>,
+    { idempotencyKey, signal, ...options }: SubmitOptions = {},
+  ): Promise<Job<Result>> {
+    return this.#submitter.submit({ definition, payload, options }, { idempotencyKey, signal });
+  }
+
+  /** Submits all of the jobs or none. On a rejection by the cluster, `error.details.index` identifies the job at fault. */
+  async submitAll<const Requests extends readonly JobRequest[]>(
+    requests: Requests,
+    options: BatchOptions = {},
+  ): Promise<{ -readonly [Index in keyof Requests]: JobOf<Requests[Index]> }> {
+    checkOptionNames(options, BATCH_OPTION_NAMES);
+    const outcomes = await this.#submitter.submitBatch(requests, { ...options, atomic: true });
+    return outcomes.map((outcome) => (outcome as PromiseFulfilledResult<Job>).value) as never;
+  }
+
+  /** Submits the jobs in one request, and reports each job's outcome in the format of `Promise.allSettled`. */
+  async submitEach<const Requests extends readonly JobRequest[]>(
+    requests: Requests,
+    options: BatchOptions = {},
+  ): Promise<{ -readonly [Index in keyof Requests]: PromiseSettledResult<JobOf<Requests[Index]>> }> {
+    checkOptionNames(options, BATCH_OPTION_NAMES);
+    return (await this.#submitter.submitBatch(requests, { ...options, atomic: false })) as never;
+  }
+
+  /** Returns a handle to an existing job, without sending a request. */
+  job<Result = unknown>(id: number): Job<Result> {
+    if (!Number.isSafeInteger(id) || id < 1) throw invalid("id", `expected a positive integer, but got ${String(id)}`);
+    return new Job(this.#api, id);
+  }
+
+  /** Creates a worker. Add handlers with `handle`, and then call `run`. */
+  worker(options: WorkerOptions = {}): Worker {
+    return new Worker({ api: this.#api, backend: this.#backend, runningWorkers: this.#runningWorkers }, options);
+  }
+
+  /** Stops this client's workers, waits for pending writes, and rejects pending reads. An idle client needs no `close`. */
+  async close(): Promise<void> {
+    // Handlers can still submit jobs during their grace period. Without workers, the client closes synchronously.
+    if (this.#runningWorkers.size > 0) await Promise.all([...this.#runningWorkers].map((worker) => worker.stop()));
+    await this.#api.close();
+  }
+}

@@ -1,0 +1,129 @@
+/** Typed job definitions, which submitters and workers share. */
+
+import type { Job } from "./job.js";
+import { checkOptionNames, invalid } from "./validate.js";
+
+export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
+  "queue",
+  "name",
+  "priority",
+  "retries",
+  "backoff",
+  "delayMs",
+  "runAt",
+  "unique",
+  "uniqueUntil",
+  "limits",
+  "groups",
+  "dependsOn",
+  "leaseMs",
+  "rerunOnLoss",
+  "meta",
+  "spec",
+];
+
+export type FinalStatus = "success" | "error" | "canceled";
+
+/** A submitted job, its ID, or an earlier request in the same batch. */
+export type JobReference = Job | JobRequest | number;
+
+/** A job that must succeed first, a job with other accepted statuses, or a group whose jobs must finish first. */
+export type Dependency =
+  | JobReference
+  | { job: JobReference; statuses: readonly FinalStatus[] }
+  | { group: string; statuses?: readonly FinalStatus[] };
+
+export interface JobOptions {
+  /** Defaults to `default`. */
+  queue?: string | undefined;
+  /** A label for listings and the web UI. */
+  name?: string | undefined;
+  /** Lower numbers run first. */
+  priority?: number | "very-high" | "high" | "normal" | "low" | "very-low" | undefined;
+  /** How often to retry after a failure. Defaults to 0. */
+  retries?: number | undefined;
+  /** The delay before a retry, which doubles from `baseMs` up to `capMs`. Defaults to 30 seconds and 30 minutes. */
+  backoff?: { baseMs?: number; capMs?: number } | undefined;
+  delayMs?: number | undefined;
+  runAt?: Date | undefined;
+  /** While an unfinished job has this key, a submission returns that job instead of creating a job. */
+  unique?: string | undefined;
+  /** With `start`, the unique key becomes free as soon as the job starts. */
+  uniqueUntil?: "start" | "end" | undefined;
+  /** Limit groups that apply across all workers, such as `smtp:4` for four concurrent jobs. */
+  limits?: readonly string[] | undefined;
+  groups?: readonly string[] | undefined;
+  dependsOn?: readonly Dependency[] | undefined;
+  /** How long a worker can be unresponsive before the job is requeued. Defaults to 60,000. */
+  leaseMs?: number | undefined;
+  /** Set to `false` for a job that must not run again after its worker crashed. */
+  rerunOnLoss?: boolean | undefined;
+  /** Application data, up to 16 KiB. The keys of a submission are added to the keys of the definition. */
+  meta?: Record<string, unknown> | undefined;
+  /** Any other field of a job spec, named as in the HTTP API, such as `{ lost_limit: 10 }`. */
+  spec?: Record<string, unknown> | undefined;
+}
+
+type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly { readonly message: string; readonly path?: readonly PathSegment[] | undefined }[] };
+type PathSegment = PropertyKey | { readonly key: PropertyKey };
+
+/** The part of the Standard Schema interface that the client uses. Zod, Valibot and ArkType implement this interface. */
+export interface PayloadSchema<Input, Output> {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
+  };
+}
+
+/** A job that has not been submitted yet, for a batch or a schedule. */
+export interface JobRequest<Result = unknown> {
+  readonly definition: JobDefinition<unknown, Result, unknown>;
+  readonly payload: unknown;
+  readonly options: JobOptions;
+}
+
+/** A kind of job. Submitters pass `Input`, and handlers receive `Payload`. The two differ only if a schema converts values. */
+export class JobDefinition<Payload = unknown, Result = unknown, Input = Payload> {
+  /** Exists only for type inference. */
+  declare readonly types?: { payload: Payload; result: Result; input: Input };
+
+  constructor(
+    readonly kind: string,
+    readonly defaults: JobOptions,
+    readonly schema?: PayloadSchema<Input, Payload>,
+  ) {}
+
+  /** Describes a job for `submitAll`, `submitEach` or a schedule. */
+  with(payload: Input, options: JobOptions = {}): JobRequest<Result> {
+    return { definition: this, payload, options };
+  }
+
+  /** Sets the result type of a definition whose payload type comes from a schema. */
+  returning<NewResult>(): JobDefinition<Payload, NewResult, Input> {
+    return new JobDefinition(this.kind, this.defaults, this.schema);
+  }
+}
+
+/** Defines a kind of job and its default options. A definition belongs to no client, so tests can reuse it. */
+export function defineJob<Payload = unknown, Result = unknown, Input = Payload>(
+  kind: string,
+  options: JobOptions & { schema?: PayloadSchema<Input, Payload> } = {},
+): JobDefinition<Payload, Result, Input> {
+  if (typeof kind !== "string" || kind === "") throw invalid("kind", 'expected a name such as "mail"');
+  const { schema, ...defaults } = options;
+  checkOptionNames(defaults, JOB_OPTION_NAMES);
+  return new JobDefinition(kind, defaults, schema);
+}
+
+/** Returns the payload as the schema converts it, or throws an `invalid` error. */
+export async function parsePayload(schema: PayloadSchema<unknown, unknown>, payload: unknown): Promise<unknown> {
+  const validation = await schema["~standard"].validate(payload);
+  if (!validation.issues) return validation.value;
+  const problems = validation.issues.map(({ message, path = [] }) => {
+    const keys = path.map((segment) => String(typeof segment === "object" ? segment.key : segment));
+    return keys.length > 0 ? `${keys.join(".")}: ${message}` : message;
+  });
+  throw invalid("payload", problems.join("; "));
+}

@@ -1,0 +1,104 @@
+/** The errors that the client throws. The errors that handlers throw are in `worker/outcomes.ts`. */
+
+/** A code from the HTTP API, or a code that the client adds. Later servers can add codes. */
+export type ErrorCode =
+  | "aborted"
+  | "busy"
+  | "canceling"
+  | "closed"
+  | "conflict"
+  | "drained"
+  | "finished"
+  | "forbidden"
+  | "internal"
+  | "invalid"
+  | "job_failed"
+  | "no_leader"
+  | "no_space"
+  | "not_cancelable"
+  | "not_found"
+  | "outcome_unknown"
+  | "queue_full"
+  | "timeout"
+  | "too_large"
+  | "unauthorized"
+  | "unexpected_response"
+  | "unreachable"
+  | "wait_timeout"
+  | (string & {});
+
+export interface RaftqErrorOptions {
+  details?: Record<string, unknown> | undefined;
+  cause?: unknown;
+}
+
+/** The base class of all client errors. Branch on `code`, because messages can change. */
+export class RaftqError extends Error {
+  override name = "RaftqError";
+  readonly code: ErrorCode;
+  /** Machine-readable context, such as the `field` that was invalid. */
+  readonly details: Record<string, unknown>;
+
+  constructor(code: ErrorCode, message: string, options: RaftqErrorOptions = {}) {
+    super(message, options.cause === undefined ? undefined : { cause: options.cause });
+    this.code = code;
+    this.details = options.details ?? {};
+  }
+}
+
+/** A write might or might not have been applied. After any other `RaftqError`, the write was not applied. */
+export class OutcomeUnknownError extends RaftqError {
+  override name = "OutcomeUnknownError";
+
+  constructor(
+    readonly idempotencyKey: string,
+    cause: Error,
+  ) {
+    super(
+      "outcome_unknown",
+      `cannot confirm that the write was applied: ${cause.message}; check its effect before you repeat the call`,
+      { details: { key: idempotencyKey }, cause },
+    );
+  }
+}
+
+export interface JobFailure {
+  jobId: number;
+  status: "buried" | "canceled" | "error";
+  /** The job's `fail_reason`, such as `error` or `lost_contact`. */
+  reason: string | null;
+  /** The error text of the last attempt, usually a stack trace. */
+  error: string | null;
+}
+
+/** The awaited job failed, was canceled or was put on hold. */
+export class JobFailedError extends RaftqError implements JobFailure {
+  override name = "JobFailedError";
+  readonly jobId: number;
+  readonly status: JobFailure["status"];
+  readonly reason: string | null;
+  readonly error: string | null;
+
+  constructor({ jobId, status, reason, error }: JobFailure) {
+    const summary = error?.split("\n", 1)[0] ?? reason;
+    super("job_failed", `job ${jobId} did not succeed (${status})${summary ? `: ${summary}` : ""}`, {
+      details: { status, reason, error },
+    });
+    this.jobId = jobId;
+    this.status = status;
+    this.reason = reason;
+    this.error = error;
+  }
+}
+
+export function hasCode(error: unknown, ...codes: ErrorCode[]): error is RaftqError {
+  return error instanceof RaftqError && codes.includes(error.code);
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+export function closedError(): RaftqError {
+  return new RaftqError("closed", "cannot use the client: it is closed; create a new client");
+}

@@ -1,0 +1,20 @@
+export { type BatchOptions, Raftq, type SubmitOptions, type WriteOptions } from "./client.js";
+export {
+  defineJob,
+  type Dependency,
+  type FinalStatus,
+  type JobDefinition,
+  type JobOptions,
+  type JobReference,
+  type JobRequest,
+  type PayloadSchema,
+} from "./definition.js";
+export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from "./errors.js";
+export type { CancelOptions, Job, JobInfo, LogLine, ResultOptions } from "./job.js";
+export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";
+export type { JobDraft, Submission, SubmitMiddleware } from "./submit/draft.js";
+export type { CallOptions, ClientOptions } from "./transport/options.js";
+export type { JobStatus } from "./wire.js";
+export type { ActiveJob, Handler, WorkerMiddleware } from "./worker/handler.js";
+export { type AbortCause, JobAbortedError, PermanentError, RetryError, Snooze } from "./worker/outcomes.js";
+export type { Worker, WorkerOptions } from "./worker/worker.js";

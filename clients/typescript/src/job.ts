@@ -1,0 +1,160 @@
+/** A handle to a submitted job. */
+
+import type { Api } from "./api.js";
+import { JobFailedError, RaftqError } from "./errors.js";
+import { encodeJson } from "./json.js";
+import { withLinkedController } from "./signals.js";
+import { Call } from "./transport/call.js";
+import type { CallOptions } from "./transport/options.js";
+import { checkOptionNames, checkRange, MAX_TIMER_MS } from "./validate.js";
+import type { JobStatus, WireJob, WireLogLine } from "./wire.js";
+
+const FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
+/** Bounds how long a frozen node can delay a result. */
+const POLL_MS = 10_000;
+const LOG_PAGE_LINES = 1_000;
+
+export interface JobInfo<Result = unknown> {
+  id: number;
+  kind: string;
+  queue: string;
+  name: string | null;
+  status: JobStatus;
+  payload: unknown;
+  meta: Record<string, unknown>;
+  attempts: number;
+  progress: unknown;
+  /** Defined once the job has succeeded. */
+  result: Result | undefined;
+  /** The reason and the error text of the latest failure. */
+  failReason: string | null;
+  error: string | null;
+}
+
+export interface LogLine {
+  time: Date;
+  text: string;
+}
+
+export interface ResultOptions extends CallOptions {
+  /** How long to wait. There is no limit by default. The job keeps running after a timeout. */
+  timeoutMs?: number | undefined;
+}
+
+export interface CancelOptions extends CallOptions {
+  /** Whether to abort a running job. Defaults to `true`. Otherwise, a running job causes a `not_cancelable` error. */
+  kill?: boolean | undefined;
+  reason?: string | undefined;
+}
+
+export class Job<Result = unknown> {
+  readonly id: number;
+  /** Whether the submission found this job by its unique key instead of creating the job. */
+  readonly existed: boolean;
+  readonly #api: Api;
+
+  /** @internal */
+  constructor(api: Api, id: number, existed = false) {
+    this.#api = api;
+    this.id = id;
+    this.existed = existed;
+  }
+
+  /** Waits for the job to succeed. Throws `JobFailedError` if the job fails after all retries or is canceled. */
+  async result(options: ResultOptions = {}): Promise<Result> {
+    checkOptionNames(options, ["timeoutMs", "signal"]);
+    const { timeoutMs = Infinity, signal } = options;
+    checkRange("timeoutMs", timeoutMs, 0, Infinity);
+    return withLinkedController([signal], async (controller) => {
+      const expire = (): void => {
+        const message = `cannot get the result of job ${this.id}: it did not finish within ${timeoutMs} ms; wait again or cancel the job`;
+        controller.abort(new RaftqError("wait_timeout", message));
+      };
+      const timer = timeoutMs <= MAX_TIMER_MS ? setTimeout(expire, timeoutMs) : undefined;
+      try {
+        let job = await this.#nextChange(0, controller.signal);
+        while (!isSettled(job.status)) job = await this.#nextChange(job.version, controller.signal);
+        const { result, failReason, error } = toJobInfo<Result>(job);
+        if (job.status === "success") return result as Result;
+        throw new JobFailedError({ jobId: this.id, status: job.status, reason: failReason, error });
+      } finally {
+        clearTimeout(timer);
+      }
+    });
+  }
+
+  /** Yields the job now and after each change of its status or progress, until the job finishes or is buried. */
+  async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
+    for (let version = 0; ;) {
+      const job = await this.#nextChange(version, signal);
+      yield toJobInfo(job);
+      if (isSettled(job.status)) return;
+      version = job.version;
+    }
+  }
+
+  async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
+    return toJobInfo(await this.#api.send(new Call("GET", `/v1/jobs/${this.id}?fields=${FIELDS}`), signal));
+  }
+
+  async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
+    const lines: LogLine[] = [];
+    for (let after = 0; ;) {
+      const call = new Call("GET", `/v1/jobs/${this.id}/log?after=${after}&limit=${LOG_PAGE_LINES}`);
+      const { log } = await this.#api.send<{ log: WireLogLine[] }>(call, signal);
+      const last = log.at(-1);
+      if (!last) return lines;
+      lines.push(...log.map(({ at, text }) => ({ time: new Date(at), text })));
+      after = last.serial;
+    }
+  }
+
+  async cancel(options: CancelOptions = {}): Promise<void> {
+    checkOptionNames(options, ["kill", "reason", "signal"]);
+    const { kill = true, reason, signal } = options;
+    const body = encodeJson({ kill, reason }, "reason");
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/cancel`, { body }), signal);
+  }
+
+  /** Requeues a failed or canceled job with all of its retries, or runs a delayed job now. */
+  async retry({ signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/kick`, { body: "{}" }), signal);
+  }
+
+  async delete({ signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`), signal);
+  }
+
+  async #nextChange(version: number, signal: AbortSignal | undefined): Promise<WireJob> {
+    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${POLL_MS}&fields=${FIELDS}`;
+    for (;;) {
+      // The first poll returns immediately, so a frozen node gets no extra time for that poll.
+      const call = new Call("GET", path, { waitMs: version === 0 ? 0 : POLL_MS });
+      const { job } = await this.#api.send<{ job?: WireJob }>(call, signal);
+      if (job) return job;
+    }
+  }
+}
+
+/** @internal */
+export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
+  const errors = job.ops.map((op) => op.history.at(-1)?.error ?? null);
+  return {
+    id: job.id,
+    kind: job.kind,
+    queue: job.queue,
+    name: job.name,
+    status: job.status,
+    payload: job.ops[0]?.args ?? null,
+    meta: job.meta ?? {},
+    attempts: job.attempts,
+    progress: job.progress ?? null,
+    result: job.status === "success" ? ((job.ops.at(-1)?.result ?? null) as Result) : undefined,
+    failReason: job.fail_reason,
+    error: errors.findLast((error) => error !== null) ?? null,
+  };
+}
+
+function isSettled(status: JobStatus): status is "success" | "error" | "canceled" | "buried" {
+  return status === "success" || status === "error" || status === "canceled" || status === "buried";
+}

@@ -1,0 +1,56 @@
+/**
+ * JSON with exact 64-bit integers.
+ *
+ * Node.js 20 has neither `JSON.rawJSON` nor source text access in revivers, so large integers pass through the
+ * built-in functions as strings with a random marker, which application data cannot contain by accident.
+ */
+
+import { randomUUID } from "node:crypto";
+import { messageOf } from "./errors.js";
+import { invalid } from "./validate.js";
+
+const MARKER = `${randomUUID()}:`;
+const MARKED_NUMBER = new RegExp(`"${MARKER}([^"]+)"`, "g");
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** Every unsafe integer has at least 16 digits. */
+const LONG_DIGIT_RUN = /\d{16}/;
+const INTEGER = /^-?\d+$/;
+
+/** Encodes `value`, and throws an `invalid` error that names `field` if JSON would lose data. */
+export function encodeJson(value: unknown, field: string): string {
+  try {
+    const text = JSON.stringify(value ?? null, replaceValue) as string | undefined;
+    if (text === undefined) throw new TypeError(`JSON cannot represent a ${typeof value}`);
+    return text.includes(MARKER) ? text.replace(MARKED_NUMBER, "$1") : text;
+  } catch (error) {
+    throw invalid(field, `${messageOf(error)}; use plain objects, arrays, strings and finite numbers`, error);
+  }
+}
+
+/** Decodes `text`. An integer that a `number` cannot hold exactly becomes a `bigint`. */
+export function decodeJson(text: string): unknown {
+  if (!LONG_DIGIT_RUN.test(text)) return JSON.parse(text);
+  const marked = text.replace(STRING_OR_NUMBER, (token) =>
+    INTEGER.test(token) && !Number.isSafeInteger(Number(token)) ? `"${MARKER}${token}"` : token,
+  );
+  return JSON.parse(marked, (_key, value: unknown) =>
+    typeof value === "string" && value.startsWith(MARKER) ? BigInt(value.slice(MARKER.length)) : value,
+  );
+}
+
+export function isRecord(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function replaceValue(_key: string, value: unknown): unknown {
+  if (typeof value === "bigint") return MARKER + value.toString();
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) throw new TypeError(`JSON cannot represent ${value}`);
+    // The exponent keeps a large `number` from being decoded as a `bigint`.
+    if (Math.abs(value) > Number.MAX_SAFE_INTEGER) return MARKER + value.toExponential();
+  }
+  if (value instanceof Map || value instanceof Set || value instanceof Promise) {
+    throw new TypeError(`JSON cannot represent a ${value.constructor.name}`);
+  }
+  return value;
+}

@@ -1,0 +1,105 @@
+/** Recurring jobs. */
+
+import type { Api } from "./api.js";
+import type { JobRequest } from "./definition.js";
+import { Job } from "./job.js";
+import { encodeJson } from "./json.js";
+import type { Submitter } from "./submit/submitter.js";
+import { Call } from "./transport/call.js";
+import type { CallOptions } from "./transport/options.js";
+import { checkOptionNames, invalid } from "./validate.js";
+import type { WireSchedule } from "./wire.js";
+
+export type ScheduleTiming =
+  | { cron: string; timeZone?: string | undefined; everyMs?: never }
+  | { everyMs: number; cron?: never; timeZone?: never };
+
+export type ScheduleOptions = ScheduleTiming &
+  CallOptions & {
+    /** With `skip`, no job is submitted while the previous job is unfinished. */
+    overlap?: "allow" | "skip" | undefined;
+    /** Whether the runs that an outage prevented result in one job or in none. */
+    missed?: "once" | "skip" | undefined;
+  };
+
+export interface ScheduleInfo {
+  name: string;
+  cron: string | undefined;
+  timeZone: string | undefined;
+  everyMs: number | undefined;
+  paused: boolean;
+  nextRunAt: Date | undefined;
+  lastJobId: number | undefined;
+}
+
+export class Schedules {
+  readonly #api: Api;
+  readonly #submitter: Submitter;
+
+  /** @internal */
+  constructor(api: Api, submitter: Submitter) {
+    this.#api = api;
+    this.#submitter = submitter;
+  }
+
+  /** Creates or replaces a schedule. */
+  async set(name: string, job: JobRequest, options: ScheduleOptions): Promise<void> {
+    checkOptionNames(options, ["cron", "timeZone", "everyMs", "overlap", "missed", "signal"]);
+    const { cron, timeZone, everyMs, overlap, missed, signal } = options;
+    if ((cron === undefined) === (everyMs === undefined)) throw invalid("schedule", "set either cron or everyMs");
+    const timing = encodeJson({ cron, time_zone: timeZone, every_ms: everyMs, overlap, missed }, "schedule");
+    await this.#submitter.prepareSchedule(job, async (spec) => {
+      const call = new Call("PUT", pathOf(name), { body: `${timing.slice(0, -1)},"spec":${spec}}` });
+      await this.#api.transport.send(call, performance.now() + this.#api.timeoutMs, signal);
+    });
+  }
+
+  async get(name: string, { signal }: CallOptions = {}): Promise<ScheduleInfo> {
+    return toScheduleInfo(await this.#api.send(new Call("GET", pathOf(name)), signal));
+  }
+
+  async list({ signal }: CallOptions = {}): Promise<ScheduleInfo[]> {
+    const { schedules } = await this.#api.send<{ schedules: WireSchedule[] }>(new Call("GET", "/v1/schedules"), signal);
+    return schedules.map(toScheduleInfo);
+  }
+
+  async pause(name: string, { signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(actionCall(name, "pause"), signal);
+  }
+
+  async resume(name: string, { signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(actionCall(name, "resume"), signal);
+  }
+
+  /** Submits the schedule's job now. */
+  async trigger(name: string, { signal }: CallOptions = {}): Promise<Job> {
+    const { id, existed } = await this.#api.send<{ id: number; existed: boolean }>(actionCall(name, "run"), signal);
+    return new Job(this.#api, id, existed);
+  }
+
+  /** Deletes a schedule, but not the jobs that the schedule submitted. */
+  async delete(name: string, { signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(new Call("DELETE", pathOf(name)), signal);
+  }
+}
+
+function pathOf(name: string): string {
+  if (typeof name !== "string" || name === "") throw invalid("name", 'expected a schedule name such as "nightly"');
+  return `/v1/schedules/${encodeURIComponent(name)}`;
+}
+
+function actionCall(name: string, action: string): Call {
+  return new Call("POST", `${pathOf(name)}/${action}`, { body: "{}" });
+}
+
+function toScheduleInfo(schedule: WireSchedule): ScheduleInfo {
+  return {
+    name: schedule.name,
+    cron: schedule.cron,
+    timeZone: schedule.time_zone,
+    everyMs: schedule.every_ms,
+    paused: schedule.paused,
+    nextRunAt: schedule.next_at === null ? undefined : new Date(schedule.next_at),
+    lastJobId: schedule.last_job ?? undefined,
+  };
+}

@@ -1,0 +1,138 @@
+/**
+ * Merges concurrent submissions into one request.
+ *
+ * There is no timer. The batcher sends as soon as the current synchronous code has finished, and calls accumulate only
+ * while the maximum number of requests is in flight. All calls have the same timeout and are sent in order, so a queued
+ * call never waits for a request that has a later deadline.
+ */
+
+import { hasCode, RaftqError } from "../errors.js";
+import { onAbort } from "../signals.js";
+import { Call, resultsOf, type Transport } from "../transport/call.js";
+import { MIN_TRY_MS } from "../transport/connection.js";
+import type { SubmitResult } from "../wire.js";
+
+export const MAX_BATCH_ITEMS = 1_000;
+/** Leaves room for the JSON around the items within 8 MiB. */
+export const MAX_BATCH_BYTES = 8 * 1024 * 1024 - 256 * 1024;
+/** With two requests, the client prepares one batch while the cluster commits the other batch. */
+const MAX_IN_FLIGHT = 2;
+
+interface Entry {
+  spec: string;
+  deadline: number;
+  /** Set after a merged request was rejected as a whole, to find the entry at fault. */
+  alone: boolean;
+  settled: boolean;
+  resolve(result: SubmitResult): void;
+  reject(error: unknown): void;
+}
+
+export class SubmitBatcher {
+  #queue: Entry[] = [];
+  #inFlight = 0;
+  #flushScheduled = false;
+
+  constructor(
+    private readonly transport: Transport,
+    private readonly timeoutMs: number,
+  ) {}
+
+  async submit(spec: string, signal: AbortSignal | undefined): Promise<SubmitResult> {
+    let entry!: Entry;
+    const result = new Promise<SubmitResult>((resolve, reject) => {
+      entry = { spec, deadline: performance.now() + this.timeoutMs, alone: false, settled: false, resolve, reject };
+    });
+    const unsubscribe = onAbort(signal, () => reject(entry, signal?.reason));
+    this.#queue.push(entry);
+    this.#scheduleFlush();
+    try {
+      return await result;
+    } finally {
+      unsubscribe();
+    }
+  }
+
+  #scheduleFlush(): void {
+    if (this.#flushScheduled) return;
+    this.#flushScheduled = true;
+    // Unlike a microtask, this callback runs after all callers that one response has woken up.
+    process.nextTick(() => {
+      this.#flushScheduled = false;
+      while (this.#inFlight < MAX_IN_FLIGHT && this.#queue.length > 0) {
+        const batch = this.#takeBatch();
+        if (batch.length > 0) void this.#send(batch);
+      }
+    });
+  }
+
+  #takeBatch(): Entry[] {
+    const batch: Entry[] = [];
+    let bytes = 0;
+    let taken = 0;
+    for (const entry of this.#queue) {
+      if (!entry.settled) {
+        bytes += Buffer.byteLength(entry.spec);
+        const isFull = batch.length === MAX_BATCH_ITEMS || bytes > MAX_BATCH_BYTES;
+        if (batch[0] && (isFull || entry.alone || batch[0].alone)) break;
+        batch.push(entry);
+      }
+      taken += 1;
+    }
+    this.#queue.splice(0, taken);
+    return batch;
+  }
+
+  async #send(batch: Entry[]): Promise<void> {
+    this.#inFlight += 1;
+    try {
+      await this.#deliver(batch);
+    } catch (error) {
+      if (batch.length > 1 && hasCode(error, "invalid", "too_large")) {
+        for (const entry of batch) entry.alone = true;
+        this.#queue = [...batch, ...this.#queue];
+      } else {
+        for (const entry of batch) reject(entry, error);
+      }
+    } finally {
+      this.#inFlight -= 1;
+      this.#scheduleFlush();
+    }
+  }
+
+  async #deliver(batch: Entry[]): Promise<void> {
+    const call = new Call("POST", "/v1/jobs", { body: `{"jobs":[${batch.map((entry) => entry.spec).join(",")}]}` });
+    for (let waiting = batch; waiting.length > 0; waiting = waiting.filter((entry) => !entry.settled)) {
+      const deadline = Math.min(...waiting.map((entry) => entry.deadline));
+      try {
+        const results = resultsOf<SubmitResult>(await this.transport.send(call, deadline), batch.length);
+        results.forEach((result, index) => batch[index]?.resolve(result));
+        return;
+      } catch (error) {
+        if (!call.expired) throw error;
+        rejectExpired(waiting, error);
+        rejectExpired(this.#queue, call.uncertain ? neverSentError() : error);
+        // An uncertain batch must be retried unchanged. Any other batch must not be sent again, because it contains
+        // jobs whose callers were just told that nothing was submitted.
+        if (!call.uncertain) {
+          this.#queue = [...waiting, ...this.#queue];
+          return;
+        }
+      }
+    }
+  }
+}
+
+function reject(entry: Entry, error: unknown): void {
+  entry.settled = true;
+  entry.reject(error);
+}
+
+function rejectExpired(entries: Entry[], error: unknown): void {
+  const cutoff = performance.now() + MIN_TRY_MS;
+  for (const entry of entries) if (entry.deadline <= cutoff) reject(entry, error);
+}
+
+function neverSentError(): RaftqError {
+  return new RaftqError("timeout", "cannot submit the job: earlier requests got no response in time; try again later");
+}

@@ -1,0 +1,103 @@
+/** Turns job requests into drafts that middleware can change, and drafts into job specs. */
+
+import {
+  type Dependency,
+  JOB_OPTION_NAMES,
+  JobDefinition,
+  type JobOptions,
+  type JobReference,
+  type JobRequest,
+} from "../definition.js";
+import { Job } from "../job.js";
+import { encodeJson, isRecord } from "../json.js";
+import { checkOptionNames, invalid } from "../validate.js";
+
+/** A job on its way to the cluster, with the definition's defaults applied. */
+export interface JobDraft extends JobOptions {
+  readonly kind: string;
+  payload: unknown;
+  meta: Record<string, unknown>;
+}
+
+export interface Submission {
+  /** `batch` stands for `submitAll` and `submitEach`. */
+  readonly operation: "submit" | "batch" | "schedule";
+  readonly jobs: readonly JobDraft[];
+}
+
+/** Wraps a submission. Change the drafts before you call `next`, and return the result of `next`. */
+export type SubmitMiddleware = <T>(submission: Submission, next: () => Promise<T>) => Promise<T>;
+
+/** Returns the negative offset of an earlier request in the same batch. */
+export type OffsetLookup = (request: JobRequest) => number | undefined;
+
+export function createDraft({ definition, payload, options }: JobRequest): JobDraft {
+  if (!(definition instanceof JobDefinition)) {
+    throw invalid("job", "expected a definition from defineJob(), or definition.with(payload) in a batch or schedule");
+  }
+  checkOptionNames(options, JOB_OPTION_NAMES);
+  const { defaults, kind } = definition;
+  const draft: JobDraft = { ...defaults, kind, payload, meta: {} };
+  // A submission's start time replaces the default start time in either form.
+  if (options.runAt !== undefined || options.delayMs !== undefined) draft.runAt = draft.delayMs = undefined;
+  for (const [name, value] of Object.entries(options)) {
+    if (value !== undefined) Object.assign(draft, { [name]: value as unknown });
+  }
+  draft.meta = { ...defaults.meta, ...options.meta };
+  return draft;
+}
+
+export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
+  const fields = {
+    kind: draft.kind,
+    queue: draft.queue,
+    name: draft.name,
+    priority: draft.priority,
+    retries: draft.retries,
+    backoff: draft.backoff === undefined ? undefined : encodeBackoff(draft.backoff),
+    delay_ms: typeof draft.delayMs === "number" ? Math.ceil(draft.delayMs) : draft.delayMs,
+    run_at_ms: draft.runAt === undefined ? undefined : encodeDate(draft.runAt),
+    unique: draft.unique,
+    unique_until: draft.uniqueUntil,
+    limits: draft.limits,
+    groups: draft.groups,
+    depends: draft.dependsOn?.map((dependency) => encodeDependency(dependency, offsetOf)),
+    lease_ms: draft.leaseMs,
+    rerun_on_loss: draft.rerunOnLoss,
+    meta: Object.keys(draft.meta).length > 0 ? draft.meta : undefined,
+    ...draft.spec,
+  };
+  return `${encodeJson(fields, "options").slice(0, -1)},"args":${encodeJson(draft.payload, "payload")}}`;
+}
+
+/** Whether the job means the same next to the jobs of other callers. Names and group dependencies do not. */
+export function isMergeable({ dependsOn = [], spec }: JobDraft): boolean {
+  if (spec && ("as" in spec || "depends" in spec || "ops" in spec)) return false;
+  return !dependsOn.some((dependency) => isRecord(dependency) && "group" in dependency);
+}
+
+function encodeBackoff(backoff: NonNullable<JobOptions["backoff"]>): object {
+  if (!isRecord(backoff)) throw invalid("backoff", "expected an object such as { baseMs: 1000, capMs: 60000 }");
+  checkOptionNames(backoff, ["baseMs", "capMs"]);
+  return { base_ms: backoff.baseMs, cap_ms: backoff.capMs };
+}
+
+function encodeDate(date: Date): number {
+  if (date instanceof Date && !Number.isNaN(date.getTime())) return date.getTime();
+  throw invalid("runAt", "expected a valid Date");
+}
+
+function encodeDependency(dependency: Dependency, offsetOf: OffsetLookup | undefined): unknown[] {
+  if (isRecord(dependency) && "group" in dependency) return [`group:${dependency.group}`, dependency.statuses ?? []];
+  if (isRecord(dependency) && "job" in dependency)
+    return [encodeReference(dependency.job, offsetOf), dependency.statuses];
+  return [encodeReference(dependency as JobReference, offsetOf), ["success"]];
+}
+
+function encodeReference(reference: JobReference, offsetOf: OffsetLookup | undefined): number {
+  if (reference instanceof Job) return reference.id;
+  if (typeof reference === "number" && reference > 0) return reference;
+  const offset = typeof reference === "number" ? undefined : offsetOf?.(reference);
+  if (offset !== undefined) return offset;
+  throw invalid("dependsOn", "expected a submitted job, a job ID, or an earlier request of the same batch");
+}

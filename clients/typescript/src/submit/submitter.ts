@@ -1,0 +1,144 @@
+/** Takes job requests through validation and middleware to the cluster. */
+
+import type { Api } from "../api.js";
+import { type JobRequest, parsePayload } from "../definition.js";
+import { Job } from "../job.js";
+import { runMiddleware } from "../middleware.js";
+import { Call, resultsOf } from "../transport/call.js";
+import { errorFromWire, type SubmitResult } from "../wire.js";
+import { SubmitBatcher } from "./batcher.js";
+import {
+  createDraft,
+  encodeDraft,
+  isMergeable,
+  type JobDraft,
+  type Submission,
+  type SubmitMiddleware,
+} from "./draft.js";
+
+interface WriteSettings {
+  idempotencyKey?: string | undefined;
+  signal?: AbortSignal | undefined;
+}
+
+interface BatchSettings extends WriteSettings {
+  atomic: boolean;
+  once?: boolean | undefined;
+}
+
+interface BatchItem {
+  request: JobRequest;
+  draft?: JobDraft;
+  /** Set if the client rejected the request before sending the batch. */
+  outcome?: PromiseRejectedResult;
+}
+
+export class Submitter {
+  readonly middleware: SubmitMiddleware[] = [];
+  readonly #batcher: SubmitBatcher;
+
+  constructor(private readonly api: Api) {
+    this.#batcher = new SubmitBatcher(api.transport, api.timeoutMs);
+  }
+
+  submit<Result>(request: JobRequest<Result>, settings: WriteSettings): Promise<Job<Result>> {
+    return this.#prepareOne("submit", request, async (draft) => {
+      const spec = encodeDraft(draft);
+      const [result] =
+        settings.idempotencyKey === undefined && isMergeable(draft)
+          ? [await this.#batcher.submit(spec, settings.signal)]
+          : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
+      if (!result.ok) throw errorFromWire(result.error);
+      return new Job<Result>(this.api, result.id, result.existed);
+    });
+  }
+
+  /** Submits an explicit batch. In a batch that is not atomic, an invalid request fails alone. */
+  submitBatch(requests: readonly JobRequest[], settings: BatchSettings): Promise<PromiseSettledResult<Job>[]> {
+    return this.api.track(async () => {
+      const items = requests.map((request): BatchItem => ({ request }));
+      for (const item of items) {
+        try {
+          item.draft = createDraft(item.request);
+          const { schema } = item.request.definition;
+          if (schema) await parsePayload(schema, item.request.payload);
+        } catch (reason) {
+          if (settings.atomic) throw reason;
+          item.outcome = { status: "rejected", reason };
+        }
+      }
+      const jobs = items.flatMap(({ draft, outcome }) => (draft && !outcome ? [draft] : []));
+      return this.#intercept({ operation: "batch", jobs }, () => this.#sendBatch(items, settings));
+    });
+  }
+
+  /** Passes the job of a schedule to `send` as an encoded spec. */
+  prepareSchedule(request: JobRequest, send: (spec: string) => Promise<void>): Promise<void> {
+    return this.#prepareOne("schedule", request, (draft) => send(encodeDraft(draft)));
+  }
+
+  #prepareOne<T>(
+    operation: "submit" | "schedule",
+    request: JobRequest,
+    send: (draft: JobDraft) => Promise<T>,
+  ): Promise<T> {
+    return this.api.track(async () => {
+      const draft = createDraft(request);
+      const { schema } = request.definition;
+      if (schema) await parsePayload(schema, request.payload);
+      return this.#intercept({ operation, jobs: [draft] }, () => send(draft));
+    });
+  }
+
+  #intercept<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
+    return runMiddleware<Submission, T>(this.middleware, submission, send);
+  }
+
+  async #sendBatch(items: BatchItem[], settings: BatchSettings): Promise<PromiseSettledResult<Job>[]> {
+    const { atomic, once } = settings;
+    const sent: BatchItem[] = [];
+    const specs: string[] = [];
+    const positions = new Map<JobRequest, number>();
+    const offsetOf = (request: JobRequest): number | undefined => {
+      const position = positions.get(request);
+      return position === undefined ? undefined : position - sent.length;
+    };
+    for (const item of items) {
+      if (!item.draft || item.outcome) continue;
+      try {
+        specs.push(encodeDraft(item.draft, offsetOf));
+        positions.set(item.request, sent.length);
+        sent.push(item);
+      } catch (reason) {
+        if (atomic) throw reason;
+        item.outcome = { status: "rejected", reason };
+      }
+    }
+
+    const body = `{"jobs":[${specs.join(",")}]${atomic ? ',"atomic":true' : ""}${once ? ',"once":true' : ""}}`;
+    const results = sent.length > 0 ? await this.#post(body, sent.length, settings) : [];
+    if (atomic) throwFirstCause(results);
+    const outcomes = new Map(results.map((result, index) => [sent[index], this.#toOutcome(result)]));
+    return items.flatMap((item) => item.outcome ?? outcomes.get(item) ?? []);
+  }
+
+  async #post(body: string, count: number, { idempotencyKey, signal }: WriteSettings): Promise<SubmitResult[]> {
+    const call = new Call("POST", "/v1/jobs", { body, key: idempotencyKey });
+    return resultsOf(await this.api.transport.send(call, performance.now() + this.api.timeoutMs, signal), count);
+  }
+
+  #toOutcome(result: SubmitResult): PromiseSettledResult<Job> {
+    return result.ok
+      ? { status: "fulfilled", value: new Job(this.api, result.id, result.existed) }
+      : { status: "rejected", reason: errorFromWire(result.error) };
+  }
+}
+
+/** Throws the error of the job that caused an atomic batch to be rejected. The other jobs only report `aborted`. */
+function throwFirstCause(results: SubmitResult[]): void {
+  const errors = results.flatMap((result, index) =>
+    result.ok ? [] : [{ ...result.error, details: { ...result.error.details, index } }],
+  );
+  const cause = errors.find((error) => error.code !== "aborted") ?? errors[0];
+  if (cause) throw errorFromWire(cause);
+}

@@ -1,0 +1,176 @@
+/** Serves the client's requests from a `JobStore`, so that tests run the real client and worker code. */
+
+import { RaftqError } from "../errors.js";
+import { decodeJson, encodeJson } from "../json.js";
+import { onAbort } from "../signals.js";
+import type { Call, Transport } from "../transport/call.js";
+import type { ItemResult, SubmitResult, WireSchedule } from "../wire.js";
+import { type Claim, isActive, JobStore, type LeaseItem, type Spec, type StoredJob, toWireJob } from "./store.js";
+
+interface Batch {
+  jobs: Spec[];
+  atomic?: boolean;
+  once?: boolean;
+}
+
+type StoredSchedule = WireSchedule & { spec: Spec };
+
+export class MemoryCluster implements Transport {
+  readonly store = new JobStore();
+  readonly #schedules = new Map<string, StoredSchedule>();
+  readonly #responsesByKey = new Map<string, { request: string; response: unknown }>();
+  /** The workers that wait for a job. */
+  readonly #pollingWorkers = new Set<string>();
+  /** Each function checks the condition of one pending `#until`. */
+  readonly #waiters = new Set<() => void>();
+
+  async send(call: Call, _deadline: number, signal?: AbortSignal): Promise<unknown> {
+    signal?.throwIfAborted();
+    const request = `${call.method} ${call.path} ${call.settings.body ?? ""}`;
+    const stored = call.key === undefined ? undefined : this.#responsesByKey.get(call.key);
+    if (stored && stored.request !== request) {
+      throw new RaftqError("conflict", "cannot reuse the idempotency key: the request is different; use a new key");
+    }
+    const pending = stored ? stored.response : this.#route(call, signal);
+    if (call.key !== undefined) this.#responsesByKey.set(call.key, { request, response: pending });
+    this.notify();
+    // The copy keeps callers from sharing objects with the store.
+    return decodeJson(encodeJson(await pending, "response"));
+  }
+
+  close(): void {
+    // An in-memory cluster holds no resources.
+  }
+
+  /** Resolves when no job is running and each of the workers waits for a job. */
+  async untilIdle(workerIds: string[], signal: AbortSignal): Promise<void> {
+    const isIdle = (): boolean =>
+      workerIds.every((id) => this.#pollingWorkers.has(id)) && ![...this.store.jobs.values()].some(isActive);
+    // An earlier waiter can become idle before a later waiter claims a job, so the condition is checked again.
+    while (!isIdle()) await this.#until(() => isIdle() || undefined, signal);
+  }
+
+  notify(): void {
+    for (const check of [...this.#waiters]) check();
+  }
+
+  #route(call: Call, signal: AbortSignal | undefined): unknown {
+    const [path = "", queryText] = call.path.split("?");
+    const [resource, name, action] = path.split("/").slice(2);
+    const body = decodeJson(call.settings.body ?? "null");
+    const verb = action ?? call.method;
+    if (resource === "claim") return this.#poll(body as Claim, signal);
+    if (resource === "leases") return this.#applyLeases(body as { items: LeaseItem[]; claim?: Claim });
+    if (resource === "workers") return {};
+    if (resource === "schedules") {
+      return name === undefined
+        ? { schedules: [...this.#schedules.values()] }
+        : this.#routeSchedule(decodeURIComponent(name), verb, body);
+    }
+    // A worker lists jobs only to find those that an aborted poll claimed, which cannot happen in memory.
+    if (name === undefined) return call.isWrite ? { results: this.#submit(body as Batch) } : { jobs: [] };
+    return this.#routeJob(this.store.get(Number(name)), verb, { body, query: new URLSearchParams(queryText), signal });
+  }
+
+  #routeJob(
+    job: StoredJob,
+    verb: string,
+    request: { body: unknown; query: URLSearchParams; signal: AbortSignal | undefined },
+  ): unknown {
+    const { body, query, signal } = request;
+    if (verb === "log") return { log: job.log.slice(Number(query.get("after"))) };
+    if (verb === "wait") {
+      const since = Number(query.get("since"));
+      return this.#until(() => (this.store.get(job.id).version > since ? { job: toWireJob(job) } : undefined), signal);
+    }
+    if (verb === "cancel") this.store.cancel(job, body as { kill: boolean });
+    if (verb === "kick") this.store.retry(job);
+    if (verb === "DELETE") {
+      if (isActive(job))
+        throw new RaftqError("conflict", `cannot delete job ${job.id}: it is running; cancel it first`);
+      this.store.jobs.delete(job.id);
+    }
+    return toWireJob(job);
+  }
+
+  #routeSchedule(name: string, verb: string, body: unknown): unknown {
+    if (verb === "PUT") {
+      const { paused = false, last_job = null } = this.#schedules.get(name) ?? {};
+      this.#schedules.set(name, { ...(body as { spec: Spec }), name, paused, next_at: null, last_job });
+    }
+    const schedule = this.#schedules.get(name);
+    if (!schedule) throw new RaftqError("not_found", `cannot find the schedule "${name}"`, { details: { name } });
+    if (verb === "DELETE") this.#schedules.delete(name);
+    if (verb === "pause" || verb === "resume") schedule.paused = verb === "pause";
+    if (verb !== "run") return schedule;
+    const { job, existed } = this.store.submit(schedule.spec, []);
+    schedule.last_job = job.id;
+    return { id: job.id, existed };
+  }
+
+  #submit({ jobs, atomic, once = false }: Batch): SubmitResult[] {
+    const earlier: (StoredJob | undefined)[] = [];
+    const results = jobs.map((spec) => {
+      const result = toItemResult(() => {
+        const { job, existed } = this.store.submit(spec, earlier, { once });
+        return { id: job.id, existed };
+      });
+      earlier.push(result.ok ? this.store.get(result.id) : undefined);
+      return result;
+    });
+    if (!atomic || results.every((result) => result.ok)) return results;
+    for (const result of results) if (result.ok && !result.existed) this.store.jobs.delete(result.id);
+    const aborted = {
+      ok: false,
+      error: { code: "aborted", message: "another job of the batch was rejected" },
+    } as const;
+    return results.map((result) => (result.ok ? aborted : result));
+  }
+
+  #applyLeases({ items, claim }: { items: LeaseItem[]; claim?: Claim }): unknown {
+    const results = items.map((item) => toItemResult(() => this.store.applyLeaseItem(item)));
+    return { results, jobs: claim ? this.store.claim(claim) : [] };
+  }
+
+  async #poll(claim: Claim, signal: AbortSignal | undefined): Promise<unknown> {
+    this.#pollingWorkers.add(claim.worker.id);
+    try {
+      return await this.#until(() => {
+        const jobs = this.store.claim(claim);
+        return jobs.length > 0 ? { jobs } : undefined;
+      }, signal);
+    } finally {
+      this.#pollingWorkers.delete(claim.worker.id);
+    }
+  }
+
+  /** Calls `probe` now and after every change, until `probe` returns a value or throws. */
+  #until<T>(probe: () => T | undefined, signal: AbortSignal | undefined): Promise<T> {
+    let unsubscribe: () => void;
+    return new Promise<T>((resolve, reject: (error: Error) => void) => {
+      const check = (): void => {
+        try {
+          signal?.throwIfAborted();
+          const value = probe();
+          if (value === undefined) return;
+          resolve(value);
+        } catch (error) {
+          reject(error as Error);
+        }
+        this.#waiters.delete(check);
+      };
+      this.#waiters.add(check);
+      unsubscribe = onAbort(signal, check);
+      if (this.#waiters.has(check)) check();
+    }).finally(() => unsubscribe());
+  }
+}
+
+function toItemResult<Fields extends object>(action: () => Fields): ItemResult<Fields> {
+  try {
+    return { ok: true, ...action() };
+  } catch (error) {
+    if (!(error instanceof RaftqError)) throw error;
+    return { ok: false, error: { code: error.code, message: error.message, details: error.details } };
+  }
+}

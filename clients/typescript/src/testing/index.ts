@@ -1,0 +1,61 @@
+/** A client for an application's tests, which needs no cluster. */
+
+import { Raftq } from "../client.js";
+import type { JobDefinition } from "../definition.js";
+import { type JobInfo, toJobInfo } from "../job.js";
+import { checkRange } from "../validate.js";
+import { LeaseKeeper } from "../worker/keeper.js";
+import type { Worker } from "../worker/worker.js";
+import { MemoryCluster } from "./cluster.js";
+import { toWireJob } from "./store.js";
+
+/** Lets a handler see a cancellation almost immediately. */
+const HEARTBEAT_MS = 10;
+
+/** A `Raftq` that keeps its jobs in memory. Delays and backoff use a simulated clock that only `advance` moves. */
+export class TestRaftq extends Raftq {
+  readonly #cluster: MemoryCluster;
+
+  constructor() {
+    const cluster = new MemoryCluster();
+    super(
+      {},
+      {
+        transport: cluster,
+        runKeeper: (settings, port) => new LeaseKeeper(cluster, { ...settings, heartbeatMs: HEARTBEAT_MS }, port).run(),
+      },
+    );
+    this.#cluster = cluster;
+  }
+
+  /** Returns all jobs, or the jobs of one definition, in the order of submission. */
+  jobs(): JobInfo[];
+  jobs<Result, Input>(definition: JobDefinition<unknown, Result, Input>): (JobInfo<Result> & { payload: Input })[];
+  jobs(definition?: JobDefinition): JobInfo[] {
+    const jobs = [...this.#cluster.store.jobs.values()].map((job) => toJobInfo(structuredClone(toWireJob(job))));
+    return jobs.filter((job) => definition === undefined || job.kind === definition.kind);
+  }
+
+  /**
+   * Runs the workers until they have no ready job left, including the jobs that their handlers submit. A worker that
+   * was already running keeps running.
+   */
+  async drain(...workers: Worker[]): Promise<void> {
+    const controller = new AbortController();
+    const { signal } = controller;
+    const runs = workers.filter((worker) => !worker.running).map((worker) => worker.run({ signal }));
+    const workerIds = workers.map((worker) => worker.id);
+    try {
+      await Promise.race([this.#cluster.untilIdle(workerIds, signal), ...runs]);
+    } finally {
+      controller.abort();
+      await Promise.allSettled(runs);
+    }
+  }
+
+  /** Moves the simulated clock forward, which queues the delayed jobs that become due. */
+  advance(ms: number): void {
+    this.#cluster.store.advance(checkRange("ms", ms, 0, Number.MAX_SAFE_INTEGER));
+    this.#cluster.notify();
+  }
+}

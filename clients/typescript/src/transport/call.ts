@@ -1,0 +1,68 @@
+/** A logical request, and the interface through which the rest of the client sends requests. */
+
+import { RaftqError } from "../errors.js";
+import { invalid } from "../validate.js";
+
+const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
+const VALID_KEY = /^(?! )[\x20-\x7e]{1,200}(?<! )$/;
+
+export type Method = "GET" | "POST" | "PUT" | "DELETE";
+
+export interface CallSettings {
+  /** JSON text. */
+  body?: string | undefined;
+  /** The caller's own idempotency key. */
+  key?: string | undefined;
+  /** How long the server can hold the request as a long poll. */
+  waitMs?: number;
+  /** Codes to retry in addition to the codes that every call retries. */
+  retryCodes?: readonly string[];
+  /** The time limit of the first try. */
+  firstTryMs?: number;
+}
+
+/** One request across all of its tries. After a call has expired, sending the call again resumes it with the same key. */
+export class Call {
+  key: string | undefined;
+  /** Whether a try of this write might have been applied. */
+  uncertain = false;
+  /** Whether the last send failed because its deadline passed, rather than because of a final response. */
+  expired = false;
+
+  constructor(
+    readonly method: Method,
+    readonly path: string,
+    readonly settings: CallSettings = {},
+  ) {
+    const { body = "", key } = settings;
+    // The server closes the connection during an oversized upload, which would look like an unknown outcome.
+    const bytes = Buffer.byteLength(body);
+    if (bytes > MAX_REQUEST_BYTES) {
+      throw new RaftqError("too_large", `cannot send ${bytes} bytes: the limit is 16 MiB; store large data elsewhere`);
+    }
+    if (key !== undefined && !VALID_KEY.test(key)) {
+      throw invalid("idempotencyKey", "expected 1 to 200 printable ASCII characters without surrounding spaces");
+    }
+    this.key = key;
+  }
+
+  get isWrite(): boolean {
+    return this.method !== "GET";
+  }
+}
+
+export interface Transport {
+  /** Retries `call` until `deadline`, a `performance.now()` time, and returns the decoded response body. */
+  send(call: Call, deadline: number, signal?: AbortSignal): Promise<unknown>;
+  close(): void;
+}
+
+/** Returns the per-item results of a batch response, after checking that no item is missing. */
+export function resultsOf<Result>(response: unknown, count: number): Result[] {
+  const { results } = response as { results?: Result[] };
+  if (Array.isArray(results) && results.length === count) return results;
+  throw new RaftqError(
+    "unexpected_response",
+    `cannot read the response: expected ${count} results; check the servers option`,
+  );
+}

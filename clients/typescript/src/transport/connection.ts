@@ -1,0 +1,126 @@
+/** Sends calls to a cluster: finds the leader, and retries each write with the same idempotency key. */
+
+import type { OutgoingHttpHeaders } from "node:http";
+import { OutcomeUnknownError, RaftqError } from "../errors.js";
+import { pause } from "../signals.js";
+import type { Call, Transport } from "./call.js";
+import { classify, isStoredError, type Verdict } from "./classify.js";
+import type { ConnectionConfig } from "./config.js";
+import { HttpClient } from "./http.js";
+import { KeyPool } from "./keys.js";
+import { type Route, Router } from "./router.js";
+import { TokenSource } from "./token.js";
+
+export const FIRST_TRY_MS = 1_500;
+const MAX_TRY_MS = 120_000;
+/** A shorter try would mostly time out, and turn a clear error into an unknown outcome. */
+export const MIN_TRY_MS = 50;
+/** The time for the server's own timeout response to arrive. */
+const RESPONSE_SLACK_MS = 300;
+const MIN_BACKOFF_MS = 15;
+const MAX_BACKOFF_MS = 400;
+const MAX_IMMEDIATE_REDIRECTS = 3;
+
+export class Connection implements Transport {
+  readonly #http: HttpClient;
+  readonly #router: Router;
+  readonly #token: TokenSource;
+  readonly #keys = new KeyPool();
+
+  constructor(config: ConnectionConfig) {
+    this.#token = new TokenSource(config);
+    this.#http = new HttpClient(config);
+    this.#router = new Router(config.nodes);
+  }
+
+  async send(call: Call, deadline: number, signal?: AbortSignal): Promise<unknown> {
+    if (call.isWrite) call.key ??= this.#keys.take();
+    call.expired = false;
+    let tryMs = call.settings.firstTryMs ?? FIRST_TRY_MS;
+    let backoffMs = MIN_BACKOFF_MS;
+    let redirects = 0;
+    let reported: RaftqError | undefined;
+
+    for (;;) {
+      signal?.throwIfAborted();
+      const route = this.#router.current();
+      const startedAt = performance.now();
+      const limitMs = Math.ceil(Math.max(MIN_TRY_MS, Math.min(tryMs, deadline - startedAt)));
+      const verdict = await this.#try(call, route, limitMs, signal);
+      if (verdict.type === "success") {
+        this.#recycleKey(call);
+        return verdict.body;
+      }
+      signal?.throwIfAborted();
+      if (call.isWrite && "maybeApplied" in verdict && verdict.maybeApplied) call.uncertain = true;
+      if (verdict.type === "final") throw this.#finalError(call, verdict.error);
+      this.#reroute(route, verdict);
+      if (!reported || rank(verdict.error) >= rank(reported)) reported = verdict.error;
+
+      // Time spent in a long poll does not count toward the deadline.
+      const elapsedMs = performance.now() - startedAt;
+      deadline += Math.min(elapsedMs, call.settings.waitMs ?? 0);
+      // Only a slow try raises the limit. After a few quick failures, a frozen node would otherwise get the whole deadline.
+      if (elapsedMs >= limitMs * 0.9) tryMs = Math.min(tryMs * 2, MAX_TRY_MS);
+
+      redirects = verdict.type === "redirect" ? redirects + 1 : 0;
+      if (redirects === 0 || redirects > MAX_IMMEDIATE_REDIRECTS) {
+        await pause(Math.max(0, Math.min(backoffMs * (0.5 + Math.random() / 2), deadline - performance.now())), signal);
+        backoffMs = Math.min(backoffMs * 2, MAX_BACKOFF_MS);
+      }
+      signal?.throwIfAborted();
+      if (deadline - performance.now() < MIN_TRY_MS) {
+        call.expired = true;
+        throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", reported) : reported;
+      }
+    }
+  }
+
+  close(): void {
+    this.#http.close();
+  }
+
+  async #try(call: Call, route: Route, limitMs: number, signal: AbortSignal | undefined): Promise<Verdict> {
+    const { body, waitMs = 0 } = call.settings;
+    const headers: OutgoingHttpHeaders = { "raftq-forward": route.forward ? "1" : "0", "raftq-timeout-ms": limitMs };
+    const token = this.#token.current();
+    if (token !== undefined) headers.authorization = `Bearer ${token}`;
+    if (call.key !== undefined) headers["idempotency-key"] = call.key;
+    if (body !== undefined) headers["content-type"] = "application/json";
+
+    const { method, path } = call;
+    const connectTimeoutMs = limitMs + RESPONSE_SLACK_MS;
+    const request = {
+      node: route.node,
+      method,
+      path,
+      headers,
+      body,
+      connectTimeoutMs,
+      timeoutMs: connectTimeoutMs + waitMs,
+    };
+    return classify(call, route.node, await this.#http.send(request, signal));
+  }
+
+  #reroute(route: Route, verdict: Verdict): void {
+    if (verdict.type === "redirect") this.#router.reportRedirect(route, verdict.leader);
+    else if (verdict.type === "unreachable") this.#router.reportUnreachable(route);
+    else this.#router.reportFailure(route);
+  }
+
+  #finalError(call: Call, error: RaftqError): RaftqError {
+    if (call.uncertain && !isStoredError(error)) return new OutcomeUnknownError(call.key ?? "", error);
+    this.#recycleKey(call);
+    return error;
+  }
+
+  #recycleKey(call: Call): void {
+    if (call.key !== undefined && call.settings.key === undefined) this.#keys.recycle(call.key);
+  }
+}
+
+/** Orders errors by how much they explain: one dead node must not hide the `no_leader` response of the other nodes. */
+function rank(error: RaftqError): number {
+  if (error.code === "unreachable") return 0;
+  return error.cause === undefined ? 2 : 1;
+}

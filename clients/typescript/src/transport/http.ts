@@ -1,0 +1,106 @@
+/**
+ * Sends a single HTTP request.
+ *
+ * This module uses `node:http` because `fetch` accepts no CA, and does not report whether a failed request reached the
+ * server.
+ */
+
+import http from "node:http";
+import https from "node:https";
+import { onAbort } from "../signals.js";
+import type { ConnectionConfig } from "./config.js";
+
+/** Shorter than the idle timeout of common load balancers, which drop connections silently. */
+const IDLE_SOCKET_MS = 30_000;
+
+export interface HttpRequest {
+  node: string;
+  method: string;
+  path: string;
+  headers: http.OutgoingHttpHeaders;
+  body: string | undefined;
+  connectTimeoutMs: number;
+  timeoutMs: number;
+}
+
+export interface HttpResponse {
+  status: number;
+  location: string | undefined;
+  text: string;
+}
+
+export interface HttpFailure {
+  failure: Error;
+  /** Whether the connection was established, in which case the server might have received the request. */
+  connected: boolean;
+}
+
+export class HttpClient {
+  readonly #tls: boolean;
+  readonly #agent: http.Agent;
+
+  constructor({ tls, ca }: ConnectionConfig) {
+    // The number of sockets is unlimited, so that no request waits behind a long poll.
+    const options = { keepAlive: true, timeout: IDLE_SOCKET_MS };
+    this.#tls = tls;
+    this.#agent = tls ? new https.Agent({ ...options, ca }) : new http.Agent(options);
+  }
+
+  send(settings: HttpRequest, signal?: AbortSignal): Promise<HttpResponse | HttpFailure> {
+    return new Promise((resolve) => {
+      const request = this.#createRequest(settings);
+      let connected = false;
+      let settled = false;
+      let timer: NodeJS.Timeout | undefined;
+
+      const settle = (outcome: HttpResponse | HttpFailure): void => {
+        settled = true;
+        clearTimeout(timer);
+        unsubscribe();
+        resolve(outcome);
+      };
+      const fail = (failure: Error): void => settle({ failure, connected });
+      const limitTo = (ms: number): void => {
+        clearTimeout(timer);
+        const wasConnected = connected;
+        // Timers run before I/O. After a blocked event loop, `setImmediate` lets a waiting response arrive first.
+        timer = setTimeout(setImmediate, ms, () => {
+          if (!settled && connected === wasConnected) request.destroy(new Error(`no response within ${ms} ms`));
+        });
+      };
+      const markConnected = (): void => {
+        connected = true;
+        if (!settled) limitTo(settings.timeoutMs);
+      };
+
+      limitTo(settings.connectTimeoutMs);
+      request.on("error", fail);
+      request.on("socket", (socket) => {
+        if (socket.connecting) socket.once(this.#tls ? "secureConnect" : "connect", markConnected);
+        else if (!socket.destroyed) markConnected();
+      });
+      request.on("response", (response) => {
+        const chunks: Buffer[] = [];
+        response.on("data", (chunk: Buffer) => chunks.push(chunk));
+        response.on("error", fail);
+        response.on("end", () => {
+          const text = Buffer.concat(chunks).toString();
+          settle({ status: response.statusCode ?? 0, location: response.headers.location, text });
+        });
+      });
+      const unsubscribe = onAbort(signal, () => request.destroy(new Error("the call was aborted")));
+      request.end(settings.body);
+    });
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  #createRequest({ node, method, path, headers }: HttpRequest): http.ClientRequest {
+    const separator = node.lastIndexOf(":");
+    const host = node.slice(0, separator).replace(/^\[|\]$/g, "");
+    const port = node.slice(separator + 1);
+    return (this.#tls ? https : http).request({ host, port, method, path, headers, agent: this.#agent });
+  }
+}

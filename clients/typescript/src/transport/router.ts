@@ -1,0 +1,50 @@
+/** Tracks which node should receive the next request. */
+
+/** How long to rely on forwarding before trying to reach the leader directly again. */
+const FORWARDING_MS = 30_000;
+
+export interface Route {
+  node: string;
+  /** Whether a follower should forward a write instead of redirecting it. */
+  forward: boolean;
+  /** The node whose redirect named `node`. */
+  referrer?: string;
+}
+
+export class Router {
+  readonly #nodes: readonly string[];
+  #index = 0;
+  #route: Route;
+  #forwardUntil = 0;
+
+  constructor(nodes: readonly [string, ...string[]]) {
+    this.#nodes = nodes;
+    this.#route = { node: nodes[0], forward: false };
+  }
+
+  current(): Route {
+    if (this.#route.forward && performance.now() > this.#forwardUntil) {
+      this.#route = { node: this.#route.node, forward: false };
+    }
+    return this.#route;
+  }
+
+  reportRedirect(from: Route, leader: string): void {
+    if (from === this.#route) this.#route = { node: leader, forward: false, referrer: from.node };
+  }
+
+  /** Falls back to forwarding if a follower named the node, because the leader might be behind a load balancer. */
+  reportUnreachable(route: Route): void {
+    if (route !== this.#route || route.referrer === undefined) return this.reportFailure(route);
+    this.#route = { node: route.referrer, forward: true };
+    this.#forwardUntil = performance.now() + FORWARDING_MS;
+  }
+
+  /** Moves to the next node. Concurrent failures on the same route count once, so that no node is skipped. */
+  reportFailure(route: Route): void {
+    if (route !== this.#route) return;
+    const position = this.#nodes.indexOf(route.node);
+    this.#index = ((position < 0 ? this.#index : position) + 1) % this.#nodes.length;
+    this.#route = { node: this.#nodes[this.#index] ?? route.node, forward: false };
+  }
+}

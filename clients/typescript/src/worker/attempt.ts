@@ -1,0 +1,135 @@
+/** Runs one attempt of a job on the application's thread, and converts the handler's behavior into an outcome. */
+
+import { format } from "node:util";
+import { type JobDefinition, parsePayload } from "../definition.js";
+import { hasCode, RaftqError } from "../errors.js";
+import { encodeJson } from "../json.js";
+import { runMiddleware } from "../middleware.js";
+import type { Grant } from "../wire.js";
+import type { ActiveJob, Handler, WorkerMiddleware } from "./handler.js";
+import { type AbortCause, JobAbortedError, PermanentError, RetryError, Snooze } from "./outcomes.js";
+import type { Outcome, SessionMessage } from "./protocol.js";
+import { describeError, truncate } from "./text.js";
+
+const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024 };
+
+export interface Registration {
+  definition: JobDefinition;
+  handler: Handler<unknown, unknown>;
+}
+
+/** An attempt's connection to the lease keeper. Both methods work while the event loop is blocked. */
+export interface KeeperLink {
+  send(message: SessionMessage): void;
+  receivePending(): void;
+}
+
+export class Attempt implements ActiveJob {
+  readonly id: number;
+  readonly kind: string;
+  readonly queue: string;
+  readonly name: string | null;
+  payload: unknown;
+  readonly meta: Record<string, unknown>;
+  readonly lease: number;
+  readonly checkpoint: unknown;
+  readonly #slot: number;
+  readonly #link: KeeperLink;
+  /** Created on first use, because a signal costs more than the rest of a short job. */
+  #controller: AbortController | undefined;
+  #abortReason: JobAbortedError | undefined;
+  #finished = false;
+
+  constructor(
+    slot: number,
+    { job, op, lease }: Grant,
+    readonly attempt: number,
+    link: KeeperLink,
+  ) {
+    this.id = job.id;
+    this.kind = op.kind;
+    this.queue = job.queue;
+    this.name = job.name;
+    this.payload = op.args ?? null;
+    this.meta = job.meta ?? {};
+    this.lease = lease;
+    this.checkpoint = job.checkpoint ?? null;
+    this.#slot = slot;
+    this.#link = link;
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.#abortReason) this.#controller.abort(this.#abortReason);
+    return this.#controller.signal;
+  }
+
+  // These are arrow functions so that handlers can destructure them.
+  readonly throwIfAborted = (): void => {
+    this.#link.receivePending();
+    if (this.#abortReason) throw this.#abortReason;
+  };
+  readonly progress = (value: unknown): void => this.#sendJson("progress", value);
+  readonly saveCheckpoint = (value: unknown): void => this.#sendJson("checkpoint", value);
+  readonly log = (...values: unknown[]): void => {
+    if (!this.#finished) this.#link.send({ type: "log", slot: this.#slot, text: truncate(format(...values)) });
+  };
+
+  abort(cause: AbortCause): void {
+    this.#abortReason ??= new JobAbortedError(cause);
+    this.#controller?.abort(this.#abortReason);
+  }
+
+  /** Never rejects. A job that was aborted while waiting for the event loop is released without running. */
+  async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
+    if (this.#abortReason || !registration) return { type: "release" };
+    try {
+      return toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
+    } catch (error) {
+      return this.#toFailure(error);
+    } finally {
+      this.#finished = true;
+    }
+  }
+
+  async #callHandler({ definition: { schema }, handler }: Registration): Promise<unknown> {
+    if (!schema) return handler(this.payload, this);
+    const original = this.payload;
+    this.payload = await parsePayload(schema, original).catch((error: unknown) => {
+      throw hasCode(error, "invalid") ? new PermanentError(error.message) : error;
+    });
+    try {
+      return await handler(this.payload, this);
+    } finally {
+      // Middleware can call `next` again, and a schema cannot parse its own output.
+      this.payload = original;
+    }
+  }
+
+  #toFailure(error: unknown): Outcome {
+    if (error instanceof Snooze) return { type: "release", delayMs: error.delayMs };
+    const failure = { type: "failure", reason: "error", error: describeError(error), retryable: true } as const;
+    if (error instanceof PermanentError) return { ...failure, retryable: false };
+    if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };
+    // Libraries wrap an abort in errors of their own, so any other error after an abort is attributed to the abort.
+    return this.#abortReason ? { type: "release" } : failure;
+  }
+
+  #sendJson(type: keyof typeof MAX_BYTES, value: unknown): void {
+    const json = encodeJson(value, type);
+    if (Buffer.byteLength(json) > MAX_BYTES[type]) {
+      const message = `cannot save the ${type}: its JSON exceeds ${MAX_BYTES[type]} bytes; store large data elsewhere`;
+      throw new RaftqError("too_large", message, { details: { field: type } });
+    }
+    if (!this.#finished) this.#link.send({ type, slot: this.#slot, json });
+  }
+}
+
+/** A result that cannot be encoded is a permanent failure, because a retry would repeat the work and fail again. */
+function toSuccess(result: unknown): Outcome {
+  try {
+    return { type: "success", resultJson: encodeJson(result, "result") };
+  } catch (error) {
+    return { type: "failure", reason: "invalid_result", error: describeError(error), retryable: false };
+  }
+}

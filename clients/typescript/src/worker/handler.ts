@@ -1,0 +1,34 @@
+/** The types that handlers and worker middleware see. */
+
+/** One attempt of a job. */
+export interface ActiveJob<Payload = unknown> {
+  readonly id: number;
+  readonly kind: string;
+  readonly queue: string;
+  readonly name: string | null;
+  /** Middleware sees the payload before the schema has checked it, and can replace the payload. */
+  payload: Payload;
+  readonly meta: Record<string, unknown>;
+  /** Starts at 1. */
+  readonly attempt: number;
+  /** Increases with every claim, so that an external system can use the number as a fencing token. */
+  readonly lease: number;
+  /** The last value that an earlier attempt passed to `saveCheckpoint`, or `null`. */
+  readonly checkpoint: unknown;
+  /** Aborts with a `JobAbortedError` when the job is canceled, the lease is lost, or the worker shuts down. */
+  readonly signal: AbortSignal;
+
+  /** Like `signal.throwIfAborted()`, but also detects a cancellation or a lost lease while the event loop is blocked. */
+  readonly throwIfAborted: () => void;
+  /** Publishes a JSON value of up to 4 KiB. Frequent calls are cheap, because only the latest value is sent. */
+  readonly progress: (value: unknown) => void;
+  /** Appends a line to the job's log. The arguments are formatted as in `console.log`. */
+  readonly log: (...values: unknown[]) => void;
+  /** Saves a JSON value of up to 256 KiB for the next attempt, in the background. */
+  readonly saveCheckpoint: (value: unknown) => void;
+}
+
+export type Handler<Payload, Result> = (payload: Payload, job: ActiveJob<Payload>) => Result | Promise<Result>;
+
+/** Wraps each handler. The value that the middleware returns becomes the job's result. */
+export type WorkerMiddleware = (job: ActiveJob, next: () => Promise<unknown>) => Promise<unknown>;

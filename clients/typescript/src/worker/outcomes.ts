@@ -1,0 +1,56 @@
+/** The errors with which a handler chooses its job's outcome, and the error with which the worker aborts a handler. */
+
+import { checkRange } from "../validate.js";
+
+/** Ten years, which is the server's limit. */
+const MAX_DELAY_MS = 316_224_000_000;
+
+const ABORT_MESSAGES = {
+  canceled: "the job was canceled",
+  lost: "the job's lease was lost, so another worker might run the job",
+  shutdown: "the worker is shutting down",
+};
+
+export type AbortCause = keyof typeof ABORT_MESSAGES;
+
+/** Fails the job without using its remaining retries. */
+export class PermanentError extends Error {
+  override name = "PermanentError";
+}
+
+/** Fails the attempt, and replaces the job's backoff with `delayMs` for the next retry. */
+export class RetryError extends Error {
+  override name = "RetryError";
+  readonly delayMs: number;
+
+  constructor(message: string, options: { delayMs: number; cause?: unknown }) {
+    super(message, options);
+    this.delayMs = checkDelay(options.delayMs);
+  }
+}
+
+/** Runs the job again after `delayMs`. A snooze is not a failure and uses no retry. */
+export class Snooze extends Error {
+  override name = "Snooze";
+  readonly delayMs: number;
+
+  constructor(delayMs: number) {
+    super(`the job was snoozed for ${delayMs} ms`);
+    this.delayMs = checkDelay(delayMs);
+  }
+}
+
+/** The `reason` of an aborted `job.signal`. */
+export class JobAbortedError extends Error {
+  /** Libraries recognize an abort by this name. */
+  override name = "AbortError";
+
+  constructor(override readonly cause: AbortCause) {
+    super(ABORT_MESSAGES[cause]);
+  }
+}
+
+/** A negative delay counts as zero, because delays are often computed from a time that can be in the past. */
+function checkDelay(delayMs: number): number {
+  return Math.ceil(checkRange("delayMs", Math.max(0, delayMs), 0, MAX_DELAY_MS));
+}

@@ -1,0 +1,48 @@
+/**
+ * The messages between a worker's two halves.
+ *
+ * The session runs handlers on the application's thread. The lease keeper makes all network calls on its own thread,
+ * so that a handler that blocks the event loop does not delay renewals. Each `postMessage` carries an array of
+ * messages, and `slot` identifies one claim of one job.
+ */
+
+import type { MessagePort } from "node:worker_threads";
+import type { ConnectionConfig } from "../transport/config.js";
+import type { Grant, WireError } from "../wire.js";
+
+export interface KeeperSettings {
+  workerId: string;
+  queues: string[];
+  kinds: string[];
+  concurrency: number;
+  leaseMs: number | undefined;
+  heartbeatMs: number;
+  removeOnSuccess: boolean;
+  timeoutMs: number;
+}
+
+export interface ThreadData {
+  config: ConnectionConfig;
+  settings: KeeperSettings;
+  port: MessagePort;
+}
+
+export type Outcome =
+  | { type: "success"; resultJson: string }
+  | { type: "failure"; reason: string; error: string; retryable: boolean; delayMs?: number }
+  | { type: "release"; delayMs?: number };
+
+export type SessionMessage =
+  | { type: "progress" | "checkpoint"; slot: number; json: string }
+  | { type: "log"; slot: number; text: string }
+  | { type: "outcome"; slot: number; outcome: Outcome }
+  /** Stop claiming jobs. */
+  | { type: "stop" }
+  /** Send the pending outcomes and exit. The handlers in `abandoned` are still running. */
+  | { type: "close"; abandoned: number[] };
+
+export type KeeperMessage =
+  | { type: "run"; slot: number; grant: Grant; attempt: number }
+  | { type: "abort"; slot: number; cause: "canceled" | "lost" }
+  /** The worker continues after a warning, and stops after a fatal error. */
+  | { type: "warning" | "fatal"; error: WireError };

@@ -1,0 +1,14 @@
+/** The entry point of the lease keeper's thread. */
+
+import { workerData } from "node:worker_threads";
+import { Connection } from "../transport/connection.js";
+import { LeaseKeeper } from "./keeper.js";
+import type { ThreadData } from "./protocol.js";
+
+const { config, settings, port } = workerData as ThreadData;
+const connection = new Connection(config);
+try {
+  await new LeaseKeeper(connection, settings, port).run();
+} finally {
+  connection.close();
+}

@@ -1,0 +1,172 @@
+/** The public worker API. `protocol.ts` describes the design. */
+
+import { randomBytes } from "node:crypto";
+import { hostname } from "node:os";
+import type { Api } from "../api.js";
+import type { Backend } from "../backend.js";
+import { JobDefinition } from "../definition.js";
+import type { RaftqError } from "../errors.js";
+import { onAbort } from "../signals.js";
+import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
+import type { Registration } from "./attempt.js";
+import type { Handler, WorkerMiddleware } from "./handler.js";
+import { Session, type SessionSettings } from "./session.js";
+
+const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
+  "concurrency",
+  "queues",
+  "name",
+  "graceMs",
+  "abortTimeoutMs",
+  "leaseMs",
+  "heartbeatMs",
+  "removeOnSuccess",
+  "onError",
+];
+const MAX_CONCURRENCY = 100_000;
+const DEFAULT_GRACE_MS = 5_000;
+
+export interface WorkerOptions {
+  /** How many jobs run concurrently. Defaults to 1. */
+  concurrency?: number | undefined;
+  /** Defaults to the queues of the handled definitions. */
+  queues?: readonly string[] | undefined;
+  /** The start of the worker's ID in `raftq workers`. Defaults to the host name and the process ID. */
+  name?: string | undefined;
+  /** How long running handlers can continue after a stop before their signals abort. Defaults to 5,000. */
+  graceMs?: number | undefined;
+  /** How long a stop then waits for the aborted handlers. Defaults to 5,000. */
+  abortTimeoutMs?: number | undefined;
+  /** Overrides the lease duration of every job. */
+  leaseMs?: number | undefined;
+  /** Renews leases at least this often, to detect cancellations sooner. Defaults to a third of each lease. */
+  heartbeatMs?: number | undefined;
+  /** Deletes each job when it succeeds, together with its result and log. */
+  removeOnSuccess?: boolean | undefined;
+  /** Receives the problems that the worker recovers from, such as an outage. Defaults to `process.emitWarning`. */
+  onError?: ((error: RaftqError) => void) | undefined;
+}
+
+interface WorkerOwner {
+  api: Api;
+  backend: Backend;
+  runningWorkers: Set<Worker>;
+}
+
+export class Worker {
+  /** The name in `raftq workers`. A random suffix keeps the ID unique across containers. */
+  readonly id: string;
+  readonly #owner: WorkerOwner;
+  readonly #options: WorkerOptions;
+  readonly #registrations = new Map<string, Registration>();
+  readonly #middleware: WorkerMiddleware[] = [];
+  #current: { session: Session; finished: Promise<void> } | undefined;
+
+  /** @internal */
+  constructor(owner: WorkerOwner, options: WorkerOptions) {
+    checkOptions(options);
+    this.id = `${options.name ?? `${hostname()}-${process.pid}`}-${randomBytes(4).toString("hex")}`;
+    this.#owner = owner;
+    this.#options = options;
+  }
+
+  get running(): boolean {
+    return this.#current !== undefined;
+  }
+
+  /** Sets the function that runs the jobs of one definition. The worker claims only jobs that have a handler. */
+  handle<Payload, Result>(
+    definition: JobDefinition<Payload, Result, unknown>,
+    handler: Handler<NoInfer<Payload>, NoInfer<Result>>,
+  ): this {
+    this.#checkNotRunning();
+    if (!(definition instanceof JobDefinition) || typeof handler !== "function") {
+      throw invalid("handler", "expected a definition from defineJob() and a function");
+    }
+    if (this.#registrations.has(definition.kind)) {
+      throw invalid(
+        "handler",
+        `the kind "${definition.kind}" already has a handler; give each definition its own kind`,
+      );
+    }
+    this.#registrations.set(definition.kind, { definition, handler: handler as Handler<unknown, unknown> });
+    return this;
+  }
+
+  /** Adds middleware around every handler. The first middleware is the outermost. */
+  use(middleware: WorkerMiddleware): this {
+    this.#checkNotRunning();
+    this.#middleware.push(middleware);
+    return this;
+  }
+
+  /**
+   * Processes jobs until `signal` aborts or `stop` is called, and resolves after a graceful shutdown. The worker outlasts
+   * outages. The promise rejects only for an error that retries cannot fix, such as a revoked token.
+   */
+  async run({ signal }: { signal?: AbortSignal | undefined } = {}): Promise<void> {
+    const { api, backend, runningWorkers } = this.#owner;
+    api.checkOpen();
+    this.#checkNotRunning();
+    if (this.#registrations.size === 0) throw invalid("worker", "it has no handlers; call handle() before run()");
+    if (signal?.aborted) return;
+
+    const session = new Session(this.#sessionSettings());
+    const unsubscribe = onAbort(signal, () => session.stop());
+    const finished = session.run(backend).finally(() => {
+      unsubscribe();
+      runningWorkers.delete(this);
+      this.#current = undefined;
+    });
+    runningWorkers.add(this);
+    this.#current = { session, finished };
+    await finished;
+  }
+
+  /** Starts a graceful shutdown and waits for its end. Errors are reported by `run`. */
+  async stop(): Promise<void> {
+    this.#current?.session.stop();
+    await this.#current?.finished.catch(() => undefined);
+  }
+
+  #checkNotRunning(): void {
+    if (this.running) throw invalid("worker", "it is already running; call stop() first, or create another worker");
+  }
+
+  #sessionSettings(): SessionSettings {
+    const options = this.#options;
+    const queues =
+      options.queues ??
+      [...this.#registrations.values()].map(({ definition }) => definition.defaults.queue ?? "default");
+    return {
+      keeper: {
+        workerId: this.id,
+        queues: [...new Set(queues)],
+        kinds: [...this.#registrations.keys()],
+        concurrency: options.concurrency ?? 1,
+        leaseMs: options.leaseMs,
+        heartbeatMs: options.heartbeatMs ?? Infinity,
+        removeOnSuccess: options.removeOnSuccess ?? false,
+        timeoutMs: this.#owner.api.timeoutMs,
+      },
+      registrations: this.#registrations,
+      middleware: this.#middleware,
+      graceMs: Math.min(options.graceMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
+      abortTimeoutMs: Math.min(options.abortTimeoutMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
+      onError: options.onError ?? ((error) => process.emitWarning(error)),
+    };
+  }
+}
+
+function checkOptions(options: WorkerOptions): void {
+  checkOptionNames(options, OPTION_NAMES);
+  const { concurrency = 1, graceMs = 0, abortTimeoutMs = 0, heartbeatMs = Infinity, queues } = options;
+  checkRange("concurrency", concurrency, 1, MAX_CONCURRENCY);
+  if (!Number.isInteger(concurrency)) throw invalid("concurrency", `expected an integer, but got ${concurrency}`);
+  checkRange("graceMs", graceMs, 0, Infinity);
+  checkRange("abortTimeoutMs", abortTimeoutMs, 0, Infinity);
+  checkRange("heartbeatMs", heartbeatMs, 10, Infinity);
+  if (queues !== undefined && (!Array.isArray(queues) || queues.length === 0)) {
+    throw invalid("queues", 'expected a list of queues such as ["mail"]');
+  }
+}
