@@ -1,5 +1,6 @@
 /** A handle to a submitted job. */
 
+import { isDeepStrictEqual } from "node:util";
 import type { Api } from "./api.js";
 import { JobFailedError, RaftqError } from "./errors.js";
 import { encodeJson } from "./json.js";
@@ -12,6 +13,7 @@ import type { JobStatus, WireJob, WireLogLine } from "./wire.js";
 const FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 /** Bounds how long a frozen node can delay a result. */
 const POLL_MS = 10_000;
+const PROGRESS_POLL_MS = 500;
 const LOG_PAGE_LINES = 1_000;
 
 export interface JobInfo<Result = unknown> {
@@ -72,8 +74,8 @@ export class Job<Result = unknown> {
       };
       const timer = timeoutMs <= MAX_TIMER_MS ? setTimeout(expire, timeoutMs) : undefined;
       try {
-        let job = await this.#nextChange(0, controller.signal);
-        while (!isSettled(job.status)) job = await this.#nextChange(job.version, controller.signal);
+        let job = await this.#read(controller.signal);
+        while (!isSettled(job.status)) job = (await this.#poll(job.version, POLL_MS, controller.signal)) ?? job;
         const { result, failReason, error } = toJobInfo<Result>(job);
         if (job.status === "success") return result as Result;
         throw new JobFailedError({ jobId: this.id, status: job.status, reason: failReason, error });
@@ -85,16 +87,19 @@ export class Job<Result = unknown> {
 
   /** Yields the job now and after each change of its status or progress, until the job finishes or is buried. */
   async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
-    for (let version = 0; ;) {
-      const job = await this.#nextChange(version, signal);
-      yield toJobInfo(job);
-      if (isSettled(job.status)) return;
-      version = job.version;
+    let previous: WireJob | undefined;
+    while (!previous || !isSettled(previous.status)) {
+      // Progress does not change the job's version and ends no long poll, so the job is also read after each short poll.
+      const changed = previous && (await this.#poll(previous.version, PROGRESS_POLL_MS, signal));
+      const job = changed ?? (await this.#read(signal));
+      const isNew = job.version !== previous?.version || !isDeepStrictEqual(job.progress, previous.progress);
+      previous = job;
+      if (isNew) yield toJobInfo(job);
     }
   }
 
   async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
-    return toJobInfo(await this.#api.send(new Call("GET", `/v1/jobs/${this.id}?fields=${FIELDS}`), signal));
+    return toJobInfo(await this.#read(signal));
   }
 
   async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
@@ -125,14 +130,14 @@ export class Job<Result = unknown> {
     await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`), signal);
   }
 
-  async #nextChange(version: number, signal: AbortSignal | undefined): Promise<WireJob> {
-    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${POLL_MS}&fields=${FIELDS}`;
-    for (;;) {
-      // The first poll returns immediately, so a frozen node gets no extra time for that poll.
-      const call = new Call("GET", path, { waitMs: version === 0 ? 0 : POLL_MS });
-      const { job } = await this.#api.send<{ job?: WireJob }>(call, signal);
-      if (job) return job;
-    }
+  #read(signal: AbortSignal | undefined): Promise<WireJob> {
+    return this.#api.send(new Call("GET", `/v1/jobs/${this.id}?fields=${FIELDS}`), signal);
+  }
+
+  /** Waits for a version after `version`, and returns `undefined` if the job does not change within `waitMs`. */
+  async #poll(version: number, waitMs: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${FIELDS}`;
+    return (await this.#api.send<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal)).job;
   }
 }
 

@@ -91,7 +91,7 @@ function encodeDependency(dependency: Dependency, offsetOf: OffsetLookup | undef
   if (isRecord(dependency) && "group" in dependency) return [`group:${dependency.group}`, dependency.statuses ?? []];
   if (isRecord(dependency) && "job" in dependency)
     return [encodeReference(dependency.job, offsetOf), dependency.statuses];
-  return [encodeReference(dependency as JobReference, offsetOf), ["success"]];
+  return [encodeReference(dependency, offsetOf), ["success"]];
 }
 
 function encodeReference(reference: JobReference, offsetOf: OffsetLookup | undefined): number {

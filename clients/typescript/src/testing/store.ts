@@ -207,6 +207,7 @@ export class JobStore {
     job.progress = progress ?? job.progress;
     job.checkpoint = checkpoint ?? job.checkpoint;
     for (const { text } of log) job.log.push({ serial: job.log.length + 1, at: this.#wallClock(), text });
+    // Unlike a real node, the store announces progress, so that `watch` needs no timer.
     if (progress !== undefined) job.version += 1;
   }
 
@@ -214,8 +215,6 @@ export class JobStore {
     if (job.status === "canceling") {
       this.#setStatus(job, "canceled");
     } else if (item.do === "release") {
-      // A released attempt does not count.
-      if (job.status === "running") job.attempts -= 1;
       this.#requeue(job, item.delay_ms ?? 0);
     } else {
       job.result = item.result;

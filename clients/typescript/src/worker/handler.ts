@@ -9,7 +9,7 @@ export interface ActiveJob<Payload = unknown> {
   /** Middleware sees the payload before the schema has checked it, and can replace the payload. */
   payload: Payload;
   readonly meta: Record<string, unknown>;
-  /** Starts at 1. */
+  /** Starts at 1, and also increases after a snooze or a shutdown. */
   readonly attempt: number;
   /** Increases with every claim, so that an external system can use the number as a fencing token. */
   readonly lease: number;
