@@ -1,0 +1,194 @@
+/** Connects this client to the conformance suite. `clients/conformance/README.md` defines the protocol. */
+
+import { existsSync, writeSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+import {
+  type ActiveJob,
+  defineJob,
+  type Dependency,
+  type FinalStatus,
+  type Job,
+  type JobAbortedError,
+  type JobRequest,
+  PermanentError,
+  Raftq,
+  RaftqError,
+  Snooze,
+  type Worker,
+} from "../src/index.js";
+import { decodeJson, encodeJson } from "../src/json.js";
+
+const FILE_POLL_MS = 10;
+
+interface JobFields {
+  kind: string;
+  queue: string;
+  args?: unknown;
+  retries?: number;
+  delay_ms?: number;
+  unique?: string;
+  meta?: Record<string, unknown>;
+  depends?: [number | string, FinalStatus[]][];
+}
+
+type Request = { id: number } & (
+  | { op: "ping" | "stop" }
+  | { op: "submit"; job: JobFields; key?: string; token?: string }
+  | { op: "submit_batch"; jobs: JobFields[]; atomic?: boolean; once?: boolean }
+  | { op: "get" | "cancel"; job: number }
+  | { op: "wait"; job: number; timeout_ms: number }
+  | { op: "schedule"; name: string; cron: string; job: JobFields }
+  | { op: "work"; queue: string; slots: number; grace_ms: number }
+);
+
+const timeoutMs = Number(process.env.CONFORMANCE_TIMEOUT_MS ?? 10_000);
+const raftq = new Raftq({ timeoutMs });
+const clientsByToken = new Map<string, Raftq>();
+let worker: Worker | undefined;
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const request = decodeJson(line) as Request;
+  execute(request).then(
+    (ok) => emit({ id: request.id, ok }),
+    (error: unknown) => emit({ id: request.id, error: describe(error) }),
+  );
+}
+process.exit(0);
+
+async function execute(request: Request): Promise<object> {
+  switch (request.op) {
+    case "ping":
+      return {};
+    case "submit": {
+      const { definition, payload, options } = toRequest(request.job, []);
+      return describeJob(
+        await clientFor(request.token).submit(definition, payload, { ...options, idempotencyKey: request.key }),
+      );
+    }
+    case "submit_batch": {
+      const requests: JobRequest[] = [];
+      for (const job of request.jobs) requests.push(toRequest(job, requests));
+      const options = { once: request.once };
+      if (request.atomic) return { results: (await raftq.submitAll(requests, options)).map(describeJob) };
+      const outcomes = await raftq.submitEach(requests, options);
+      return {
+        results: outcomes.map((outcome) =>
+          outcome.status === "fulfilled" ? describeJob(outcome.value) : { error: describe(outcome.reason) },
+        ),
+      };
+    }
+    case "get":
+      return { status: (await raftq.job(request.job).info()).status };
+    case "wait":
+      return { result: await raftq.job(request.job).result({ timeoutMs: request.timeout_ms }) };
+    case "cancel":
+      await raftq.job(request.job).cancel();
+      return {};
+    case "schedule":
+      await raftq.schedules.set(request.name, toRequest(request.job, []), { cron: request.cron });
+      return {};
+    case "work":
+      worker = addHandlers(
+        raftq.worker({ queues: [request.queue], concurrency: request.slots, graceMs: request.grace_ms }),
+      );
+      void runAndExit(worker);
+      return {};
+    case "stop":
+      void worker?.stop();
+      return {};
+  }
+}
+
+function clientFor(token: string | undefined): Raftq {
+  if (token === undefined) return raftq;
+  const client = clientsByToken.get(token) ?? new Raftq({ timeoutMs, token });
+  clientsByToken.set(token, client);
+  return client;
+}
+
+function toRequest(job: JobFields, earlier: JobRequest[]): JobRequest {
+  const dependsOn = job.depends?.map(([target, statuses]): Dependency => {
+    if (typeof target === "string") return { group: target.replace(/^group:/, ""), statuses };
+    const reference = target > 0 ? target : earlier.at(target);
+    if (reference === undefined) throw new RaftqError("unsupported", "a relative dependency needs a batch");
+    return { job: reference, statuses };
+  });
+  const { queue, retries, delay_ms: delayMs, unique, meta } = job;
+  return defineJob(job.kind).with(job.args, { queue, retries, delayMs, unique, meta, dependsOn });
+}
+
+function addHandlers(target: Worker): Worker {
+  return target
+    .use(async (job, next) => {
+      const meta = Object.keys(job.meta).length > 0 ? job.meta : null;
+      emit({ event: "started", job: job.id, attempt: job.attempt, lease: job.lease, meta });
+      const result = await next();
+      emit({ event: "ended", job: job.id });
+      return result;
+    })
+    .handle(defineJob("echo"), (args) => args)
+    .handle(defineJob<{ message: string; permanent?: boolean }>("fail"), ({ message, permanent }) => {
+      throw permanent ? new PermanentError(message) : new Error(message);
+    })
+    .handle(defineJob("crash"), () => {
+      throw new TypeError("the handler crashed");
+    })
+    .handle(defineJob<{ delay_ms: number }>("snooze"), (args) => {
+      throw new Snooze(args.delay_ms);
+    })
+    .handle(defineJob<{ path: string }>("hold"), ({ path }, job) => hold(path, job))
+    .handle(defineJob<{ progress: unknown; log: string; path: string }>("report"), ({ progress, log, path }, job) => {
+      job.progress(progress);
+      job.log(log);
+      return hold(path, job);
+    })
+    .handle(defineJob<{ path: string }>("block"), ({ path }) => {
+      while (!existsSync(path)) blockFor(FILE_POLL_MS);
+    });
+}
+
+async function hold(path: string, { id, signal }: ActiveJob): Promise<void> {
+  try {
+    while (!existsSync(path)) await sleep(FILE_POLL_MS, undefined, { signal });
+  } catch (error) {
+    emit({ event: "interrupted", job: id, cause: (signal.reason as JobAbortedError).cause });
+    throw error;
+  }
+}
+
+async function runAndExit(target: Worker): Promise<void> {
+  try {
+    await target.run();
+    emit({ event: "stopped" });
+  } catch (error) {
+    emit({ event: "stopped", error: describe(error) });
+  }
+  process.exit(0);
+}
+
+function describeJob({ id, existed }: Job): object {
+  return { job: id, existed };
+}
+
+function describe(error: unknown): object {
+  if (!(error instanceof RaftqError)) return { code: "driver_error", message: String(error) };
+  return { code: error.code, message: error.message, details: error.details };
+}
+
+/** Writes synchronously, because a handler can block the event loop right after an event. */
+function emit(message: object): void {
+  let remaining = Buffer.from(`${encodeJson(message, "message")}\n`);
+  while (remaining.length > 0) {
+    try {
+      remaining = remaining.subarray(writeSync(1, remaining));
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "EAGAIN") throw error;
+      blockFor(1);
+    }
+  }
+}
+
+function blockFor(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
