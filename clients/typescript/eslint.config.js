@@ -14,5 +14,5 @@ export default tseslint.config(
       parserOptions: { project: "tsconfig.json", tsconfigRootDir: fileURLToPath(new URL(".", import.meta.url)) },
     },
   },
-  { files: ["test/**/*.ts", "benchmark/**/*.ts"], extends: [tseslint.configs.recommended] },
+  { files: ["test/**/*.mts"], extends: [tseslint.configs.recommended] },
 );

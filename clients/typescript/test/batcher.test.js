@@ -1,0 +1,95 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { RaftqError } from "raftq";
+import { SubmitBatcher } from "../dist/submit/batcher.js";
+import { FakeTransport } from "./support/fake-transport.js";
+
+const TIMEOUT_MS = 10_000;
+
+/** Each job is a number, and each outcome is that number or an error code. */
+function setUp(t) {
+  const clock = { now: 0 };
+  t.mock.method(performance, "now", () => clock.now);
+  const transport = new FakeTransport();
+  const batcher = new SubmitBatcher(transport, TIMEOUT_MS);
+  const submit = (id, signal) =>
+    batcher.submit(String(id), signal).then(
+      (result) => result.id,
+      (error) => error.code ?? error,
+    );
+  return { clock, transport, submit };
+}
+
+/** Submits job 1 at 0 s and job 2 at 5 s in one batch, and lets the deadline of job 1 pass. */
+async function expireFirstOfTwo(t, { uncertain, code }) {
+  const { clock, transport, submit } = setUp(t);
+  const first = submit(1);
+  clock.now = 5_000;
+  const second = submit(2);
+  await transport.batches();
+  clock.now = TIMEOUT_MS;
+  Object.assign(transport.sends[0].call, { expired: true, uncertain });
+  transport.sends[0].reject(new RaftqError(code, "expired"));
+  return { transport, first, second };
+}
+
+test("submit_at_the_request_limit_merges_the_waiting_calls", async (t) => {
+  const { transport, submit } = setUp(t);
+  const outcomes = [];
+  for (const id of [1, 2, 3, 4]) {
+    outcomes.push(submit(id));
+    await transport.batches();
+  }
+  assert.deepEqual(await transport.batches(), [[1], [2]]);
+  transport.sends[0].accept();
+  assert.deepEqual(await transport.batches(), [[1], [2], [3, 4]]);
+  transport.sends.forEach((send) => send.accept());
+  assert.deepEqual(await Promise.all(outcomes), [1, 2, 3, 4]);
+});
+
+test("submit_more_than_a_batch_splits_at_1000_jobs", async (t) => {
+  const { transport, submit } = setUp(t);
+  for (let id = 1; id <= 1_200; id += 1) void submit(id);
+  assert.deepEqual(
+    (await transport.batches()).map((batch) => batch.length),
+    [1_000, 200],
+  );
+});
+
+test("abort_before_or_after_sending_affects_only_that_caller", async (t) => {
+  const { transport, submit } = setUp(t);
+  const [early, late] = [new AbortController(), new AbortController()];
+  const outcomes = [submit(1, early.signal), submit(2, late.signal), submit(3)];
+  early.abort("early");
+  assert.deepEqual(await transport.batches(), [[2, 3]]);
+  late.abort("late");
+  transport.sends[0].accept();
+  assert.deepEqual(await Promise.all(outcomes), ["early", "late", 3]);
+});
+
+test("expire_unapplied_batch_resends_only_the_remaining_jobs", async (t) => {
+  const { transport, first, second } = await expireFirstOfTwo(t, { uncertain: false, code: "unreachable" });
+  assert.deepEqual(await transport.batches(), [[1, 2], [2]]);
+  transport.sends[1].accept();
+  assert.deepEqual([await first, await second], ["unreachable", 2]);
+});
+
+test("expire_uncertain_batch_resumes_the_same_call", async (t) => {
+  const { transport, first, second } = await expireFirstOfTwo(t, { uncertain: true, code: "outcome_unknown" });
+  await transport.batches();
+  assert.equal(transport.sends[1].call, transport.sends[0].call);
+  assert.equal(transport.sends[1].deadline, 15_000);
+  transport.sends[1].accept();
+  assert.deepEqual([await first, await second], ["outcome_unknown", 2]);
+});
+
+test("reject_whole_batch_as_invalid_resends_each_job_alone", async (t) => {
+  const { transport, submit } = setUp(t);
+  const outcomes = [submit(1), submit(2)];
+  await transport.batches();
+  transport.sends[0].reject(new RaftqError("invalid", "bad job"));
+  assert.deepEqual(await transport.batches(), [[1, 2], [1], [2]]);
+  transport.sends[1].reject(new RaftqError("invalid", "bad job"));
+  transport.sends[2].accept();
+  assert.deepEqual(await Promise.all(outcomes), ["invalid", 2]);
+});

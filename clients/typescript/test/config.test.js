@@ -1,0 +1,53 @@
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { resolveConfig } from "../dist/transport/config.js";
+import { TokenSource } from "../dist/transport/token.js";
+
+const ca = "-----BEGIN CERTIFICATE-----";
+
+test("resolve_servers_accepts_each_address_form", () => {
+  const { nodes } = resolveConfig({}, { RAFTQ_SERVER: "a:1, https://b/ ,[::1]:3," });
+  assert.deepEqual(nodes, ["a:1", "b:443", "[::1]:3"]);
+});
+
+test("resolve_tls_follows_schemes_and_ca", () => {
+  const tls = (options) => resolveConfig(options, {}).tls;
+  assert.equal(tls({ servers: "a:1" }), false);
+  assert.equal(tls({ servers: "a:1,https://b:2" }), true);
+  assert.equal(tls({ servers: "a:1", ca }), true);
+  assert.equal(tls({ servers: "http://a:1", ca }), false);
+});
+
+test("resolve_explicit_token_overrides_the_token_file_variable", () => {
+  const config = resolveConfig({ token: "explicit" }, { RAFTQ_TOKEN_FILE: "/missing" });
+  assert.equal(new TokenSource(config).current(), "explicit");
+});
+
+test("resolve_bad_option_is_invalid", () => {
+  const servers = ["", "a", "a:0", "a:70000", "ftp://a:1", "a:1/path"].map((server) => ({ servers: server }));
+  for (const options of [...servers, { ca: "ca.pem" }, { caFile: "/missing" }, { server: "a:1" }]) {
+    assert.throws(() => resolveConfig(options, {}), { code: "invalid" }, JSON.stringify(options));
+  }
+});
+
+test("read_token_file_during_rotation_keeps_the_previous_token", (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "raftq-token-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const tokenFile = join(directory, "token");
+  writeFileSync(tokenFile, "old\n");
+  const source = new TokenSource({ tokenFile });
+  writeFileSync(tokenFile, "");
+  assert.equal(source.current(), "old");
+  writeFileSync(tokenFile, "new\n");
+  assert.equal(source.current(), "new");
+});
+
+test("check_malformed_token_does_not_reveal_the_token", () => {
+  assert.throws(
+    () => new TokenSource({ token: "top\nsecret" }),
+    (error) => error.code === "invalid" && !error.message.includes("secret"),
+  );
+});

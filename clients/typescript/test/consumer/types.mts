@@ -1,0 +1,33 @@
+/** `package.test.js` compiles this file against the installed package. Each marked line must be rejected. */
+
+import { defineJob, type PayloadSchema, Raftq } from "raftq";
+import { TestRaftq } from "raftq/testing";
+
+declare const dateSchema: PayloadSchema<string, Date>;
+
+const raftq = new Raftq().use((_submission, next) => next());
+const square = defineJob<{ n: number }, number>("square");
+const remind = defineJob("remind", { schema: dateSchema }).returning<string>();
+
+const [squared, reminded] = await raftq.submitAll([square.with({ n: 2 }), remind.with("2030-01-01")]);
+export const results: [number, string] = [await squared.result(), await reminded.result()];
+export const recorded: number | undefined = new TestRaftq().jobs(square)[0]?.payload.n;
+raftq
+  .worker()
+  .handle(square, ({ n }) => n * n)
+  .handle(remind, async (date) => date.toISOString());
+
+// @ts-expect-error The payload has the wrong type.
+await raftq.submit(square, { n: "2" });
+// @ts-expect-error A submitter passes the schema's input type.
+await raftq.submit(remind, new Date());
+// @ts-expect-error The option does not exist.
+await raftq.submit(square, { n: 2 }, { attempts: 3 });
+// @ts-expect-error The handler returns the wrong type.
+raftq.worker().handle(square, () => "4");
+// @ts-expect-error The handler expects another payload.
+raftq.worker().handle(square, (payload: { n: number; m: number }) => payload.m);
+// @ts-expect-error The result has another type.
+export const wrong: string = await (await raftq.submit(square, { n: 2 })).result();
+// @ts-expect-error A schedule has only one kind of timing.
+await raftq.schedules.set("both", square.with({ n: 2 }), { cron: "@daily", everyMs: 1_000 });

@@ -1,0 +1,101 @@
+/** The parts of the worker that need its real thread and a real node. */
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { after, before, test } from "node:test";
+import { defineJob, Raftq } from "raftq";
+import { Connection } from "../dist/transport/connection.js";
+import { WorkerApi } from "../dist/worker/worker-api.js";
+import { freePorts, HOST, startCluster } from "./support/cluster.js";
+import { until } from "./support/until.js";
+
+let cluster;
+before(async () => (cluster = await startCluster()));
+after(() => cluster.stop());
+
+function setUp(t, options = {}) {
+  const raftq = new Raftq({ servers: cluster.servers, timeoutMs: 60_000, ...options });
+  t.after(() => raftq.close());
+  return { raftq, task: defineJob("task", { queue: randomUUID() }) };
+}
+
+/** Runs the CLI, and blocks the event loop until the CLI exits. */
+function runCli(...args) {
+  return execFileSync(process.env.RAFTQ_BIN, ["--server", cluster.servers[0], "--timeout", "60s", ...args], {
+    encoding: "utf8",
+    stdio: "pipe",
+  });
+}
+
+test("block_event_loop_still_reports_progress_and_detects_cancellation", async (t) => {
+  const { raftq, task } = setUp(t);
+  let cause;
+  const worker = raftq.worker({ heartbeatMs: 20 }).handle(task, (_, job) => {
+    const deadline = performance.now() + 60_000;
+    job.progress("blocking");
+    while (!runCli("--json", "show", String(job.id)).includes("blocking")) assert.ok(performance.now() < deadline);
+    runCli("cancel", "--kill", String(job.id));
+    try {
+      while (performance.now() < deadline) job.throwIfAborted();
+    } catch (error) {
+      cause = error.cause;
+    }
+  });
+  const job = await raftq.submit(task);
+  void worker.run();
+  await until(() => cause);
+  assert.equal(cause, "canceled");
+  await assert.rejects(job.result(), { status: "canceled" });
+});
+
+test("run_with_an_invalid_queue_rejects", async (t) => {
+  const { raftq, task } = setUp(t);
+  const worker = raftq.worker({ queues: ["bad queue"] }).handle(task, () => null);
+  await assert.rejects(worker.run(), { code: "invalid", details: { field: "queues" } });
+});
+
+test("run_without_a_cluster_reports_the_outage_and_keeps_running", async (t) => {
+  const [port] = await freePorts(1);
+  const { raftq, task } = setUp(t, { servers: `${HOST}:${port}`, timeoutMs: 100 });
+  const errors = [];
+  const worker = raftq.worker({ onError: (error) => errors.push(error) }).handle(task, () => null);
+  const controller = new AbortController();
+  const run = worker.run({ signal: controller.signal });
+  await until(() => errors.length > 0);
+  assert.deepEqual([errors[0].code, worker.running], ["unreachable", true]);
+  controller.abort();
+  await run;
+});
+
+test("release_reserved_requeues_the_jobs_of_an_aborted_poll", async (t) => {
+  const { raftq, task } = setUp(t);
+  const job = await raftq.submit(task, null, { leaseMs: 3_600_000 });
+  const connection = new Connection({ nodes: cluster.servers, tls: false });
+  t.after(() => connection.close());
+  const settings = { workerId: "a b/c", queues: [task.defaults.queue], kinds: ["task"], timeoutMs: 60_000 };
+  const api = new WorkerApi(connection, settings);
+  assert.equal((await api.poll(1, t.signal, assert.ifError)).length, 1);
+  const status = await until(async () => {
+    await api.releaseReserved();
+    const info = await job.info();
+    return info.status !== "reserved" && info.status;
+  });
+  assert.equal(status, "queued");
+});
+
+test("configure_worker_incorrectly_is_invalid", async (t) => {
+  const { raftq, task } = setUp(t);
+  for (const options of [
+    { concurrency: 0 },
+    { concurrency: 1.5 },
+    { slots: 2 },
+    { queues: "mail" },
+    { graceMs: NaN },
+  ]) {
+    assert.throws(() => raftq.worker(options), { code: "invalid" });
+  }
+  await assert.rejects(raftq.worker().run(), { code: "invalid" });
+  const worker = raftq.worker().handle(task, () => 1);
+  assert.throws(() => worker.handle(defineJob("task"), () => 2), { code: "invalid" });
+});
