@@ -133,9 +133,9 @@ fn client(nodes: &[&MockNode]) -> Client {
 }
 
 fn client_of(servers: Vec<String>) -> Client {
-    let quick =
-        Options { attempt: Duration::from_millis(80), patience: Duration::from_millis(80), ..Options::new(servers) };
-    Client::new(quick).expect("valid addresses")
+    // An attempt that timed out on a slow machine would consume a scripted reply.
+    let options = Options { attempt: LATER, patience: Duration::from_millis(80), ..Options::new(servers) };
+    Client::new(options).expect("valid addresses")
 }
 
 fn write(within: Duration) -> Call {
@@ -241,7 +241,8 @@ async fn dropped_connection_repeats_the_same_key_at_the_next_node() {
 async fn silent_node_is_left_for_the_next() {
     let first = MockNode::start([ScriptedReply::Hang]).await;
     let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
-    client(&[&first, &second]).call(read(LATER)).await.expect("answered");
+    let options = Options { attempt: SOON, ..patient_options(&[&first, &second]) };
+    Client::new(options).expect("valid addresses").call(read(LATER)).await.expect("answered");
     assert_eq!(second.heard().len(), 1);
 }
 
@@ -438,11 +439,12 @@ async fn read_that_is_never_answered_times_out() {
 #[tokio::test]
 async fn nobody_there_is_said_soon_and_names_the_servers() {
     let servers = vec![nobody().await, nobody().await];
-    let started = Instant::now();
-    let error = client_of(servers.clone()).call(write(LATER)).await.expect_err("nobody");
+    let client = client_of(servers.clone());
+    // The deadline cannot expire during the test, so only failing fast ends the call.
+    let calling = tokio::time::timeout(LATER, client.call(write(Duration::from_secs(3600))));
+    let error = calling.await.expect("the client fails fast").expect_err("no server is listening");
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error:?}");
     assert!(servers.iter().all(|server| error.to_string().contains(server)), "{error}");
-    assert!(started.elapsed() < LATER / 2);
 }
 
 #[tokio::test]

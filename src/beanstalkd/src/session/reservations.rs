@@ -159,8 +159,8 @@ mod tests {
         Reservation { id: JobId(id), lease: LeaseId(id), tube: "t".into(), ttr, since, renewed: since, reserves: 1 }
     }
 
-    #[test]
-    fn reservation_ends_with_its_time() {
+    #[tokio::test(start_paused = true)]
+    async fn reservation_ends_with_its_time() {
         let mut holdings = Reservations::default();
         for (session, id, ttr_s) in [(1, 7, 60), (1, 8, 90), (1, 9, 80), (2, 10, 50)] {
             holdings.insert(session, held(id, ttr_s));
@@ -168,7 +168,7 @@ mod tests {
         assert!(holdings.find(JobId(7)).is_none() && holdings.get(1, JobId(7)).is_none());
         assert!(holdings.find(JobId(8)).is_some() && holdings.get(2, JobId(8)).is_none());
         let soonest = holdings.earliest_deadline(1).expect("two are left") - Instant::now();
-        assert!(soonest > Duration::from_secs(10) && soonest < Duration::from_secs(21), "{soonest:?}");
+        assert_eq!(soonest, Duration::from_secs(20));
         holdings.expire_all();
         assert_eq!(holdings.timeouts, 2);
         assert_eq!(holdings.remove_all(1).iter().map(|held| held.id).collect::<Vec<_>>(), [JobId(8), JobId(9)]);

@@ -117,9 +117,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let port = listener.local_addr().expect("bound").port();
         for host in ["127.0.0.1", "localhost"] {
+            let started = Instant::now();
             let stream = connect(&format!("{host}:{port}")).await.expect(host);
             let trip = round_trip_time(&stream).expect("the kernel knows");
-            assert!(trip > Duration::ZERO && trip < Duration::from_secs(1), "{trip:?}");
+            assert!(trip > Duration::ZERO);
+            assert!(started.elapsed() >= trip, "the round trip of {trip:?} is part of connecting");
         }
         drop(listener);
         let error = connect(&format!("localhost:{port}")).await.expect_err("nobody listens");

@@ -149,20 +149,27 @@ fn hosts_are_signed_without_port_and_scheme() {
 /// Connects two nodes and returns the result for each side.
 async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStream>, io::Result<PeerStream>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("bound").to_string();
+    let address = listener.local_addr().expect("bound");
+    // A node retries without TLS if the handshake fails. A connection from this socket marks the end of the attempts.
+    let sentinel = tokio::net::TcpSocket::new_v4().expect("a socket");
+    sentinel.bind((address.ip(), 0).into()).expect("a port");
+    let sentinel_address = sentinel.local_addr().expect("bound");
     let port = Arc::clone(accepts);
     let accepted = tokio::spawn(async move {
         let mut last = None;
-        // A node that gets no TLS connection tries again without TLS.
-        while let Ok(Ok((socket, _))) = tokio::time::timeout(Duration::from_millis(300), listener.accept()).await {
+        loop {
+            let (socket, from) = listener.accept().await.expect("accepted");
+            if from == sentinel_address {
+                return last.expect("the node connected");
+            }
             last = Some(port.accept_peer(socket).await);
         }
-        last.expect("somebody connected")
     });
-    let mut dialed = dials.connect_peer(&address).await;
+    let mut dialed = dials.connect_peer(&address.to_string()).await;
     if let Ok(stream) = &mut dialed {
         stream.stream.write_all(&[0]).await.expect("open");
     }
+    let _sentinel = sentinel.connect(address).await.expect("connected");
     (dialed, accepted.await.expect("no panic"))
 }
 

@@ -45,11 +45,12 @@ impl LeaderLeaseClock {
 mod tests {
     use super::*;
 
-    #[test]
-    fn end_after_suspend_counts_from_before_it() {
+    #[tokio::test(start_paused = true)]
+    async fn end_after_suspend_counts_from_before_it() {
         let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
         lease.sample(&clock);
         let asked = Instant::now();
+        tokio::time::advance(std::time::Duration::from_millis(1)).await;
         // The machine sleeps: boot time moves, the monotonic clock does not.
         clock.advance_ms(60_000);
         lease.sample(&clock);

@@ -261,16 +261,25 @@ mod tests {
     #[tokio::test]
     async fn frame_that_arrives_slowly_is_waited_for() {
         const PATIENCE: Duration = Duration::from_millis(300);
-        let (mut near, mut far) = pair().await;
-        let slow = async {
-            far.write_all(&10_u32.to_be_bytes()).await.expect("written");
-            for byte in 0..10 {
-                tokio::time::sleep(PATIENCE / 4).await;
-                far.write_all(&[byte]).await.expect("written");
+        // A stall of this process looks like an idle sender, so a transfer that times out is retried. Every transfer
+        // takes longer than the timeout, so all transfers fail if progress does not extend the timeout.
+        let mut retries = 0..20;
+        let (mut near, mut far) = loop {
+            let (mut near, mut far) = pair().await;
+            let slow = async {
+                far.write_all(&10_u32.to_be_bytes()).await.expect("written");
+                for byte in 0..10 {
+                    tokio::time::sleep(PATIENCE / 4).await;
+                    far.write_all(&[byte]).await.expect("written");
+                }
+            };
+            let (frame, ()) = tokio::join!(near.next_frame_with_idle_timeout(PATIENCE), slow);
+            if let Ok(frame) = frame {
+                assert_eq!(frame.expect("a complete frame").len(), 10);
+                break (near, far);
             }
+            assert!(retries.next().is_some(), "every transfer failed: {frame:?}");
         };
-        let (frame, ()) = tokio::join!(near.next_frame_with_idle_timeout(PATIENCE), slow);
-        assert_eq!(frame.expect("in time").expect("whole").len(), 10);
         far.write_all(&10_u32.to_be_bytes()).await.expect("written");
         let error = near.next_frame_with_idle_timeout(PATIENCE).await.expect_err("nothing follows");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);

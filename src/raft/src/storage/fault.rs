@@ -57,11 +57,21 @@ pub fn set_disk_fault(journal: &Path, fault: Option<DiskFault>) {
     }
 }
 
+/// The number of writes that each slow disk has finished delaying, by the directories of their journals.
+static DELAYED_WRITES: Mutex<BTreeMap<PathBuf, u64>> = Mutex::new(BTreeMap::new());
+
+/// Returns how many writes to the journal in this directory have waited out a [`DiskFault::Slow`].
+pub fn delayed_writes(journal: &Path) -> u64 {
+    DELAYED_WRITES.lock().expect("no holder of this lock panics").get(journal).copied().unwrap_or(0)
+}
+
 /// Applies the disk's fault, if any, to a write to `file`.
 pub(super) fn inject_fault(file: &Path) -> io::Result<()> {
-    let fault = FAULTY_DISKS.lock().expect("no holder of this lock panics").get(file.parent().unwrap_or(file)).copied();
+    let journal = file.parent().unwrap_or(file);
+    let fault = FAULTY_DISKS.lock().expect("no holder of this lock panics").get(journal).copied();
     if let Some(DiskFault::Slow(by)) = fault {
         std::thread::sleep(by);
+        *DELAYED_WRITES.lock().expect("no holder of this lock panics").entry(journal.to_path_buf()).or_default() += 1;
     }
     match fault {
         None | Some(DiskFault::Slow(_)) => Ok(()),

@@ -39,7 +39,7 @@ pub use bulk_load::BulkLoader;
 pub use data_dir::{AppliedIndexReader, DataDir, StoreGeneration, Stores};
 pub use error::StorageError;
 #[cfg(test)]
-pub use fault::{BROKEN, DiskFault, abort_at_write, lose_unflushed_on_close, set_disk_fault};
+pub use fault::{BROKEN, DiskFault, abort_at_write, delayed_writes, lose_unflushed_on_close, set_disk_fault};
 pub use identity::{ClusterId, DiskId, DiskIdentity};
 pub use journal::{Frame, Journal, MetadataKey};
 pub use snapshot::StoreSnapshot;

@@ -17,11 +17,13 @@ async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (TestCluster, Node) {
     (cluster, leader)
 }
 
-/// The error in the wall timestamp of a new entry.
+/// How far the wall timestamp of a new entry is outside the period in which the entry was proposed.
 async fn off_ms(leader: &Node) -> i64 {
+    let before = Clock::system().wall_ms() as i64;
     leader.propose(tick(), test_deadline()).await.expect("commits");
-    let right = Clock::system().wall_ms() as i64;
-    leader.inner_clocks().wall.0 as i64 - right
+    let timestamp = leader.inner_clocks().wall.0 as i64;
+    let after = Clock::system().wall_ms() as i64;
+    timestamp - timestamp.max(before).min(after)
 }
 
 /// Checks that the leader's clock is distrusted and its entries have the correct time, even with only a bare majority.
@@ -77,11 +79,14 @@ async fn leader_whose_clock_is_right_goes_by_it_beside_a_wrong_one_and_a_dead_me
 async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     assert!(off_ms(&cluster.leader().await).await.abs() < 5_000);
+    let before_restart = cluster.leader().await.inner_clocks().wall.0;
     cluster.halt(1).await;
     cluster.wall_offset_ms = -3 * DAY_MS;
     cluster.restart(1).await;
     let off_ms = off_ms(&cluster.leader().await).await;
-    assert!(off_ms.abs() < 5_000, "{off_ms}");
+    // Timestamps lag by the duration of the restart, but they neither go back nor run ahead.
+    assert!(cluster.leader().await.inner_clocks().wall.0 >= before_restart);
+    assert!(off_ms < 5_000, "{off_ms}");
     cluster.shutdown().await;
 }
 

@@ -67,12 +67,14 @@ async fn minority_refuses_writes_and_linearizable_reads_within_the_deadline() {
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
     }
-    let (begun, deadline) = (Instant::now(), Instant::now() + Duration::from_secs(2));
-    let written = leader.propose(submit(1), deadline).await.expect_err("no majority");
+    let deadline = Instant::now() + Duration::from_secs(2);
+    let writing = tokio::time::timeout(TEST_TIMEOUT, leader.propose(submit(1), deadline));
+    let written = writing.await.expect("the deadline ends the write").expect_err("no majority");
     assert!(matches!(written, ProposeError::OutcomeUnknown | ProposeError::Deadline | ProposeError::NotLeader { .. }));
-    let read = leader.view(Consistency::Linearizable, 0, begun + Duration::from_secs(4)).await.err();
+    let deadline = deadline.max(Instant::now()) + Duration::from_secs(2);
+    let reading = tokio::time::timeout(TEST_TIMEOUT, leader.view(Consistency::Linearizable, 0, deadline));
+    let read = reading.await.expect("the deadline ends the read").err();
     assert_eq!(read, Some(ReadError::NoLeader));
-    assert!(begun.elapsed() < Duration::from_secs(6));
     let local = leader.view(Consistency::Local, 0, test_deadline()).await.expect("reads what it has");
     assert!(local.with_state(|reading| reading.index()) >= applied);
     cluster.shutdown().await;
@@ -325,9 +327,8 @@ async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
     })
     .await;
     cluster.halt(leader).await;
-    let begun = Instant::now();
-    cluster.leader().await;
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    // The test's deadline is shorter than the election timeout, so only crash detection can cause this election.
+    assert_ne!(cluster.leader().await.id(), leader);
     cluster.shutdown().await;
 }
 

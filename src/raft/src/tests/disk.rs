@@ -7,7 +7,7 @@ use raftq_types::codec::{self, Format};
 use super::*;
 use crate::{
     log::cache::VOTE,
-    storage::{DiskFault, Frame, Journal, StorageError, set_disk_fault},
+    storage::{DiskFault, Frame, Journal, StorageError, delayed_writes, set_disk_fault},
     types::Vote,
 };
 
@@ -140,11 +140,15 @@ async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
     for node in [&leader, &follower] {
         let log = cluster.directory(node.id()).join("log");
         set_disk_fault(&log, Some(DiskFault::Slow(slow)));
-        let begun = Instant::now();
+        // A proposal that waits for the slow disk cannot commit before that disk has finished another write.
         for _ in 0..WRITES {
-            leader.propose(submit(300), test_deadline()).await.expect("commits");
+            wait_until("a commit ahead of the slow disk", async || {
+                let before = delayed_writes(&log);
+                leader.propose(submit(300), test_deadline()).await.expect("commits");
+                delayed_writes(&log) == before
+            })
+            .await;
         }
-        assert!(begun.elapsed() < slow * WRITES / 2, "writes waited for node {}: {:?}", node.id(), begun.elapsed());
         set_disk_fault(&log, None);
     }
     assert_eq!(leader.status().term, term);

@@ -32,12 +32,14 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    #[test]
-    fn pauses_double_up_to_five_minutes() {
+    #[tokio::test(start_paused = true)]
+    async fn pauses_double_up_to_five_minutes() {
         let mut backoff = Backoff::default();
         assert!(backoff.has_elapsed());
         let pauses: Vec<u64> = (0..6).map(|_| backoff.record_failure().as_secs()).collect();
         assert_eq!(pauses, [15, 30, 60, 120, 240, 300]);
         assert!(!backoff.has_elapsed());
+        tokio::time::advance(DELAY_MAX).await;
+        assert!(backoff.has_elapsed());
     }
 }

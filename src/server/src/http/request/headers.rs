@@ -330,6 +330,13 @@ mod tests {
     }
 
     #[test]
+    fn read_with_timeout_header_sets_the_deadline() {
+        let (before, options, after) = (Instant::now(), read(&[(TIMEOUT, "1500")]).unwrap(), Instant::now());
+        assert_eq!(options.timeout, Duration::from_millis(1500));
+        assert!((before..=after).contains(&(options.deadline - options.timeout)));
+    }
+
+    #[test]
     fn key_without_a_valid_number_is_a_plain_name() {
         for text in ["q1/Zk+9/w==", "me/", "/1", "/", "me/-1", "me/9007199254740992", "me/99999999999999999999"] {
             assert_eq!(parse_idempotency_key(text).unwrap(), (Arc::from(text), 0));

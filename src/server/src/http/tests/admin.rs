@@ -352,9 +352,13 @@ pub async fn events(stage: &TestCluster, at: usize, path: &str, enough: impl Fn(
 async fn events_go_on_at_another_node_without_gap_or_double() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
-    let listening = events(&stage, leader, "/v1/events", |text| text.contains("event: finished"));
+    let subscribed = tokio::sync::Notify::new();
+    let listening = events(&stage, leader, "/v1/events", |text| {
+        subscribed.notify_one();
+        text.contains("event: finished")
+    });
     let (first, id) = tokio::join!(listening, async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        subscribed.notified().await;
         let id = stage.submit(r#"{"kind": "x"}"#).await;
         stage.post(leader, &format!("/v1/jobs/{id}/cancel"), "").await.ok();
         id

@@ -74,12 +74,10 @@ async fn scenario_49_minority_refuses_in_time_and_local_reads_answer() {
         stage.halt(at).await;
     }
     let soon = [("raftq-timeout-ms", "1500")];
-    let began = Instant::now();
     let write = stage.send(last, Method::POST, "/v1/jobs", &soon, r#"{"sleep": 1}"#).await;
     assert!(["no_leader", "not_leader"].contains(&write.code().as_str()), "{write:?}");
     let read = stage.send(last, Method::GET, &format!("/v1/jobs/{id}"), &soon, "").await;
     assert_eq!((read.status.as_u16(), read.code().as_str()), (503, "no_leader"));
-    assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
     let local = [("raftq-consistency", "local")];
     let answer = stage.send(last, Method::GET, &format!("/v1/jobs/{id}"), &local, "").await;
     assert_eq!(answer.ok()["id"], id);

@@ -7,9 +7,8 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn demand_is_awaited() {
     let stage = TestCluster::formed(3).await;
-    let started = Instant::now();
-    assert_eq!(stage.get(0, "/v1/demand?queues=a&wait_ms=300").await.ok(), json!({ "demand": [] }));
-    assert!(started.elapsed() < Duration::from_secs(20));
+    let idle = tokio::time::timeout(PATIENCE, stage.get(0, "/v1/demand?queues=a&wait_ms=300")).await;
+    assert_eq!(idle.expect("the wait expires without any demand").ok(), json!({ "demand": [] }));
     let follower = stage.follower();
     let (answer, _) = tokio::join!(stage.get(follower, "/v1/demand?queues=b,a&kinds=x&wait_ms=60000"), async {
         stage.submit(r#"{"kind": "x", "queue": "other"}"#).await;

@@ -347,10 +347,15 @@ async fn forwarded_claim_ends_with_its_client() {
     let mut wire = TestConnection::to(&stage, follower).await;
     let claim = CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000");
     wire.send(&request("/v1/claim", "raftq-forward: 1\r\n", &claim)).await;
+    let has_waiting_claims = async |count: u64| {
+        stage.get(leader, "/metrics").await.text.contains(&format!("raftq_waiting_claims {count}\n"))
+    };
+    stage.until("a waiting claim", async || has_waiting_claims(1).await).await;
+    // Let the first second pass, so that closing the connection counts as a disconnect.
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    assert!(stage.get(leader, "/metrics").await.text.contains("raftq_waiting_claims 1\n"));
+    assert!(has_waiting_claims(1).await);
     drop(wire);
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    stage.until("the cancellation of the claim", async || has_waiting_claims(0).await).await;
     let id = stage.submit(r#"{"sleep": 1}"#).await;
     assert_eq!(stage.get(leader, &format!("/v1/jobs/{id}")).await.ok()["status"], "queued");
     stage.end().await;

@@ -111,7 +111,7 @@ async fn scenario_16_made_up_leases_change_nothing() {
 async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
     let stage = TestCluster::formed(1).await;
     let wait =
-        |worker: &str| json!({ "worker": { "id": worker }, "queues": ["default"], "wait_ms": 10_000 }).to_string();
+        |worker: &str| json!({ "worker": { "id": worker }, "queues": ["default"], "wait_ms": 60_000 }).to_string();
     let (first, second) = (wait("first"), wait("second"));
     let claims = async {
         let first = stage.post(0, "/v1/claim", &first);
@@ -121,19 +121,16 @@ async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
         };
         let submit = async {
             in_line(&stage, 2).await;
-            let began = Instant::now();
-            let first = stage.submit(r#"{"kind": "x"}"#).await;
-            (began, first)
+            stage.submit(r#"{"kind": "x"}"#).await
         };
-        let pass_on = async |(began, id): (Instant, u64)| (began.elapsed(), id);
         tokio::join!(first, second, async {
-            let submitted = pass_on(submit.await).await;
+            let submitted = submit.await;
             in_line(&stage, 1).await;
             let second = stage.submit(r#"{"kind": "x"}"#).await;
             (submitted, second)
         })
     };
-    let (first, second, ((_, id), later)) = tokio::time::timeout(PATIENCE, claims).await.expect("nobody waits in vain");
+    let (first, second, (id, later)) = tokio::time::timeout(PATIENCE, claims).await.expect("nobody waits in vain");
     assert_eq!(first.ok()["jobs"][0]["job"]["id"], id);
     assert_eq!(second.ok()["jobs"][0]["job"]["id"], later);
     stage.end().await;

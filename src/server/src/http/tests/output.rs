@@ -208,7 +208,6 @@ async fn silent_member_delays_no_line() {
 
     put(&stage, holder, run, 0, "line 0\n");
     let mut followed = follow(&stage, leader, run).await;
-    let started = Instant::now();
     for number in 0..LINES {
         let frame = tokio::time::timeout(PATIENCE, followed.frame()).await.expect("in time").expect("more follows");
         let line = frame.expect("unbroken").into_data().expect("bytes");
@@ -217,8 +216,13 @@ async fn silent_member_delays_no_line() {
         tokio::time::sleep(Duration::from_millis(50)).await;
         put(&stage, holder, run, (number as u64 + 1) * 7, &format!("line {}\n", number + 1));
     }
-    // The timeout for each member's response is one second.
-    assert!(started.elapsed() < Duration::from_millis(700) * LINES as u32, "{:?}", started.elapsed());
+    // A lookup of bytes that no member has would wait for every member's response, with a timeout of one second. Lines
+    // are not delayed because the leader learns to skip the silent member, so the lookup finishes before that timeout.
+    let reader = stage.nodes[leader].node.as_ref().expect("runs");
+    let look_up = async || reader.outputs().find(run, Stream::Stdout, 1 << 20, None).await;
+    assert!(look_up().await.unasked.contains(&member.id));
+    let is_skipped = async || tokio::time::timeout(Duration::from_millis(500), look_up()).await.is_ok();
+    stage.until("a lookup that skips the silent member", is_skipped).await;
     drop(followed);
     stage.end().await;
 }
