@@ -1,4 +1,4 @@
-//! Runs programs that were written for a released crate against a node that knows only what was released.
+//! Runs a program that was written for a released crate against a mock node of that release.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 #[path = "../fixtures/released/0ea4714/program.rs"]
 mod program;
 
-/// The answers as commit 0ea4714 wrote them.
+/// Returns the response that release 0ea4714 sent.
 fn answer(request: &str) -> (u16, Value) {
     let job = || json!({"job": {"id": 1, "status": "canceled", "version": 7}, "changed": true});
     let state = json!({"ok": true, "cancel": "none", "lease_ms": 60000});
@@ -49,7 +49,7 @@ fn answer(request: &str) -> (u16, Value) {
     (200, ok)
 }
 
-/// Serves one connection after the other, and passes on the body of each request.
+/// Starts a mock node. Returns its address and a channel that receives the body of each request.
 fn node() -> (String, Receiver<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();

@@ -1,19 +1,19 @@
-//! Messages of the program name the part of a page that helps. These tests compare them with the pages.
+//! Checks the documentation sections that error messages refer to.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
-use crate::lint::{root, sources};
+use crate::source::{read, sources};
 
 /// A page and one of its headings.
 type Part = (String, String);
 
 fn headings(page: &str) -> BTreeSet<Part> {
-    let text = fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"));
+    let text = read(page);
     let lines = text.lines().filter(|line| line.starts_with('#'));
     lines.map(|line| (page.to_owned(), line.trim_start_matches('#').trim().to_owned())).collect()
 }
 
-/// What messages name, written as "docs/PAGE.md, `HEADING`".
+/// Returns the sections that messages refer to, in the form "docs/PAGE.md, `HEADING`".
 fn named() -> BTreeSet<Part> {
     sources("src").iter().flat_map(|file| named_in(&file.path, &file.production())).collect()
 }
@@ -33,16 +33,17 @@ fn named_in(path: &str, code: &str) -> Vec<Part> {
 #[test]
 fn parts_that_messages_name_exist() {
     let named = named();
+    assert!(!named.is_empty(), "cannot find references to docs/ in the sources");
     let pages: BTreeSet<&String> = named.iter().map(|(page, _)| page).collect();
     let known: BTreeSet<Part> = pages.into_iter().flat_map(|page| headings(page)).collect();
     let missing: Vec<&Part> = named.difference(&known).collect();
     assert!(missing.is_empty(), "there are no such headings: {missing:?}");
 }
 
-/// Whoever has an emergency sees a message first, and not the page.
+/// In an emergency, an operator sees an error message first, so a message must lead to each runbook.
 #[test]
 fn each_emergency_is_named_by_a_message() {
-    let page = fs::read_to_string(root().join("docs/operations.md")).expect("the page is there");
+    let page = read("docs/operations.md");
     let (_, below) = page.split_once("\n## In an emergency\n").expect("the part is there");
     let (emergencies, _) = below.split_once("\n### Something else\n").expect("it ends the list");
     let emergencies: Vec<&str> = emergencies.lines().filter_map(|line| line.strip_prefix("### ")).collect();

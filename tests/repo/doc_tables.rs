@@ -1,5 +1,4 @@
-//! Compares the tables in `docs/` with the program: routes, error codes, reasons of failure, limits, metrics and
-//! configuration keys. A failure names the table in which an item is missing.
+//! Compares the tables in `docs/` with the code: routes, error codes, failure reasons, limits, metrics and configuration keys.
 
 use std::{collections::BTreeSet, fmt::Debug, fs};
 
@@ -11,7 +10,7 @@ use raftq_types::{
 use raftq_worker::FailureReason;
 use serde_json::Value;
 
-use crate::lint::{root, sources};
+use crate::source::{read, sources};
 
 #[test]
 fn routes_are_those_of_the_contract() {
@@ -31,14 +30,14 @@ fn error_codes_are_those_of_the_api() {
     compare("docs/http.md, Errors", known, listed);
 }
 
-/// A code that is not in this list would be answered with status 500.
+/// An error code that is missing from `CODES` would be sent with status 500.
 #[test]
 fn codes_in_use_are_known() {
     let known: BTreeSet<_> = raftq_api::CODES.iter().map(|(code, _)| *code).collect();
-    let mut used = texts_behind("src/http", "Failure::new(");
-    used.extend(texts_behind("src/server/src/http/error.rs", "Self::new("));
-    used.extend(["src/http", "src/answers"].into_iter().flat_map(|path| texts_behind(path, "ErrorBody::new(")));
-    used.extend(texts_behind("src/types/src/refusal.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')));
+    let mut used = strings_after("src/server/src/http", "ApiError::new(");
+    used.extend(strings_after("src/server/src/http/error.rs", "Self::new("));
+    used.extend(strings_after("src/server/src", "ErrorBody::new("));
+    used.extend(strings_after("src/types/src/refusal.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')));
     assert!(used.len() > 30, "{used:?}");
     let unknown: Vec<_> = used.iter().filter(|texts| !known.contains(texts[0].as_str())).collect();
     assert!(unknown.is_empty(), "{unknown:?}");
@@ -58,8 +57,8 @@ fn reasons_of_failure_are_those_that_runs_end_with() {
     }
 }
 
-/// Each limit that a client may meet, under its name in `docs/http.md`.
-const TOLD: &[(&str, u64)] = &[
+/// The limits that a client can reach, with their row labels in `docs/http.md`.
+const DOCUMENTED_LIMITS: &[(&str, u64)] = &[
     ("jobs of a submission", limits::JOBS_PER_REQUEST_MAX as u64),
     ("jobs of a claim", limits::CLAIM_MAX as u64),
     ("bytes of a spec", limits::JOB_BYTES_MAX as u64),
@@ -113,35 +112,35 @@ fn limits_are_those_that_the_queue_keeps_to() {
     let rows = table("docs/http.md", "Limits");
     let others =
         [("`wait_ms`", raftq_api::WAIT_MS_MAX), ("`lease_ms`", LEASE_MS_MAX), ("`lease_ms`, at least", LEASE_MS_MIN)];
-    for (name, limit) in TOLD.iter().copied().chain(others) {
+    for (name, limit) in DOCUMENTED_LIMITS.iter().copied().chain(others) {
         let is_it = |row: &Vec<String>| row[0].replace('`', "").starts_with(&name.replace('`', ""));
         let is_listed = rows.iter().any(|row| is_it(row) && number(&row[1]) == limit);
         assert!(is_listed, "docs/http.md, Limits: no row `{name}` says {limit}");
     }
 }
 
-/// Every limit is in the docs, except for the sizes of chunks and the second form of the checkpoint's limit.
+/// Chunk sizes and the JSON form of the checkpoint limit are internal, so they need no documentation.
 #[test]
 fn each_limit_is_told() {
     let constants = read("src/types/src/limits.rs");
     let tests = read("tests/repo/doc_tables.rs");
-    let (_, told) = tests.split_once("const TOLD").expect("the list is there");
-    let (told, _) = told.split_once("];").expect("it ends");
+    let (_, documented) = tests.split_once("const DOCUMENTED_LIMITS").expect("the list is there");
+    let (documented, _) = documented.split_once("];").expect("it ends");
     let names = constants.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
     let is_own = |name: &&str| name.ends_with("_CHUNK") || *name == "CHECKPOINT_JSON_BYTES_MAX";
-    let untold: Vec<_> = names.filter(|name| !is_own(name) && !told.contains(name)).collect();
-    assert!(untold.is_empty(), "{untold:?}: add them to TOLD and docs/http.md");
+    let undocumented: Vec<_> = names.filter(|name| !is_own(name) && !documented.contains(name)).collect();
+    assert!(undocumented.is_empty(), "{undocumented:?}: add them to DOCUMENTED_LIMITS and docs/http.md");
 }
 
 #[test]
 fn metrics_are_those_that_a_node_tells() {
-    let known = ["text.family(", "text.single("].into_iter().flat_map(|call| texts_behind("src", call));
+    let known = ["text.family(", "text.single("].into_iter().flat_map(|call| strings_after("src", call));
     let known = known.map(|texts| (texts[0].clone(), texts[1].clone()));
     let listed = table("docs/operations.md", "Metrics").into_iter().filter(|row| row.len() == 4);
     compare("docs/operations.md, Metrics", known, listed.map(|row| (row[0].clone(), row[1].clone())));
 }
 
-/// Whoever is woken up by an alert needs the page that helps, and its part.
+/// Every alert must link to a runbook section.
 #[test]
 fn alerts_lead_to_parts_of_pages() {
     let alerts = read("docs/monitoring/alerts.yml");
@@ -157,7 +156,7 @@ fn alerts_lead_to_parts_of_pages() {
     }
 }
 
-/// Each is played once so that it fires. Other tests in that file show that it is quiet.
+/// Every alert needs a rule test in which it fires. Other tests in that file verify that healthy clusters raise no alert.
 #[test]
 fn each_alert_is_played() {
     let (alerts, played) = (read("docs/monitoring/alerts.yml"), read("docs/monitoring/alerts-test.yml"));
@@ -182,7 +181,7 @@ fn configuration_keys_are_those_of_the_file() {
     let (flags, variables): (Vec<_>, Vec<_>) = words.partition(|word| word.starts_with("--"));
     let known = Overrides::variables().into_iter().map(|name| format!("RAFTQ_{}", name.to_uppercase()));
     let known =
-        known.chain(texts_behind("src/cli/src/commands/node.rs", "env =").into_iter().map(|texts| texts[0].clone()));
+        known.chain(strings_after("src/cli/src/commands/node.rs", "env =").into_iter().map(|texts| texts[0].clone()));
     compare("docs/configuration.md: variables", known, variables);
     let arguments = read("src/cli/src/commands/node.rs");
     let arguments = arguments.lines().filter_map(|line| {
@@ -225,12 +224,12 @@ fn compare<T: Ord + Debug>(page: &str, known: impl IntoIterator<Item = T>, liste
     let surplus: Vec<_> = listed.difference(&known).collect();
     assert!(
         missing.is_empty() && surplus.is_empty(),
-        "{page}: not there: {missing:#?}; there and unknown: {surplus:#?}"
+        "{page}: undocumented: {missing:#?}; documented but unknown: {surplus:#?}"
     );
 }
 
-/// The rows of all tables between this heading and the next, without the header rows. A cell that is only code is
-/// returned without its backticks.
+/// Returns the rows of all tables between `heading` and the next heading, without header rows. Backticks are removed from
+/// cells that contain only code.
 fn table(page: &str, heading: &str) -> Vec<Vec<String>> {
     let text = read(page);
     let is_heading = |line: &&str| line.starts_with('#') && line.trim_start_matches('#').trim() == heading;
@@ -249,7 +248,7 @@ fn cell(text: &str) -> String {
     code.unwrap_or(text).to_owned()
 }
 
-/// Reads `10 000`, `256 KiB`, `86 400 000 (24 h)`.
+/// Parses numbers such as `10 000`, `256 KiB` and `86 400 000 (24 h)`.
 fn number(cell: &str) -> u64 {
     let digits: String =
         cell.chars().take_while(|char| char.is_ascii_digit() || *char == ' ').filter(char::is_ascii_digit).collect();
@@ -261,7 +260,7 @@ fn number(cell: &str) -> u64 {
     digits.parse::<u64>().map_or(0, |number| number * unit)
 }
 
-/// The keys that this part of a configuration may have, as the refusal of an unknown key lists them.
+/// Returns the valid keys of a configuration section, as listed in the error for an unknown key.
 fn keys_of(header: &str) -> Vec<String> {
     let refused = load(&format!("{header}\nnothing = 1\n")).expect_err("no such key");
     let (_, expected) = refused.split_once("expected").unwrap_or_else(|| panic!("{refused}"));
@@ -275,17 +274,14 @@ fn load(text: &str) -> Result<Config, String> {
     Config::load(&path, Overrides::default()).map_err(|error| error.to_string())
 }
 
-/// The quoted texts that follow each occurrence of `mark` in the code below a path.
-fn texts_behind(path: &str, mark: &str) -> Vec<Vec<String>> {
+/// Returns the first two string literals after each occurrence of `marker` at or below `path`.
+fn strings_after(path: &str, marker: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
-    for file in sources("src").iter().filter(|file| file.path.starts_with(path)) {
+    for file in sources(path) {
         let code = file.production();
-        let behind = code.split(mark).skip(1).filter(|rest| rest.trim_start().starts_with('"'));
+        let behind = code.split(marker).skip(1).filter(|rest| rest.trim_start().starts_with('"'));
         found.extend(behind.map(|rest| rest.split('"').skip(1).step_by(2).take(2).map(str::to_owned).collect()));
     }
+    assert!(!found.is_empty(), "cannot find `{marker}` followed by a string in {path}: update the search");
     found
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }

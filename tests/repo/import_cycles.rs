@@ -1,170 +1,158 @@
-//! Inside a room modules import one way: whoever reads one of them first needs none that he has not read yet.
+//! Checks that the top-level modules of each crate depend on each other in one direction, so that a crate can be read from the
+//! bottom up. Cargo enforces the same between crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::lint::{Source, sources, top_level};
+use crate::source::{Source, crates, read, sources};
 
-/// Rooms with modules that know each other, and why.
-const CIRCULAR: &[(&str, &str)] = &[
-    ("api", "a job and its ops are written together"),
-    ("storage", "a store opens its loader, and the loader fills a store"),
-    ("worker", "a runner starts attempts, which report to it; the same holds in the supervisor"),
+/// Groups of modules that may import each other, by crate. A cycle through any other module fails the check.
+const EXCEPTIONS: &[(&str, &[&str])] = &[
+    // Messages contain specs, and specs use the names and values that messages define.
+    ("api", &["messages", "spec"]),
+    // The backend and the waiters use the gateway state that the sessions share.
+    ("beanstalkd", &["backend", "protocol", "reserve", "session"]),
+    // The context owns the output and the client, and completion needs both the context and the command tree.
+    ("cli", &["commands", "context", "output", "parse", "requests"]),
+    // `NodeCore` holds the state of these components, and the components add methods to `NodeCore`.
+    ("raft", &["backup", "leadership", "membership", "node_core", "options", "proposal", "rpc", "status", "upgrade"]),
+    // The history samples views, and views report the history.
+    ("server", &["history", "views"]),
+    // The data model is recursive: commands contain specs, finished jobs submit specs, and validation returns rejections.
+    ("types", &["access", "command", "job", "limits", "refusal", "schedule", "spec"]),
+    // The runner and the supervisor are two ends of one protocol, and share constants with the system layer.
+    ("worker", &["protocol", "runner", "supervisor", "sys"]),
 ];
 
+/// Maps each top-level module of a crate to the top-level modules that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
-fn modules_of_a_room_import_one_way() {
-    let mut rooms: BTreeMap<String, Vec<Source>> = BTreeMap::new();
-    for file in sources("src") {
-        if let Some((room, _)) = file.path["src/".len()..].split_once('/') {
-            rooms.entry(room.to_owned()).or_default().push(file.clone());
+fn modules_of_each_crate_have_no_import_cycle() {
+    let mut cycles = Vec::new();
+    for name in crates() {
+        let mut graph = import_graph(&sources(&format!("src/{name}/src")));
+        for (_, group) in EXCEPTIONS.iter().filter(|exception| exception.0 == name) {
+            assert!(find_cycle(&graph).is_some(), "{name} has no cycle: delete the exception {group:?}");
+            graph = merge_modules(&graph, group);
         }
+        cycles.extend(find_cycle(&graph).map(|cycle| format!("{name}: {}", cycle.join(" -> "))));
     }
-    let circles = rooms.iter().filter_map(|(room, files)| Some((room.as_str(), circle(&graph(room, files))?)));
-    let (known, new): (Vec<_>, Vec<_>) = circles.partition(|(room, _)| CIRCULAR.iter().any(|(name, _)| name == room));
-    assert!(new.is_empty(), "these modules import each other in a circle: {new:?}");
-    let gone: Vec<_> = CIRCULAR.iter().filter(|(name, _)| known.iter().all(|(room, _)| room != name)).collect();
-    assert!(gone.is_empty(), "these rooms have no circle any more, and need no exception: {gone:?}");
+    assert!(cycles.is_empty(), "these modules import each other:\n{}", cycles.join("\n"));
 }
 
-/// Which modules each module of a room imports.
-fn graph(room: &str, files: &[Source]) -> Graph {
-    let names: BTreeSet<String> = files.iter().map(|file| module(room, file)).collect();
-    let imports = |file: &Source| {
-        let own = module(room, file);
-        let imported = paths(&file.production()).into_iter().filter_map(|path| {
-            let path = absolute(room, &own, &path)?;
-            let known = (1..=path.len()).rev().map(|length| path[..length].join("::"));
-            known.into_iter().find(|name| names.contains(name)).filter(|name| *name != own)
-        });
-        (own.clone(), imported.collect())
+/// The crate documentation of `raftq-core` lists the layers from the top down.
+#[test]
+fn core_layers_import_only_lower_layers() {
+    let documentation = read("src/core/src/lib.rs");
+    let layers = documented_layers(&documentation);
+    let rank = |module: &str| {
+        let position = layers.iter().position(|layer| *layer == module);
+        position.unwrap_or_else(|| panic!("src/core/src/lib.rs does not list {module} among the layers {layers:?}"))
     };
-    files.iter().map(imports).filter(|(name, _)| !name.is_empty()).collect()
-}
-
-/// `raft::log::store` is `log::store` in its room; the room's own `mod.rs` is empty.
-fn module(room: &str, file: &Source) -> String {
-    let below = file.path.strip_prefix(&format!("src/{room}/")).expect("a file of the room");
-    let name = below.trim_end_matches(".rs").replace('/', "::");
-    if name == "mod" { String::new() } else { name.trim_end_matches("::mod").to_owned() }
-}
-
-/// Every path that a `use` names, its groups taken apart.
-fn paths(code: &str) -> Vec<String> {
-    let statements = code.match_indices("use ").filter(|(at, _)| {
-        let before = code[..*at].rsplit('\n').next().unwrap_or("").trim();
-        before.is_empty() || before.starts_with("pub")
-    });
-    let mut paths = Vec::new();
-    for (at, mark) in statements {
-        let statement = code[at + mark.len()..].split(';').next().unwrap_or("");
-        expand("", statement, &mut paths);
+    let mut graph = import_graph(&sources("src/core/src"));
+    graph.remove("testing");
+    for (module, imports) in &graph {
+        let higher: Vec<&String> = imports.iter().filter(|import| rank(import) < rank(module)).collect();
+        assert!(higher.is_empty(), "{module} imports the higher layers {higher:?}");
     }
-    paths
 }
 
-fn expand(before: &str, path: &str, paths: &mut Vec<String>) {
-    let path = path.trim();
-    match path.split_once('{') {
-        Some((head, group)) => {
-            let before = format!("{before}{}", head.trim());
-            top_level(group)
-                .iter()
-                .filter(|item| !item.trim().is_empty())
-                .for_each(|item| expand(&before, item, paths));
+fn documented_layers(documentation: &str) -> Vec<&str> {
+    let names = documentation.lines().filter_map(|line| line.strip_prefix("//!   ")?.split("  ").next());
+    names.filter_map(|name| name.strip_suffix('/').or_else(|| name.strip_suffix(".rs"))).collect()
+}
+
+/// Builds the graph of one crate. Imports of the crate root's items and re-exports are ignored.
+fn import_graph(files: &[Source]) -> Graph {
+    let modules: BTreeSet<&str> = files.iter().filter_map(|file| module_path(file).first().copied()).collect();
+    let mut graph = Graph::new();
+    for file in files {
+        let (path, code) = (module_path(file), file.production());
+        let Some(own) = path.first() else { continue };
+        let relative_root = "super::".repeat(path.len());
+        let names = ["crate::", &relative_root].map(|prefix| names_after(&code, prefix)).concat();
+        let imports = names.into_iter().filter(|name| name != own && modules.contains(name));
+        graph.entry((*own).to_owned()).or_default().extend(imports.map(str::to_owned));
+    }
+    graph
+}
+
+/// Returns `["log", "store"]` for `src/raft/src/log/store.rs`, and an empty path for the crate root.
+fn module_path(file: &Source) -> Vec<&str> {
+    let segments = file.path.trim_end_matches(".rs").split('/').skip(3);
+    segments.filter(|segment| !matches!(*segment, "mod" | "lib")).collect()
+}
+
+/// Returns the identifiers that directly follow `prefix`: `a` and `c` for `crate::{a::B, c}`.
+fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let paths = code.split(prefix).skip(1).flat_map(|rest| rest.strip_prefix('{').map_or_else(|| vec![rest], group_items));
+    paths.filter_map(|path| path.trim_start().split(|next: char| !next.is_alphanumeric() && next != '_').next()).collect()
+}
+
+/// Splits a brace group at its top-level commas. `group` starts after the opening brace.
+fn group_items(group: &str) -> Vec<&str> {
+    let (mut items, mut depth, mut start) = (Vec::new(), 0, 0);
+    for (at, character) in group.char_indices() {
+        match character {
+            '{' => depth += 1,
+            '}' if depth == 0 => {
+                items.push(&group[start..at]);
+                break;
+            }
+            '}' => depth -= 1,
+            ',' if depth == 0 => {
+                items.push(&group[start..at]);
+                start = at + 1;
+            }
+            _ => {}
         }
-        None => paths.push(format!("{before}{path}")),
     }
+    items
 }
 
-/// The parts of a path below the room, if it leads there.
-fn absolute(room: &str, own: &str, path: &str) -> Option<Vec<String>> {
-    let parts: Vec<&str> = path.split("::").map(str::trim).collect();
-    if parts.starts_with(&["crate", room]) {
-        return Some(parts[2..].iter().map(ToString::to_string).collect());
+/// Treats the modules of `group` as one module.
+fn merge_modules(graph: &Graph, group: &[&str]) -> Graph {
+    let merged_name = |module: &String| if group.contains(&module.as_str()) { group.join("+") } else { module.clone() };
+    let mut merged = Graph::new();
+    for (module, imports) in graph {
+        let own = merged_name(module);
+        merged.entry(own.clone()).or_default().extend(imports.iter().map(merged_name).filter(|import| *import != own));
     }
-    let mut base: Vec<&str> = own.split("::").filter(|part| !part.is_empty()).collect();
-    let ups = parts.iter().take_while(|part| **part == "super").count();
-    let own_level = usize::from(parts.first() == Some(&"self"));
-    if ups + own_level == 0 || ups > base.len() {
+    merged
+}
+
+fn find_cycle(graph: &Graph) -> Option<Vec<String>> {
+    let mut visited = BTreeSet::new();
+    graph.keys().find_map(|name| search(graph, name, &mut Vec::new(), &mut visited))
+}
+
+fn search(graph: &Graph, name: &str, path: &mut Vec<String>, visited: &mut BTreeSet<String>) -> Option<Vec<String>> {
+    if let Some(start) = path.iter().position(|earlier| earlier == name) {
+        return Some(path[start..].to_vec());
+    }
+    if !visited.insert(name.to_owned()) {
         return None;
     }
-    base.truncate(base.len() - ups);
-    let rest = parts[ups + own_level..].iter();
-    Some(base.into_iter().chain(rest.copied()).map(str::to_owned).collect())
-}
-
-/// Modules that lead back to the first of them.
-fn circle(graph: &Graph) -> Option<Vec<String>> {
-    let mut done = BTreeSet::new();
-    graph.keys().find_map(|name| search(graph, name, &mut Vec::new(), &mut done))
-}
-
-fn search(graph: &Graph, name: &str, way: &mut Vec<String>, done: &mut BTreeSet<String>) -> Option<Vec<String>> {
-    if let Some(start) = way.iter().position(|earlier| earlier == name) {
-        return Some(way[start..].to_vec());
-    }
-    if !done.insert(name.to_owned()) {
-        return None;
-    }
-    way.push(name.to_owned());
-    let found = graph.get(name)?.iter().find_map(|next| search(graph, next, way, done));
-    way.pop();
+    path.push(name.to_owned());
+    let found = graph.get(name).into_iter().flatten().find_map(|next| search(graph, next, path, visited));
+    path.pop();
     found
 }
 
-/// The core's page draws its folders in their order.
 #[test]
-fn layers_of_the_core_know_only_those_below() {
-    let files = sources("src/queue");
-    let page = files.iter().find(|file| file.path == "src/core/src/lib.rs").expect("the core has a page");
-    let layers = layers(&page.text);
-    for file in &files {
-        let own = module("queue", file);
-        if own.is_empty() || own.starts_with("testing") {
-            continue;
-        }
-        let wrong = upwards(&layers, &own, &file.production());
-        assert!(wrong.is_empty(), "{} may know only what is below it in {layers:?}, and not {wrong:?}", file.path);
-    }
-}
-
-/// The folders that a drawing names, from the top down.
-fn layers(page: &str) -> Vec<&str> {
-    let drawn = page.lines().filter_map(|line| line.strip_prefix("//!   ")?.split("  ").next());
-    drawn.filter_map(|name| name.strip_suffix('/').or_else(|| name.strip_suffix(".rs"))).collect()
-}
-
-/// What a module of the core names that is above it, or by a name that is meant for other rooms.
-fn upwards(layers: &[&str], own: &str, code: &str) -> Vec<String> {
-    let rank = |name: &str| layers.iter().position(|layer| *layer == name);
-    let own_rank = rank(own.split("::").next().unwrap_or("")).unwrap_or_else(|| panic!("{own} is in no layer"));
-    let is_path = |char: &char| char.is_alphanumeric() || "_:".contains(*char);
-    let inline = code.match_indices("crate::queue::").map(|(at, _)| code[at..].chars().take_while(is_path).collect());
-    let named = paths(code).into_iter().chain(inline).filter(|path: &String| !path.ends_with(':'));
-    let is_below = |path: &[String]| path.first().and_then(|name| rank(name)).is_some_and(|rank| rank >= own_rank);
-    named.filter(|path| absolute("queue", own, path).is_some_and(|path| !is_below(&path))).collect()
+fn parse_layers_skips_other_lines() {
+    let documentation = "//! # Layers\n//!   top.rs   first\n//!   middle/   second\n//!   low/   third\n//!   other text\n";
+    assert_eq!(documented_layers(documentation), ["top", "middle", "low"]);
 }
 
 #[test]
-fn layers_are_told_apart() {
-    let layers =
-        layers("//! # Layers\n//!   top.rs   begins\n//!   middle/   goes on\n//!   low/   ends\n//!   other text\n");
-    assert_eq!(layers, ["top", "middle", "low"]);
-    let code = "use crate::queue::{low::a, middle::b, top};\nuse std::fs;\nlet id = crate::queue::ids::Id(0);\n";
-    assert_eq!(upwards(&layers, "middle::c", code), ["crate::queue::top", "crate::queue::ids::Id"]);
-}
-
-#[test]
-fn circles_are_found() {
-    let file = |path: &str, text: &str| Source { path: path.to_owned(), text: text.to_owned() };
+fn find_cycle_follows_grouped_relative_and_inline_paths() {
+    let file = |path: &str, text: &str| Source { path: format!("src/example/src/{path}"), text: text.to_owned() };
     let files = [
-        file("src/room/a.rs", "use super::{c, inner::{b::B, d}};\n"),
-        file("src/room/inner/b.rs", "pub use crate::room::c::C;\n"),
-        file("src/room/c.rs", "use std::fs;\nuse super::a;\n"),
-        file("src/room/inner/d.rs", ""),
+        file("a.rs", "use crate::{Root, b::{inner::B, c}};\n"),
+        file("b/inner.rs", "use super::a;\nuse super::super::c::C;\n"),
+        file("c/mod.rs", "const ID: u64 = crate::a::ID;\n"),
     ];
-    assert_eq!(circle(&graph("room", &files)), Some(vec!["a".to_owned(), "c".to_owned()]));
-    assert_eq!(circle(&graph("room", &files[..2])), None);
+    assert_eq!(find_cycle(&import_graph(&files)).expect("there is a cycle"), ["a", "b", "c"]);
+    assert_eq!(find_cycle(&import_graph(&files[..2])), None);
 }

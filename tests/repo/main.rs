@@ -7,5 +7,7 @@ mod import_cycles;
 mod lint;
 mod openapi_compat;
 mod security_claims;
+mod source;
 mod systemd_units;
 mod version;
+mod workspace;

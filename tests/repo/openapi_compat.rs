@@ -1,4 +1,4 @@
-//! The HTTP API of each released version stays valid: everything in `tests/fixtures/released/*/openapi.json` is in today's
+//! Checks that the HTTP API is backward compatible: everything in `tests/fixtures/released/*/openapi.json` must be in the current
 //! document, with the same type. Paths, optional parameters, fields and enumeration values may be added, and nothing
 //! may be removed. Schemas are compared where a path uses them.
 
@@ -6,9 +6,11 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use serde_json::{Map, Value, json};
 
-/// Texts for people. They may change.
+use crate::source::root;
+
+/// Documentation keywords, whose values may change.
 const TEXTS: [&str; 3] = ["description", "summary", "examples"];
-/// Demands on a request. A new one would refuse requests that were written for an earlier release.
+/// Validation keywords. A new constraint would reject requests that were written for an earlier release.
 const DEMANDS: [&str; 11] = [
     "required",
     "enum",
@@ -22,15 +24,15 @@ const DEMANDS: [&str; 11] = [
     "minItems",
     "maxItems",
 ];
-/// The documents of the first releases, which have no operation ids, tell only this demand. Their nodes made the others
-/// too.
+/// The first release's document, which has no operation IDs, declares only this constraint, although its nodes enforced the
+/// others too.
 const FIRST_DEMANDS: [&str; 1] = ["required"];
-/// Where those documents were wrong: no edit fitted its schema, and a new cluster has no mark.
+/// Errors in that document: no edit request matched the schema, and a new cluster has no hash mark.
 const FIRST_MISTAKES: [&str; 2] = [
     "/v1/jobs/{id}/patch/requestBody",
     "/v1/cluster/get/responses/200/content/application/json/schema/properties/mark/type",
 ];
-/// The words whose members are names. More names may be added.
+/// Keywords whose members are user-defined names, which may be added freely.
 const NAMED: [&str; 7] = ["properties", "paths", "schemas", "headers", "parameters", "responses", "content"];
 
 #[test]
@@ -71,7 +73,7 @@ fn what_a_client_would_notice_is_found() {
     }
 }
 
-/// What a client of the released version would miss today.
+/// Returns the changes that would break a client of the release.
 fn differences(release: &str, released: &Value, today: &Value) -> Vec<String> {
     let has_ids = released["paths"].as_object().into_iter().flatten().any(|(_, path)| has_operation_ids(path));
     let demands = if has_ids { &DEMANDS[..] } else { &FIRST_DEMANDS[..] };
@@ -107,7 +109,7 @@ impl Comparison {
                 None => self.broken.push(format!("{place}/{name} is gone")),
             }
         }
-        // What an answer promises may grow.
+        // A response may gain guarantees.
         if place.contains("/responses/") || NAMED.iter().any(|word| place.ends_with(&format!("/{word}"))) {
             return;
         }
@@ -150,7 +152,7 @@ impl Comparison {
     }
 }
 
-/// Whether a range has grown.
+/// Returns whether a bound was relaxed.
 fn is_wider(place: &str, released: &Value, today: &Value) -> bool {
     let (Some(released), Some(today)) = (released.as_f64(), today.as_f64()) else { return false };
     match place.rsplit('/').next().unwrap_or_default() {
@@ -164,12 +166,12 @@ fn as_set(list: &[Value]) -> BTreeSet<String> {
     list.iter().map(ToString::to_string).collect()
 }
 
-/// The document without its texts. A field may have the name of a text, but then its value is an object.
+/// Reads and normalizes an OpenAPI document.
 fn document(path: &Path) -> Value {
     parse(&fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display())))
 }
 
-/// The document with each schema in the places that refer to it, and without texts for people.
+/// Parses a document, inlines its references and removes its documentation.
 fn parse(text: &str) -> Value {
     let mut document: Value = serde_json::from_str(text).expect("JSON");
     drop_texts(&mut document);
@@ -178,6 +180,7 @@ fn parse(text: &str) -> Value {
     document
 }
 
+/// Removes documentation keywords. A property can have the same name as such a keyword, but its value is an object.
 fn drop_texts(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -189,7 +192,7 @@ fn drop_texts(value: &mut Value) {
     }
 }
 
-/// Replaces each `$ref` by what it refers to.
+/// Replaces each `$ref` with its target.
 fn put_in_place(value: &mut Value, components: &Value) {
     if let Some(place) = value["$ref"].as_str().and_then(|place| place.strip_prefix('#')) {
         *value = components.pointer(place).unwrap_or_else(|| panic!("there is no {place}")).clone();
@@ -204,15 +207,11 @@ fn put_in_place(value: &mut Value, components: &Value) {
     }
 }
 
-/// `anyOf` a schema and null, written as one schema whose `type` has null too.
+/// Converts `anyOf: [SCHEMA, null]` to a single schema whose `type` includes null.
 fn or_null(value: &Value) -> Option<Value> {
     let [schema, null] = &value["anyOf"].as_array()?[..] else { return None };
     let kind = schema["type"].as_str().filter(|_| null["type"] == "null")?;
     let mut schema = schema.clone();
     schema["type"] = json!([kind, "null"]);
     Some(schema)
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }

@@ -10,9 +10,9 @@
 //! behavior of Linux or systemd. `?` replaces it if only a packaged or containerized node could demonstrate the claim.
 //! When you add a statement to an existing paragraph, add its tests to that paragraph's line.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
-use crate::lint::{root, sources};
+use crate::source::{read, root, sources};
 
 const PAGE: &str = "docs/security.md";
 const TABLE: &str = "tests/repo/security.tsv";
@@ -48,10 +48,6 @@ fn every_mapped_security_test_exists() {
     let tests = table.lines().flat_map(|row| columns(row).1.split(' '));
     let missing: BTreeSet<&str> = tests.filter(|test| !exists(test)).collect();
     assert!(missing.is_empty(), "{TABLE} lists tests that do not exist: {missing:?}");
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 /// Splits a line of the table into the claim ID and the list of tests.

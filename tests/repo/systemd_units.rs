@@ -1,14 +1,14 @@
-//! What docs/security.md says of the packaged services. `tests/system/package/check` starts them.
+//! Checks the claims of docs/security.md about the systemd units. `tests/system/package/check` runs the units.
 
 use std::{collections::BTreeMap, fs};
 
-use crate::lint::root;
+use crate::source::root;
 
 fn read(path: &str) -> String {
     fs::read_to_string(root().join("packaging").join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The settings of a unit. Of one that is repeated, the last.
+/// Returns a unit's settings. If a setting is repeated, the last value wins.
 fn settings(unit: &str) -> BTreeMap<String, String> {
     let unit = read(unit);
     let settings = unit.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
@@ -22,9 +22,9 @@ fn packaged_worker_can_be_started_as_root_and_the_node_keeps_its_sandbox() {
 
     assert_eq!(worker["EnvironmentFile"], "-/etc/default/raftq");
     assert!(worker["ExecStart"].ends_with(" $RAFTQ_WORKER_FLAGS") && read("default").contains("\nRAFTQ_WORKER_FLAGS="));
-    // With any of these, root could not become another user, or the commands would see another machine.
-    let walls = ["NoNewPrivileges", "CapabilityBoundingSet", "SystemCallFilter", "ProtectSystem", "PrivateTmp"];
-    assert!(walls.iter().all(|wall| !worker.contains_key(*wall)), "{worker:?}");
-    assert!(walls.iter().all(|wall| node.contains_key(*wall)), "{node:?}");
+    // Each of these settings would prevent switching users or change the file system that commands see.
+    let sandboxing = ["NoNewPrivileges", "CapabilityBoundingSet", "SystemCallFilter", "ProtectSystem", "PrivateTmp"];
+    assert!(sandboxing.iter().all(|setting| !worker.contains_key(*setting)), "{worker:?}");
+    assert!(sandboxing.iter().all(|setting| node.contains_key(*setting)), "{node:?}");
     assert_eq!([&node["CapabilityBoundingSet"], &node["NoNewPrivileges"]], ["", "yes"]);
 }

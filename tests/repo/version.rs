@@ -1,9 +1,11 @@
-//! A version has a number of its own: packages replace each other by it, and `raftq cluster status` tells by it which nodes
-//! of a cluster are upgraded.
+//! Checks the version number, which must increase after each release. Package managers order upgrades by version, and
+//! `raftq cluster status` uses the version to show which nodes are upgraded.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use raftq_types::feature_level::FeatureLevel;
+
+use crate::source::root;
 
 type Version = (u32, u32, u32);
 
@@ -11,10 +13,6 @@ fn parse(text: &str) -> Version {
     let parts: Vec<u32> = text.trim().split('.').map(|part| part.parse().expect("a number")).collect();
     let [major, minor, patch] = parts[..] else { panic!("{text} has not three parts") };
     (major, minor, patch)
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 #[test]
