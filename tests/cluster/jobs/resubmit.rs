@@ -3,9 +3,8 @@
 
 use crate::{
     cli::exit_codes::typed,
-    harness::{Cluster, Node, SETTLE, eventually},
+    harness::{Cluster, Node, SETTLE, eventually, released_program},
     jobs::holders::await_newest_level,
-    upgrade::rolling::released_program,
 };
 
 #[test]
@@ -226,17 +225,15 @@ fn line_is_mended_also_before_the_log_does_it_in_one_step() {
 
 #[test]
 fn node_of_an_older_version_takes_a_list_in_several_requests() {
-    let Some(released) = released_program(&["3e55246"]) else {
-        return eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
-    };
-    let cluster = at_level_9(|node| {
-        node.runs(Some(&released));
-        node.start();
-    });
+    let Some(released) = released_program("a4ce49b") else { return };
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    let node = cluster.node(1);
+    node.runs(Some(&released));
+    node.start();
+    cluster.settle();
+    let is_at_newest_level = || (cluster.status(node)["feature_level"] == 5).then_some(());
+    eventually("the release's newest level is active", SETTLE, is_at_newest_level);
     assert_eq!(typed(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
-    typed(&cluster, "raftq submit -- true; raftq submit -d 3 --wait -- true");
-    let rerun = typed(&cluster, "raftq rerun 3 4 2> said && cat said").stdout;
-    assert!(rerun.starts_with("5\n6\n") && rerun.contains("job 4 runs again without waiting"), "{rerun}");
 }
 
 fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {

@@ -7,34 +7,35 @@ use serde_json::{Value, json};
 
 use crate::{
     docs::readme::{blocks, run},
-    harness::{Cluster, Load, Node, Process, SETTLE, eventually},
-    upgrade::rolling::{released_program, restart_with},
+    harness::{Cluster, LATEST_RELEASE, Load, Node, Process, SETTLE, eventually, released_program},
+    upgrade::rolling::restart_with,
 };
 
 const PAGE: &str = "docs/operations.md";
-/// A release that knows levels up to this one, and not all of today's.
-const RELEASE: (&str, u64) = ("3e55246", 9);
+/// The level that the example in the documentation pins.
+const PINNED_LEVEL: u64 = 9;
 
 #[test]
 fn level_is_held_on_the_way_there_and_back_until_the_operator_lets_go() {
-    let Some(released) = released_program(&[RELEASE.0]) else {
-        return eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
-    };
+    let Some(released) = released_program(LATEST_RELEASE) else { return };
     let cluster = Cluster::builder().lay_out();
     cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
-    cluster.start_all();
+    // The flag simulates a release whose newest level is the pinned level. Restarts omit the flag, so only the documented pin
+    // holds the level afterward.
+    let arguments = ["--init-if-new", "--feature-level-max", &PINNED_LEVEL.to_string()];
+    cluster.nodes.iter().for_each(|node| node.start_with(&arguments));
     cluster.settle();
-    is_at(&cluster, RELEASE.1);
+    is_at(&cluster, PINNED_LEVEL);
     let load = load(&cluster);
     let holder = cluster.node(2);
     page_says(&cluster, holder, "### Hold the level");
 
     restart_all(&cluster, None);
     let newest = cluster.status(cluster.node(1))["feature_level_known"].as_u64().expect("a node knows levels");
-    let hold = json!({"max": RELEASE.1, "nodes": [2], "possible": newest});
+    let hold = json!({"max": PINNED_LEVEL, "nodes": [2], "possible": newest});
     is_held(&cluster, &hold);
     let (_, told) = Process::output(&cluster, &["cluster", "status"]);
-    assert!(told.contains(&format!("at {} by node 2; level {newest} is possible", RELEASE.1)), "{told}");
+    assert!(told.contains(&format!("at {} by node 2; level {newest} is possible", PINNED_LEVEL)), "{told}");
     eventually("all is well, and nobody forgets the hold", SETTLE, || {
         let health = cluster.client().get("/v1/health").ok();
         let end = format!("Feature level {newest} is possible, and held back by node 2.");
@@ -101,5 +102,5 @@ fn is_held(cluster: &Cluster, hold: &Value) {
     eventually("the leader knows who holds the level", SETTLE, || {
         (cluster.status(cluster.leader())["feature_level_hold"] == *hold).then_some(())
     });
-    is_at(cluster, RELEASE.1);
+    is_at(cluster, PINNED_LEVEL);
 }

@@ -1,6 +1,7 @@
-//! Rolling upgrades and data stored by releases.
+//! Rolling upgrades, and data and logs that releases have stored.
 
 mod level_pin;
+mod older_releases;
 mod released;
 pub mod rolling;
 mod unbootable_data;

@@ -2,8 +2,7 @@
 //! hashes agree at each step. This fails if a change in `apply` does not wait for its feature level.
 
 use std::{
-    path::{Path, PathBuf},
-    process::Command,
+    path::Path,
     sync::{
         RwLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{
     faults::network::agree,
-    harness::{Call, Cluster, Node, Process, SETTLE, World, eventually},
+    harness::{Call, Cluster, LATEST_RELEASE, Node, Process, SETTLE, World, eventually, released_program},
 };
 
 /// How often the load goes through all verbs before the hashes are compared: each way in which a lease ends occurs, and the rest
@@ -27,19 +26,11 @@ const LEASE: Duration = Duration::from_secs(60);
 
 #[test]
 fn rolling_upgrade_from_the_last_release_keeps_all_replicas_the_same() {
-    rolling_upgrade(&[]);
+    rolling_upgrade(LATEST_RELEASE);
 }
 
-/// Several levels rise one after the other.
-#[test]
-fn rolling_upgrade_may_leave_out_a_release() {
-    rolling_upgrade(&["a4ce49b"]);
-}
-
-fn rolling_upgrade(release: &[&str]) {
-    let Some(released) = released_program(release) else {
-        return eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
-    };
+pub(super) fn rolling_upgrade(release: &str) {
+    let Some(released) = released_program(release) else { return };
     let cluster = Cluster::builder().lay_out();
     cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
     cluster.start_all();
@@ -98,20 +89,6 @@ impl Drop for StopsLoad<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
-}
-
-/// The program of a release, or of the last one. `None` in a clone without its history.
-pub fn released_program(release: &[&str]) -> Option<PathBuf> {
-    let run = |program: &str, arguments: &[&str]| {
-        let ended = Command::new(program).args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output();
-        ended.expect("the program can be started")
-    };
-    if !run("git", &["cat-file", "-e", "0ea4714^{commit}"]).status.success() {
-        return None;
-    }
-    let built = run("scripts/dev/build-released", release);
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Some(String::from_utf8(built.stdout).expect("a path").trim().into())
 }
 
 /// Restarts the node with the program of a release, or with the one under test.

@@ -12,8 +12,8 @@ use serde_json::json;
 
 use crate::{
     cli::exit_codes::typed,
-    harness::{Cluster, Fault, Node, Process, World, eventually},
-    upgrade::rolling::{released_program, restart_with},
+    harness::{Cluster, Fault, LATEST_RELEASE, Node, Process, World, eventually, released_program},
+    upgrade::rolling::restart_with,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -329,12 +329,9 @@ fn removal_waits_until_outputs_are_copied_and_goes_on_when_it_is_repeated() {
     }
 }
 
-/// Starts three nodes of a released version, and returns the cluster and the binary. Returns `None` in a shallow clone.
-pub fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
-    let Some(released) = released_program(release) else {
-        eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
-        return None;
-    };
+/// Starts three nodes of a release, and returns the cluster and the binary. Returns `None` if the binary is not cached.
+pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
+    let released = released_program(release)?;
     let cluster = Cluster::builder().lay_out();
     cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
     cluster.start_all();
@@ -345,7 +342,7 @@ pub fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
 /// Nodes, workers and clients of both versions can read the output that the other version stores.
 #[test]
 fn outputs_are_whole_while_a_cluster_is_upgraded() {
-    let Some((cluster, released)) = released_cluster(&[]) else { return };
+    let Some((cluster, released)) = released_cluster(LATEST_RELEASE) else { return };
     let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "-q", "old", "--slots", "1"]);
     let (expected, last) = (numbers(300_000), cluster.leader().id);
     let others = cluster.nodes.iter().filter(|node| node.id != last).map(Some);
@@ -377,7 +374,7 @@ fn outputs_are_whole_while_a_cluster_is_upgraded() {
 
 #[test]
 fn member_of_an_older_version_goes_with_a_word_about_its_output() {
-    let Some((cluster, _)) = released_cluster(&["bf98193"]) else { return };
+    let Some((cluster, _)) = released_cluster("a4ce49b") else { return };
     let old = cluster.leader().id;
     let others: Vec<&Node> = cluster.nodes.iter().filter(|node| node.id != old).collect();
     others.iter().for_each(|node| restart_with(&cluster, node, None));

@@ -36,7 +36,7 @@ pub struct AttemptRef {
     pub op: Option<u64>,
     pub number: Option<u64>,
     /// Only the lease is unique, because the next attempt reuses the number of an interrupted attempt. Versions up to
-    /// bf98193 identify attempts only by number.
+    /// a4ce49b identify attempts only by number.
     pub lease: Option<u64>,
 }
 

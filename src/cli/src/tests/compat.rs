@@ -14,13 +14,10 @@ use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
 use crate::{Cli, parse::implicit_separator::insert_separator};
 
-const RELEASED: [&str; 6] = [
+const RELEASED: [&str; 3] = [
     include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
     include_str!("../../../../tests/fixtures/released/a4ce49b/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/ded1daf/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/bf98193/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/390943e/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/3e55246/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/cc49442/cli.txt"),
 ];
 const REQUIRED: &str = "required";
 

@@ -48,12 +48,12 @@ pub enum RpcKind {
     Version,
     /// Requires feature level 7.
     HasFile,
-    /// Releases up to ded1daf do not support this topic and reject it as undecodable.
+    /// Releases up to a4ce49b do not support this topic and reject it as undecodable.
     Output,
     /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_common::output_store::UploadChunk`],
     /// and the response is the offset of the first byte that the receiver is missing.
     KeepOutput,
-    /// Releases up to bf98193 do not support this topic and reject it as undecodable.
+    /// Releases up to a4ce49b do not support this topic and reject it as undecodable.
     Departure,
     /// Has the same compatibility as [`Self::Departure`].
     DateOutput,

@@ -141,7 +141,7 @@ const GAP_TIMEOUT: Duration = Duration::from_secs(2);
 struct AttemptOutput {
     op: u64,
     attempt: u64,
-    /// Versions up to bf98193 omit this field.
+    /// Versions up to a4ce49b omit this field.
     lease: Option<u64>,
     complete: bool,
     stdout: Option<String>,
