@@ -7,9 +7,9 @@ use crate::source::{Source, crates, read, sources};
 
 /// Groups of modules that may import each other, by crate. A cycle through any other module fails the check.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
-    // Messages contain specs, and specs use the names and values that messages define.
+    // Messages contain specs, and a spec's inline environment is moved into the submission message.
     ("api", &["messages", "spec"]),
-    // The backend and the waiters use the gateway state that the sessions share.
+    // The backend and the waiters use the sessions' reservations.
     ("beanstalkd", &["backend", "protocol", "reserve", "session"]),
     // The context owns the output and the client, and completion needs both the context and the command tree.
     ("cli", &["commands", "context", "output", "parse", "requests"]),
@@ -19,7 +19,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("server", &["history", "views"]),
     // The data model is recursive: commands contain specs, finished jobs submit specs, and validation returns rejections.
     ("types", &["access", "command", "job", "limits", "refusal", "schedule", "spec"]),
-    // The runner and the supervisor are two ends of one protocol, and share constants with the system layer.
+    // The runner and the supervisor are two ends of one protocol, and `sys` recognizes supervisor processes.
     ("worker", &["protocol", "runner", "supervisor", "sys"]),
 ];
 
@@ -85,8 +85,11 @@ fn module_path(file: &Source) -> Vec<&str> {
 
 /// Returns the identifiers that directly follow `prefix`: `a` and `c` for `crate::{a::B, c}`.
 fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
-    let paths = code.split(prefix).skip(1).flat_map(|rest| rest.strip_prefix('{').map_or_else(|| vec![rest], group_items));
-    paths.filter_map(|path| path.trim_start().split(|next: char| !next.is_alphanumeric() && next != '_').next()).collect()
+    let paths =
+        code.split(prefix).skip(1).flat_map(|rest| rest.strip_prefix('{').map_or_else(|| vec![rest], group_items));
+    paths
+        .filter_map(|path| path.trim_start().split(|next: char| !next.is_alphanumeric() && next != '_').next())
+        .collect()
 }
 
 /// Splits a brace group at its top-level commas. `group` starts after the opening brace.
@@ -141,7 +144,8 @@ fn search(graph: &Graph, name: &str, path: &mut Vec<String>, visited: &mut BTree
 
 #[test]
 fn parse_layers_skips_other_lines() {
-    let documentation = "//! # Layers\n//!   top.rs   first\n//!   middle/   second\n//!   low/   third\n//!   other text\n";
+    let documentation =
+        "//! # Layers\n//!   top.rs   first\n//!   middle/   second\n//!   low/   third\n//!   other text\n";
     assert_eq!(documented_layers(documentation), ["top", "middle", "low"]);
 }
 

@@ -93,8 +93,10 @@ fn nothing_unwraps_outside_tests() {
 fn nextest_filters_name_existing_tests_and_modules() {
     let (config, files) = (read(".config/nextest.toml"), all_sources());
     let patterns = config.split("test(/").skip(1).filter_map(|rest| Some(rest.split_once("/)")?.0));
-    let names: Vec<&str> =
-        patterns.flat_map(|pattern| pattern.split(|character| !is_word(character))).filter(|name| !name.is_empty()).collect();
+    let names: Vec<&str> = patterns
+        .flat_map(|pattern| pattern.split(|character| !is_word(character)))
+        .filter(|name| !name.is_empty())
+        .collect();
     assert!(!names.is_empty(), "cannot find patterns in .config/nextest.toml");
     let is_defined = |name: &str| {
         let definitions = [format!("fn {name}("), format!("mod {name};")];

@@ -76,7 +76,9 @@ fn collect(path: &Path, files: &mut Vec<Source>) {
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(directory).expect("the directory is readable").map(|entry| entry.expect("the entry is readable").path())
+    fs::read_dir(directory)
+        .expect("the directory is readable")
+        .map(|entry| entry.expect("the entry is readable").path())
 }
 
 #[test]
