@@ -1,6 +1,7 @@
-//! Tests with real processes that use the product as its users do. Start reading at [`harness`].
+//! End-to-end tests that run the binary as real processes. [`harness`] describes the setup.
 //!
-//! `scenario_NN_...` are numbered acceptance scenarios. `promise_NN_...` test the promises in docs/guarantees.md.
+//! Tests named `scenario_NN_...` are numbered acceptance scenarios. Tests named `promise_NN_...` verify
+//! docs/guarantees.md.
 
 mod admin;
 mod cli;

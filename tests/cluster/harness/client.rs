@@ -1,8 +1,8 @@
-//! An HTTP client that shares no code with the product. It is written from docs/http.md alone.
+//! An HTTP client that is based only on docs/http.md and shares no code with raftq.
 //!
-//! Each call goes to the next server in the list, so that a test asks every node. The client follows redirects. It
-//! repeats a call without a definite answer under the same idempotency key until its time is over. [`Client::once`]
-//! does not repeat: it may return [`Unknown`], which is not the same as a refusal.
+//! Calls rotate through the servers, so that a test exercises every node. The client follows redirects and retries with
+//! the same idempotency key until it gets a definite response or times out. [`Client::once`] does not retry and can
+//! return [`Unknown`], which differs from a rejection.
 
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -17,11 +17,12 @@ use ureq::{
 
 use super::wait::within;
 
-/// The timeout that the node is given for one attempt.
+/// The server-side timeout of one attempt.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// The client's own timeout for one attempt. It is longer, so that an answer at the node's deadline still arrives.
+/// The client-side timeout of one attempt. It exceeds the server-side timeout, so that the node's timeout response
+/// arrives.
 pub const ATTEMPT: Duration = Duration::from_secs(5);
-/// The time for all attempts, long enough for elections on a busy machine.
+/// The total timeout of all attempts, which allows for elections on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Client {
@@ -32,7 +33,7 @@ pub struct Client {
     number: AtomicU64,
 }
 
-/// One request. It may be sent several times.
+/// A request, which can be sent several times.
 #[derive(Clone, Debug)]
 pub struct Call {
     method: Method,
@@ -48,14 +49,14 @@ pub struct Answer {
     /// `null` if the body is not JSON.
     pub body: Value,
     pub text: String,
-    /// `raftq-index`.
+    /// The value of the `raftq-index` header.
     pub index: Option<String>,
     location: Option<String>,
-    /// The server that gave the final answer.
+    /// The server that sent the final response.
     pub server: String,
 }
 
-/// There was no answer, so the request may have been carried out.
+/// No response arrived, so the request may or may not have been applied.
 #[derive(Debug)]
 pub struct Unknown(pub String);
 
@@ -89,13 +90,13 @@ impl Call {
         self
     }
 
-    /// Replaces the value of a header that the call has already.
+    /// Sets a header, replacing any previous value.
     pub fn replacing(mut self, name: &'static str, value: &str) -> Self {
         self.headers.retain(|(given, _)| *given != name);
         self.header(name, value)
     }
 
-    /// Sets how long one attempt may take.
+    /// Sets the timeout of each attempt.
     pub fn within(self, attempt: Duration) -> Self {
         Self { attempt, ..self }
     }
@@ -143,13 +144,13 @@ impl Client {
         self.call(Call::new(Method::DELETE, path))
     }
 
-    /// Sends the call until there is a definite answer, each time to the next server, under one key.
+    /// Retries the call on successive servers, with the same idempotency key, until the response is definite.
     #[track_caller]
     pub fn call(&self, call: Call) -> Answer {
         let call = self.keyed(call);
         let mut last = String::from("never sent");
         within(PATIENCE, || {
-            // There is no pause after a node that is down: most calls of a test may come after a kill.
+            // Try the next node without a delay, because a node can be down for most of a test.
             let next = |_| self.attempt(&call).map_err(|Unknown(error)| last = error).ok();
             let answer = (0..self.servers.len()).find_map(next)?;
             if answer.is_definite() {
@@ -163,7 +164,7 @@ impl Client {
         })
     }
 
-    /// Gives a write an idempotency key, so that it may be repeated.
+    /// Adds an idempotency key to a write, so that retries are safe.
     pub fn keyed(&self, call: Call) -> Call {
         if call.method == Method::GET || call.has("idempotency-key") {
             return call;
@@ -172,7 +173,7 @@ impl Client {
         call.header("idempotency-key", format!("{}/{number}", self.name))
     }
 
-    /// One attempt at the next server. Follows redirects.
+    /// Sends one attempt to the next server and follows redirects.
     pub fn attempt(&self, call: &Call) -> Result<Answer, Unknown> {
         let server = &self.servers[self.turn.fetch_add(1, Ordering::Relaxed) % self.servers.len()];
         let mut answer = self.once(server, call)?;
@@ -183,7 +184,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// One attempt at this server. Returns a redirect like any other answer.
+    /// Sends one attempt to `server` without following redirects.
     pub fn once(&self, server: &str, call: &Call) -> Result<Answer, Unknown> {
         let mut call = call.clone();
         if !call.has("raftq-timeout-ms") {
@@ -210,24 +211,24 @@ impl Answer {
         })
     }
 
-    /// False if the request may be repeated, or must be.
+    /// Returns `false` if the request should be retried.
     pub fn is_definite(&self) -> bool {
         !matches!((self.status, self.code()), (307, _) | (_, "no_leader" | "outcome_unknown" | "timeout"))
     }
 
-    /// The error's code, or an empty text.
+    /// Returns the error code, or an empty string.
     pub fn code(&self) -> &str {
         self.body["error"]["code"].as_str().unwrap_or("")
     }
 
-    /// The body of an answer that must be a success.
+    /// Asserts that the call succeeded and returns the body.
     #[track_caller]
     pub fn ok(self) -> Value {
         assert_eq!(self.status, 200, "{} said {}", self.server, self.text);
         self.body
     }
 
-    /// Panics unless the call was refused with this status and code.
+    /// Asserts that the call was rejected with this status and code.
     #[track_caller]
     pub fn refused(&self, status: u16, code: &str) {
         assert_eq!((self.status, self.code()), (status, code), "{} said {}", self.server, self.text);

@@ -1,4 +1,4 @@
-//! A cluster of real processes, in a directory of its own.
+//! A cluster of node processes in a temporary directory.
 
 use std::{fmt::Write, fs, path::Path, time::Duration};
 
@@ -12,15 +12,15 @@ use super::{
     wires::Wires,
 };
 
-/// Long enough for a slow machine that compiles at the same time. A healthy cluster needs about a second.
+/// The deadline for a cluster to become ready, even on an overloaded machine. A healthy cluster needs about a second.
 pub const SETTLE: Duration = Duration::from_secs(30);
 /// How many lines of each log are printed when a test fails.
 const LOG_LINES_SHOWN: usize = 40;
-/// How often a cluster is started anew because another program has taken one of its ports before the node could bind
-/// it.
+/// The maximum number of starts. A start is retried only if another program took a port before a node could bind the
+/// port.
 const START_ATTEMPTS: u32 = 3;
 
-/// The options of a cluster. Without them it has the product's defaults and the `test` timers.
+/// Cluster options. The defaults are raftq's defaults with the `test` timer profile.
 #[derive(Clone)]
 pub struct Builder {
     nodes: u64,
@@ -46,22 +46,22 @@ impl Builder {
         Self { pool_size, ..self }
     }
 
-    /// Gives each node this many threads for requests. On two cores, a node has only one by default.
+    /// Sets the number of runtime threads per node. On two cores, the default is one thread.
     pub fn runtime_threads(self, threads: u32) -> Self {
         Self { runtime_threads: Some(threads), ..self }
     }
 
-    /// Puts wires between the nodes that a test can cut.
+    /// Routes peer traffic through proxies, so that a test can partition the cluster.
     pub fn wired(self) -> Self {
         Self { wired: true, ..self }
     }
 
-    /// Uses this address and fixed ports. Stored clusters need them, because their members' addresses are in the data.
+    /// Uses `host` and fixed ports. Stored clusters require both, because their data contains the member addresses.
     pub fn on_host(self, host: &'static str) -> Self {
         Self { host: Some(host), ..self }
     }
 
-    /// Starts the cluster and waits until a leader serves.
+    /// Starts the cluster and waits until every node is ready.
     pub fn start(self) -> Cluster {
         for _ in 1..START_ATTEMPTS {
             let cluster = self.lay_out();
@@ -122,7 +122,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub wires: Wires,
     builder: Builder,
-    /// `None` only while a failed test keeps the directory.
+    /// `None` only during `drop`, when a failed test preserves the directory.
     directory: Option<TempDir>,
 }
 
@@ -131,12 +131,12 @@ impl Cluster {
         Builder::default()
     }
 
-    /// Three nodes, for what happens between nodes or to one of them.
+    /// Starts three nodes, for tests of replication and failover.
     pub fn start() -> Self {
         Self::builder().start()
     }
 
-    /// One node, which proves as much of what a command, a worker or a command line does.
+    /// Starts one node, which is enough for most tests of commands, workers and the CLI.
     pub fn of_one() -> Self {
         Self::builder().nodes(1).start()
     }
@@ -149,7 +149,7 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id == id).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
-    /// Prepares a node with a new id at the addresses of `old`, which is down for good. The test adds it to the
+    /// Configures a new node at the addresses of the permanently stopped node `old`. The caller adds the node to the
     /// cluster.
     pub fn recruit(&mut self, id: u64, old: u64) {
         let place =
@@ -161,7 +161,7 @@ impl Cluster {
         self.nodes[place] = node;
     }
 
-    /// Prepares one more node, which is not a founder.
+    /// Configures an additional node that is not an initial member.
     pub fn enlist(&mut self, id: u64) -> &Node {
         let node = Node::new(id, self.directory());
         fs::write(node.config_path(), self.builder.config(&node, &[])).expect("a file can be written");
@@ -169,7 +169,7 @@ impl Cluster {
         self.node(id)
     }
 
-    /// Gives a stopped node another address. Its data stays.
+    /// Assigns new addresses to a stopped node and preserves its data.
     pub fn relocate(&mut self, id: u64) {
         let place = self.nodes.iter().position(|node| node.id == id).unwrap_or_else(|| panic!("there is no node {id}"));
         assert!(!self.nodes[place].is_running(), "node {id} still runs where it was");
@@ -185,7 +185,7 @@ impl Cluster {
         self.nodes.iter().for_each(Node::kill);
     }
 
-    /// Starts all nodes that are down, and waits until all serve under one leader.
+    /// Starts all stopped nodes and waits until every node is ready.
     pub fn heal(&self) {
         self.nodes.iter().filter(|node| !node.is_running()).for_each(Node::start);
         self.settle();
@@ -217,7 +217,7 @@ impl Cluster {
         })
     }
 
-    /// The current leader: of the nodes that claim to lead, the one with the newest term.
+    /// Waits for a leader. If several nodes report that role, returns the node with the highest term.
     pub fn leader(&self) -> &Node {
         eventually("there is a leader", SETTLE, || self.leader_now())
     }
@@ -233,7 +233,7 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.id != leader && node.is_running()).collect()
     }
 
-    /// Kills the leader and waits until another one serves. Returns the id of the dead one.
+    /// Kills the leader and waits for a new leader. Returns the ID of the killed node.
     pub fn kill_leader(&self) -> u64 {
         let dead = self.leader();
         dead.kill();
@@ -242,7 +242,7 @@ impl Cluster {
         dead.id
     }
 
-    /// The status that this node reports from its own replica.
+    /// Returns the status that `node` reports from its local replica.
     pub fn status(&self, node: &Node) -> Value {
         eventually(&format!("node {} tells its status", node.id), SETTLE, || status(node))
     }
@@ -251,12 +251,12 @@ impl Cluster {
         self.nodes.iter().map(|node| node.api.clone()).collect()
     }
 
-    /// A client for all nodes, with its own name in its idempotency keys.
+    /// Returns a client for all nodes, with a unique idempotency key prefix.
     pub fn client(&self) -> Client {
         Client::new(self.servers())
     }
 
-    /// A client for one node.
+    /// Returns a client that connects only to `node`.
     pub fn client_of(&self, node: &Node) -> Client {
         Client::new(vec![node.api.clone()])
     }

@@ -1,14 +1,14 @@
-// Loaded between a node and the C library. Files in the directory $FAULTS make the node's machine misbehave:
+// Injects faults into a node through LD_PRELOAD. Each file in the directory $FAULTS enables one fault:
 //
-//   jump     the wall clock is off by the seconds in the file
-//   hang     syncing a file does not return until the file is gone
+//   jump     the wall clock is offset by the seconds in the file
+//   hang     syncing a file blocks until the control file is deleted
 //   slow     syncing a file takes longer by the milliseconds in the file
-//   full     no file can be written any more: the disk is full
+//   full     all writes fail because the disk is full
 //   space    the file system reports this many free bytes
-//   hosts    names lead to these addresses: lines of `NAME ADDRESS`
-//   forget   what was synced is kept in the directory `durable`, and a power failure loses the rest (power.rs)
+//   hosts    overrides name resolution, with lines of the form `NAME ADDRESS`
+//   forget   synced data is copied to the directory `durable`, and a power failure discards the rest (power.rs)
 //
-// This needs no root, and affects only the node that is started with this $FAULTS.
+// The library does not require root, and affects only the node that is started with this $FAULTS.
 
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -60,7 +60,7 @@ static void wait_for_disk(void) {
     while (fault("hang", NULL)) usleep(10000);
 }
 
-// The name under which a file is kept. An inode's number alone would be used again. False if the file is gone.
+// Names the durable copy of a file. The inode number is not enough because it can be reused. Returns false for a missing file.
 static int kept_name(int directory, const char *path, char *name, size_t size) {
     struct statx is;
     if (statx(directory, path, AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW, STATX_TYPE | STATX_INO | STATX_BTIME, &is)) return 0;
@@ -70,14 +70,14 @@ static int kept_name(int directory, const char *path, char *name, size_t size) {
     return 1;
 }
 
-// Of a directory, the names in it are kept; of a file, its bytes.
+// Copies a directory's entries or a file's contents.
 static int keep(int file, int result) {
     char name[64], entry[64], path[512], written[600], self[64];
     if (result || !fault("forget", NULL) || !kept_name(file, "", name, sizeof name)) return result;
     snprintf(path, sizeof path, "%s/durable/%s", getenv("FAULTS"), name);
     snprintf(written, sizeof written, "%s.%d", path, gettid());
     int out = open(written, O_CREAT | O_TRUNC | O_WRONLY | O_CLOEXEC, 0600);
-    // The descriptor may be one for writing only, or its file deleted.
+    // The descriptor may be write-only, or its file may have been deleted.
     snprintf(self, sizeof self, "/proc/self/fd/%d", file);
     int in = open(self, O_RDONLY | O_CLOEXEC);
     if (out < 0 || in < 0) abort();

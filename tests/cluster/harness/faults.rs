@@ -1,5 +1,4 @@
-//! Simulates faults of a node's machine. A library between the node and the C library (`faults.c`) does it, without
-//! root.
+//! Injects machine faults through a preloaded library (`faults.c`), which does not require root.
 
 use std::{
     fs,
@@ -21,15 +20,15 @@ const SOURCE: &str = include_str!("faults.c");
 pub enum Fault {
     /// The wall clock is ahead by this many seconds.
     ClockAhead(u64),
-    /// A sync of a file does not return.
+    /// File syncs block indefinitely.
     HungDisk,
     /// Each sync takes this many milliseconds longer.
     SlowDisk(u64),
-    /// No file can be written.
+    /// All file writes fail.
     FullDisk,
     /// The file system reports this many free bytes.
     LittleSpace(u64),
-    /// A power failure loses what was not synced.
+    /// A power failure discards unsynced writes.
     Forgetful,
 }
 
@@ -47,12 +46,12 @@ impl Fault {
 }
 
 impl Cluster {
-    /// Three nodes whose machines can fail. `None`, with a message, if the library can't be built.
+    /// Starts three nodes with fault injection. Prints a message and returns `None` if the library cannot be built.
     pub fn failing() -> Option<Self> {
         Self::failing_from_the_start(|_| ())
     }
 
-    /// The same, and `prepare` causes faults before the first start.
+    /// Like [`Self::failing`], but calls `prepare` to inject faults before the first start.
     pub fn failing_from_the_start(prepare: impl Fn(&Node)) -> Option<Self> {
         let mut cluster = Self::builder().lay_out();
         if !cluster.can_fail() {
@@ -64,8 +63,8 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Kills a follower, damages its directory with `spoil`, and starts it again. The follower must refuse to start,
-    /// and the others go on.
+    /// Kills a follower and corrupts its data directory with `spoil`. Asserts that the follower fails to restart and
+    /// that the cluster remains available.
     pub fn spoil_one(&self, spoil: impl FnOnce(&Path)) -> &Node {
         let world = World::new(self, "q");
         let id = world.submit(&world.task(1));
@@ -78,8 +77,8 @@ impl Cluster {
         node
     }
 
-    /// Loads the library into every node from its next start on. False, with a message, if there is no C compiler: the
-    /// crate itself needs one only for RocksDB.
+    /// Preloads the library into every node at its next start. Prints a message and returns `false` if no C compiler is
+    /// available, which is possible with a prebuilt RocksDB.
     pub fn can_fail(&mut self) -> bool {
         let Some(library) = build(self.directory()) else {
             eprintln!("skipped: there is no C compiler (cc) for the library that makes machines fail");
@@ -91,20 +90,20 @@ impl Cluster {
 }
 
 impl Node {
-    /// Causes the fault until [`Self::mend`].
+    /// Injects `fault` until [`Self::mend`] is called.
     pub fn fail(&self, fault: Fault) {
         let (name, number) = fault.file();
         self.tell(name, &number.to_string());
     }
 
-    /// Sets to which addresses names lead on this node's machine.
+    /// Overrides name resolution for this node.
     pub fn knows_hosts<'n>(&self, hosts: impl IntoIterator<Item = (&'n str, Ipv4Addr)>) {
         let lines = hosts.into_iter().map(|(name, address)| format!("{name} {address}\n"));
         self.tell("hosts", &lines.collect::<String>());
     }
 
     fn tell(&self, name: &str, text: &str) {
-        // The file is renamed into place, so the node never reads half of it.
+        // Rename the file into place, so that the node never reads a partial file.
         let (written, path) = (self.faults().join("written"), self.faults().join(name));
         fs::create_dir_all(self.faults()).expect("a directory can be made");
         fs::write(&written, text).expect("a file can be written");

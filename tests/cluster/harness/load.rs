@@ -1,4 +1,4 @@
-//! Clients that never rest, for tests in which no request may fail.
+//! Continuous background load for tests in which every request must succeed.
 
 use std::{
     sync::{
@@ -11,7 +11,7 @@ use std::{
 
 use super::{cluster::SETTLE, wait::eventually};
 
-/// Something that is done again and again until it is told to stop. Each time must succeed.
+/// Repeats an operation on a background thread until stopped. The operation panics if it fails.
 pub struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -32,7 +32,7 @@ impl Load {
         Self { stop, done, thread }
     }
 
-    /// Waits until it has succeeded a few times more.
+    /// Waits for five more successful iterations.
     pub fn goes_on(&self) {
         let enough = self.done.load(Ordering::Relaxed) + 5;
         eventually("requests succeed", SETTLE, || {

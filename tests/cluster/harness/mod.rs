@@ -1,19 +1,18 @@
-//! Real nodes, and clients that share no code with them.
+//! Runs real nodes, and clients that share no code with the nodes.
 //!
 //! ```text
 //!   World (one pass of a scenario) ──► Client (HTTP, keys, redirects) ──► Node (child process)
-//!     │ kills the leader half-way          │ an answer, or unknown          │ kill -9, SIGSTOP, SIGTERM, wipe
+//!     │ kills the leader halfway           │ response or unknown            │ kill -9, SIGSTOP, SIGTERM, wipe
 //!     ▼                                    ▼                                ▼
-//!   Cluster (directory, configs, logs)   Oracle (what must be there)      the binary as users start it
+//!   Cluster (directory, configs, logs)   Oracle (expected jobs)           the raftq binary
 //! ```
 //!
-//! A [`Fault`] simulates a broken clock or disk of a node's machine, while the process goes on. [`wires`] cut the
-//! connection between two nodes. Neither needs root.
+//! A [`Fault`] simulates a broken clock or disk while the node keeps running. [`wires`] simulate network partitions.
+//! Neither requires root.
 //!
-//! Nothing here links the crate: the tests use the binary, its files, its HTTP API and its exit codes, as a user does.
-//! Whatever waits polls with a deadline. Ports are checked to be free before they are used. Every child process is
-//! ended by its own pid when its owner goes out of scope. A failed test keeps its directory and prints the end of each
-//! log.
+//! The harness uses only public interfaces: the binary, its files, its HTTP API and its exit codes. Every wait polls
+//! with a deadline, and ports are checked before use. A child process is killed by PID when its owner is dropped. A
+//! failed test preserves its directory and prints the end of each log.
 
 mod client;
 mod cluster;

@@ -1,4 +1,4 @@
-//! One node: a child process, its configuration, its data and its log.
+//! Manages a node's process, configuration, data and log.
 
 use std::{
     collections::BTreeSet,
@@ -18,8 +18,8 @@ use nix::{
 
 use super::{wait::eventually, wires::Wires};
 
-/// Ports are chosen below the range that the kernel gives to outgoing connections. A port from `bind(0)` would be in
-/// that range, and any client could take it while its node restarts.
+/// These ports are below the kernel's ephemeral range. A port from `bind(0)` would be in that range, so an outgoing
+/// connection could take the port while its node restarts.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
 
 pub struct Node {
@@ -27,25 +27,25 @@ pub struct Node {
     pub api: String,
     pub peer: String,
     directory: PathBuf,
-    /// A library that is loaded before the C library.
+    /// The library for `LD_PRELOAD`.
     preload: Option<PathBuf>,
-    /// The number of threads that serve requests, if it is not the default for this machine.
+    /// Overrides the default number of runtime threads.
     pub runtime_threads: Option<u32>,
     wall_offset_ms: Mutex<Option<i64>>,
-    /// The binary of another version of the product.
+    /// Overrides the binary under test.
     program: Mutex<Option<PathBuf>>,
-    /// The wires between this node and its peers, and the address at which peers reach the node through them.
+    /// The cluster's proxies, and the proxy address at which peers reach this node.
     wires: Option<(Wires, String)>,
     child: Mutex<Option<Child>>,
 }
 
 impl Node {
-    /// A node with free ports. The cluster writes its configuration, because it knows all members.
+    /// Creates a node on free ports. The cluster writes the configuration, which lists all members.
     pub fn new(id: u64, directory: &Path) -> Self {
         Self::at(id, free_address(), free_address(), directory)
     }
 
-    /// A node at given addresses.
+    /// Creates a node at fixed addresses.
     pub fn at(id: u64, api: String, peer: String, directory: &Path) -> Self {
         Self {
             id,
@@ -61,17 +61,17 @@ impl Node {
         }
     }
 
-    /// Loads this library from the next start on.
+    /// Preloads `library` on subsequent starts.
     pub fn preload(&mut self, library: &Path) {
         self.preload = Some(library.to_owned());
     }
 
-    /// Runs this binary from the next start on. `None` is the one under test.
+    /// Selects the binary for subsequent starts. `None` selects the binary under test.
     pub fn runs(&self, program: Option<&Path>) {
         *self.program.lock().expect("no test panics while it holds this") = program.map(Path::to_owned);
     }
 
-    /// Runs the binary under test from the next start on, after this line of shell.
+    /// On subsequent starts, runs a shell command and then executes the binary under test in the same process.
     pub fn runs_after(&self, line: &str) {
         let program = self.directory.join(format!("node{}.sh", self.id));
         let script = format!("#!/bin/sh\n{line}\nexec {} \"$@\"\n", env!("CARGO_BIN_EXE_raftq"));
@@ -80,22 +80,22 @@ impl Node {
         self.runs(Some(&program));
     }
 
-    /// Makes the node's wall clock wrong by `ms`, from the next start on.
+    /// Offsets the node's wall clock by `ms` on subsequent starts.
     pub fn wall_clock_off_by(&self, ms: i64) {
         *self.wall_offset_ms.lock().expect("no test panics while it holds this") = Some(ms);
     }
 
-    /// Puts a wire before the listener for peers.
+    /// Places a proxy in front of the peer listener.
     pub fn wire(&mut self, wires: &Wires) {
         self.wires = Some((wires.clone(), wires.lay(self.id, &self.peer)));
     }
 
-    /// The address at which other nodes reach this one.
+    /// Returns the address that peers connect to.
     pub fn advertised_peer(&self) -> &str {
         self.wires.as_ref().map_or(&self.peer, |(_, address)| address)
     }
 
-    /// The directory of the files that cause faults of this node's machine.
+    /// Returns the directory of the control files for fault injection.
     pub fn faults(&self) -> PathBuf {
         self.directory.join("faults").join(format!("node{}", self.id))
     }
@@ -112,7 +112,7 @@ impl Node {
         self.directory.join(format!("node{}.log", self.id))
     }
 
-    /// Starts the process. Does not wait until it is ready, and it may refuse to start.
+    /// Starts the process without waiting for readiness. The node can still fail to start.
     pub fn start(&self) {
         self.start_with(&["--init-if-new"]);
     }
@@ -128,7 +128,8 @@ impl Node {
     }
 
     fn spawn(&self, arguments: &[&str]) -> Child {
-        // A sole founder would listen for two seconds whether members look for it. At its first start nobody does.
+        // A single initial member normally waits two seconds for peers of an existing cluster. Skip that wait on the
+        // first start, when no peers can exist.
         let is_unknown = !self.log_path().exists();
         let log = append(&self.log_path());
         let offset = *self.wall_offset_ms.lock().expect("no test panics while it holds this");
@@ -176,13 +177,13 @@ impl Node {
         self.signal(Signal::SIGCONT);
     }
 
-    /// Asks the node to stop, and waits until it has.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn terminate(&self, limit: Duration) -> ExitStatus {
         self.signal(Signal::SIGTERM);
         self.wait_exit(limit)
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits for the process to exit.
     pub fn wait_exit(&self, limit: Duration) -> ExitStatus {
         let status = eventually(&format!("node {} ends", self.id), limit, || {
             let mut child = self.child.lock().expect("no test panics while it holds this");
@@ -192,7 +193,7 @@ impl Node {
         status
     }
 
-    /// The exit code if the process has ended by itself.
+    /// Returns the exit code, or the negated signal number, if the process has exited.
     pub fn exited(&self) -> Option<i32> {
         let mut child = self.child.lock().expect("no test panics while it holds this");
         let status = child.as_mut()?.try_wait().expect("a child can be waited for")?;
@@ -221,9 +222,9 @@ impl Drop for Node {
     }
 }
 
-/// SIGKILL ends a stopped process too.
+/// Kills and reaps a process. SIGKILL also terminates a suspended process.
 fn end(child: &mut Child) {
-    // The process may have ended by itself. It still has to be reaped.
+    // The process may have exited already, but must still be reaped.
     let _ = child.kill();
     child.wait().expect("a child can be waited for");
 }
@@ -232,7 +233,7 @@ fn append(path: &Path) -> File {
     OpenOptions::new().create(true).append(true).open(path).expect("the log can be opened")
 }
 
-/// An address whose port is free and that this test process has not used yet. The nodes bind theirs only later.
+/// Returns a free address. Nodes bind their ports later, so no port is returned twice in this process.
 fn free_address() -> String {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let (mut given, host) = (GIVEN.lock().expect("no holder of this lock panics"), own_host());
@@ -242,8 +243,8 @@ fn free_address() -> String {
     format!("{host}:{}", free.expect("one of a thousand ports is free"))
 }
 
-/// Each test process has its own loopback address. With a shared one, another test's cluster could take the port of a
-/// killed node and answer in its place.
+/// Returns a loopback address that is unique to this test process. With a shared address, another test's cluster could
+/// take the port of a killed node and respond in its place.
 fn own_host() -> Ipv4Addr {
     let [high, middle, low] = [16, 8, 0].map(|shift| (std::process::id() >> shift) as u8);
     Ipv4Addr::new(127, high | 128, middle, low)

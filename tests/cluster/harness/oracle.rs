@@ -1,5 +1,5 @@
-//! Checks what must be there afterwards: an acknowledged submission once, a refused one never, an unknown one at most
-//! once.
+//! Verifies the outcomes of submissions. An acknowledged job must exist exactly once, a rejected job must not exist,
+//! and a job with an unknown outcome can exist at most once.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ enum Outcome {
     Unknown,
 }
 
-/// Remembers the outcome of each submission by the job's name. The threads that submit share it.
+/// Records the outcome of each submission by job name. The submitting threads share one oracle.
 pub struct Oracle {
     queue: String,
     next: AtomicU64,
@@ -32,7 +32,7 @@ impl Oracle {
         Self { queue: queue.to_owned(), next: AtomicU64::new(0), outcomes: Mutex::default() }
     }
 
-    /// Submits one job with a unique name, in a single attempt, and remembers the outcome.
+    /// Submits a uniquely named job without retries, and records the outcome.
     pub fn submit(&self, client: &Client) -> Option<u64> {
         let name = format!("job-{}", self.next.fetch_add(1, Ordering::Relaxed));
         let spec = json!({"queue": self.queue, "name": name, "ops": [{"kind": "task"}]});
@@ -83,7 +83,7 @@ impl Oracle {
 }
 
 impl Client {
-    /// All pages of a listing.
+    /// Returns the jobs from all pages of a list query.
     #[track_caller]
     pub fn list(&self, query: &str) -> Vec<serde_json::Value> {
         let mut jobs = Vec::new();

@@ -1,4 +1,4 @@
-//! Power failures: what was synced is there afterwards (`faults.c` keeps it), and what was not may be gone.
+//! Simulates power failures. Synced data survives because `faults.c` copies it, and unsynced data can be lost.
 
 use std::{
     collections::BTreeMap,
@@ -12,24 +12,25 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{faults::Fault, node::Node};
 
-/// What a power failure leaves of changes that were not synced.
+/// Selects which unsynced changes survive a power failure.
 #[derive(Clone, Copy, Debug)]
 pub enum Left {
-    /// That is stricter than most file systems: a new file is there only if its directory was synced as well.
+    /// This is stricter than most file systems, because a new file survives only if its directory was also synced.
     Nothing,
-    /// Some of them, by this seed. A file may be empty under its final name, a write torn, a deletion undone.
+    /// A random subset survives, based on this seed. A renamed file can be empty, a write can be torn, and a deletion
+    /// can be undone.
     Some(u64),
 }
 
 impl Node {
-    /// From the next start on, the disk forgets in a power failure what was not synced. What is there now stays.
+    /// Tracks syncs from the next start on. Existing files are treated as durable.
     pub fn forget_unsynced(&self) {
         fs::create_dir_all(self.data_dir()).expect("a directory can be made");
         self.keep_all();
         self.fail(Fault::Forgetful);
     }
 
-    /// The node's machine loses its power.
+    /// Simulates a power failure on the node's machine.
     pub fn lose_power(&self, left: Left) {
         self.kill();
         let (data, survived) = (self.data_dir(), self.faults().join("survived"));
@@ -39,9 +40,9 @@ impl Node {
         self.keep_all();
     }
 
-    /// How many files and directories were synced since all was kept.
+    /// Returns the number of files and directories that were synced since all files were marked as durable.
     pub fn synced(&self) -> usize {
-        // A name with a dot is being written.
+        // Names with a dot are temporary files.
         let kept = fs::read_dir(self.durable()).expect("a directory can be read").flatten();
         kept.filter(|entry| !entry.file_name().to_string_lossy().contains('.')).count()
     }
@@ -50,7 +51,7 @@ impl Node {
         self.faults().join("durable")
     }
 
-    /// Notes that all files are on disk as they are.
+    /// Marks the current contents of all files as durable.
     fn keep_all(&self) {
         _ = fs::remove_dir_all(self.durable());
         fs::create_dir_all(self.durable()).expect("a directory can be made");
@@ -58,7 +59,7 @@ impl Node {
     }
 }
 
-/// The same name as in `faults.c`.
+/// Must agree with the naming scheme in `faults.c`.
 fn kept_name(path: &Path) -> String {
     let is = fs::symlink_metadata(path).expect("the file is there");
     let born = is.created().expect("the file system knows it").duration_since(UNIX_EPOCH).expect("after 1970");
@@ -75,7 +76,7 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.expect("a directory can be read").path()).collect()
 }
 
-/// What is kept of a directory: a line for each name in it.
+/// Returns the durable form of a directory, which has one line per entry.
 fn names(directory: &Path) -> String {
     let line = |path: &PathBuf| format!("{} {}\n", kept_name(path), path.file_name().expect("a name").display());
     entries(directory).iter().map(line).collect()
@@ -95,7 +96,7 @@ fn keep(durable: &Path, path: &Path) {
 /// A disk after a power failure.
 struct Disk {
     durable: PathBuf,
-    /// Where everything is that was there at the last moment, synced or not.
+    /// The locations of all files that existed at the time of the failure, synced or not.
     last: BTreeMap<String, PathBuf>,
     chance: Option<StdRng>,
 }
@@ -117,12 +118,12 @@ impl Disk {
         }
     }
 
-    /// Makes what has this name again, at `to`. Nobody needs the socket of a process that is gone.
+    /// Recreates the named file or directory at `to`. Sockets are skipped because their process has exited.
     fn restore(&mut self, name: &str, to: &Path) {
         if name.starts_with('s') {
             return;
         }
-        // What was never synced is empty.
+        // A file that was never synced is empty.
         let synced = fs::read(self.durable.join(name)).unwrap_or_default();
         let last = self.last.get(name);
         if name.starts_with('f') {
@@ -144,8 +145,8 @@ impl Disk {
     }
 }
 
-/// A file whose last changes were on their way to the disk: each changed page may be there, and what was appended is
-/// there up to some byte. If it was cut, that may have been lost.
+/// Simulates a partially written file. Each modified page may have been persisted, appended data survives up to a
+/// random offset, and a truncation may have been lost.
 fn torn(synced: &[u8], last: &[u8], chance: &mut StdRng) -> Vec<u8> {
     const PAGE: usize = 4096;
     let both = synced.len().min(last.len());

@@ -14,7 +14,7 @@ use nix::{
 
 use super::{cluster::Cluster, wait::eventually};
 
-/// A `raftq` command. It is ended when it goes out of scope.
+/// A running `raftq` command, which is killed on drop.
 pub struct Process(Child);
 
 impl Process {
@@ -23,7 +23,7 @@ impl Process {
         Self::start_version(Path::new(env!("CARGO_BIN_EXE_raftq")), cluster, name, arguments)
     }
 
-    /// Starts the command with another version of the product.
+    /// Starts the command with another version of raftq.
     pub fn start_version(program: &Path, cluster: &Cluster, name: &str, arguments: &[&str]) -> Self {
         Self::spawn(program, cluster, name, &[], arguments)
     }
@@ -47,12 +47,12 @@ impl Process {
         Self(child.expect("the binary can be started"))
     }
 
-    /// Runs the command to its end as a client of the whole cluster. Returns its exit code and standard output.
+    /// Runs the command to completion as a client of the whole cluster. Returns the exit code and standard output.
     pub fn output(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
         Self::output_with(cluster, &[], arguments)
     }
 
-    /// Returns the exit code, and both standard output and standard error.
+    /// Runs the command to completion. Returns the exit code and standard error.
     pub fn said(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
         let log = cluster.directory().join(format!("said-{:08x}.log", rand::random::<u32>()));
         let file = File::create(&log).expect("the log can be created");
@@ -105,7 +105,7 @@ impl Process {
         self.signal(Signal::SIGCONT);
     }
 
-    /// Waits until the process catches this signal.
+    /// Waits until the process has installed a handler for `signal`.
     pub fn await_handler(&self, signal: Signal) {
         eventually("it catches the signal", Duration::from_secs(30), || {
             let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
@@ -114,13 +114,13 @@ impl Process {
         });
     }
 
-    /// Sends `signal`. Returns the exit code if the process ends by itself within `limit`.
+    /// Sends `signal`, waits up to `limit` for the process to exit, and returns the exit code.
     pub fn end_with(self, signal: Signal, limit: Duration) -> Option<i32> {
         self.signal(signal);
         self.ended(limit)
     }
 
-    /// Waits until the process ends without a signal.
+    /// Waits for the process to exit. Returns `None` if a signal terminated the process.
     pub fn ended(mut self, limit: Duration) -> Option<i32> {
         let child = &mut self.0;
         let ended = eventually("the process ends", limit, || child.try_wait().expect("a child can be waited for"));
@@ -134,7 +134,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may have ended by itself. It still has to be reaped.
+        // The process may have exited already, but must still be reaped.
         let _ = self.0.kill();
         self.0.wait().expect("a child can be waited for");
     }

@@ -1,11 +1,11 @@
-//! Waits until a condition holds. These are the only sleeps of the tests.
+//! Polling helpers, which tests use instead of sleeping.
 
 use std::time::{Duration, Instant};
 
-/// How often to look whether something stays as it is.
+/// The polling interval of [`stays`].
 const POLL: Duration = Duration::from_millis(20);
-/// While something is awaited, the pauses are an eighth of the time that has passed, within these limits. So what happens
-/// at once is seen at once, and a long wait leaves the processors to the nodes.
+/// The polling interval is one eighth of the elapsed time, within these bounds. Quick events are detected quickly, and
+/// long waits use little CPU.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
@@ -28,7 +28,7 @@ pub fn within<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option
     }
 }
 
-/// Polls for all of `span`, and panics with `what` as soon as `holds` returns false: for what must not happen.
+/// Asserts that `holds` remains true for the duration of `span`.
 #[track_caller]
 pub fn stays(what: &str, span: Duration, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + span;

@@ -1,12 +1,13 @@
-//! Proxies between the nodes. Each can be cut: then it passes nothing on, and neither side gets an error.
+//! Proxies between nodes, called wires, that simulate network partitions. A cut wire forwards nothing and reports no
+//! error.
 //!
 //! ```text
-//!   node 1 ──► wire to 2 ──► peer listener of node 2        what node 2 advertises is the wire, not its listener
+//!   node 1 ──► wire to 2 ──► peer listener of node 2        node 2 advertises the proxy's address
 //! ```
 //!
-//! A wire finds out which node has connected by the process that owns the other end of the connection. Bytes on a cut
-//! wire wait, as they would in a broken network: a reset would tell the nodes about the cut. This needs neither root
-//! nor a network of its own.
+//! A proxy identifies the connecting node by the process that owns the socket. A cut delays bytes instead of resetting
+//! the connection, because a reset would reveal the partition to the nodes. The proxies require neither root nor a
+//! network namespace.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-/// How soon a cut takes effect, and how soon the threads notice the end of the test.
+/// The interval at which proxy threads check for partitions and shutdown.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Shared by the nodes of a cluster and by the test that cuts the wires.
@@ -27,15 +28,15 @@ pub struct Wires(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// The nodes by their process ids.
+    /// Maps process IDs to node IDs.
     processes: BTreeMap<u32, u64>,
-    /// Pairs of client and server. Nothing passes on their connections, in either direction.
+    /// The (client, server) pairs whose connections are blocked in both directions.
     cut: BTreeSet<(u64, u64)>,
     gone: bool,
 }
 
 impl Wires {
-    /// Makes a wire to `node`, which listens at `target`. Returns the wire's address.
+    /// Starts a proxy for `node`, which listens at `target`. Returns the proxy's address.
     pub fn lay(&self, node: u64, target: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a listener can be told not to block");
@@ -63,7 +64,7 @@ impl Wires {
         self.state().cut.clear();
     }
 
-    /// Ends the threads. The nodes are dead by then.
+    /// Stops the proxy threads. The nodes must have exited.
     pub fn tear_down(&self) {
         self.state().gone = true;
     }
@@ -94,10 +95,10 @@ impl Wires {
 
     fn connect(&self, near: TcpStream, speaker: SocketAddr, to: u64, target: &str) {
         near.set_nonblocking(false).expect("a stream can be told to block");
-        // If the sender has gone, there is nothing to pass on. Tests themselves never connect here.
+        // Only nodes connect here, so an unknown sender is a node that has exited.
         let Some(from) = self.speaker(speaker) else { return };
         self.hold(from, to);
-        // If the node can't be reached, the connection ends at once, as it would without a wire.
+        // If the node is unreachable, close the connection immediately, as a direct connection would fail.
         let Ok(far) = TcpStream::connect(target) else { return };
         let copy = |stream: &TcpStream| stream.try_clone().expect("a stream can be duplicated");
         let (back_from, back_to, wires) = (copy(&far), copy(&near), self.clone());
@@ -105,14 +106,14 @@ impl Wires {
         self.carry(near, far, from, to);
     }
 
-    /// The node at the other end of a connection on this machine.
+    /// Returns the node that opened a local connection.
     fn speaker(&self, end: SocketAddr) -> Option<u64> {
         let socket = socket(end)?;
         let processes = self.state().processes.clone();
         processes.into_iter().find(|(process, _)| holds(*process, &socket)).map(|(_, node)| node)
     }
 
-    /// Waits while the wire is cut.
+    /// Blocks while the wire is cut.
     fn hold(&self, from: u64, to: u64) {
         while self.is_cut(from, to) && !self.is_gone() {
             thread::sleep(LOOK);
@@ -132,14 +133,14 @@ impl Wires {
                 Ok(_) | Err(_) => break,
             }
         }
-        // The other side may have ended first.
+        // The other side may have closed the connection first.
         let _ = far.shutdown(Shutdown::Both);
         let _ = near.shutdown(Shutdown::Both);
     }
 }
 
-/// The name that the socket has among the open files of its process. Nodes listen at other addresses of this machine, and
-/// one of their ports may have the same number.
+/// Returns the socket's name in `/proc/PID/fd`. The match includes the IP address, because nodes on other loopback
+/// addresses can use the same port number.
 fn socket(end: SocketAddr) -> Option<String> {
     let SocketAddr::V4(end) = end else { return None };
     let table = fs::read_to_string("/proc/net/tcp").expect("Linux keeps a table of connections");

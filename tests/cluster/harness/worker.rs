@@ -1,4 +1,4 @@
-//! A worker that the test plays itself, call by call: claim, start, touch, finish, release, bury.
+//! A scripted worker, which lets a test send each claim and lease call explicitly.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use super::{
     world::{World, merged},
 };
 
-/// A job that a claim was granted.
+/// A claimed job and its lease.
 #[derive(Clone, Debug)]
 pub struct Held {
     pub job: u64,
     pub op: u64,
     pub lease: u64,
     pub lease_ms: u64,
-    /// The answer's JSON.
+    /// The job's entry in the claim response.
     pub raw: Value,
 }
 
@@ -33,14 +33,14 @@ impl Held {
         }
     }
 
-    /// An item of POST /v1/leases.
+    /// Builds an item for `POST /v1/leases`.
     pub fn item(&self, verb: &str, more: Value) -> Value {
         merged(json!({"job": self.job, "lease": self.lease, "do": verb}), more)
     }
 }
 
 impl World<'_> {
-    /// The body of a claim from this pass's queue, with more fields.
+    /// Builds a claim for this pass's queue, with the additional fields in `more`.
     pub fn claim_body(&self, more: Value) -> Value {
         let worker = json!({"id": "tester", "host": "localhost", "pid": 1});
         merged(json!({"worker": worker, "queues": [self.queue], "max": 1}), more)
@@ -54,13 +54,13 @@ impl World<'_> {
         answer["jobs"].as_array().expect("a claim gives a list").iter().map(Held::read).collect()
     }
 
-    /// Claims one job, if there is one.
+    /// Claims one job, if available.
     #[track_caller]
     pub fn claim(&self) -> Option<Held> {
         self.claim_with(json!({})).pop()
     }
 
-    /// Claims one job, which must be there, and starts it.
+    /// Claims and starts one job. Panics if no job is available.
     #[track_caller]
     pub fn take(&self) -> Held {
         self.claim_with(json!({"start": true})).pop().expect("there is something to claim")
@@ -73,7 +73,7 @@ impl World<'_> {
         answer["results"][0].clone()
     }
 
-    /// Sends a lease call that must be accepted.
+    /// Sends a lease call and asserts that the call succeeds.
     #[track_caller]
     pub fn lease_ok(&self, item: Value) -> Value {
         let result = self.lease(item.clone());
@@ -108,7 +108,7 @@ impl World<'_> {
         self.lease_ok(held.item("release", json!({"delay_ms": 0})));
     }
 
-    /// Checks that a lease call is refused with this code, and returns the error.
+    /// Asserts that a lease call is rejected with `code`, and returns the error.
     #[track_caller]
     pub fn lease_refused(&self, item: Value, code: &str) -> Value {
         let result = self.lease(item.clone());

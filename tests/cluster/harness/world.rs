@@ -1,11 +1,10 @@
-//! Each scenario is played twice: without a disturbance, and with the leader killed in the middle.
+//! Runs each scenario twice: once on a healthy cluster, and once with a leader failure halfway through.
 //!
-//! The first pass counts the scenario's calls. The second runs in the same cluster with another queue. The leader is
-//! killed before the middle call, and everything must have the same result. In both passes the calls go to all nodes in
-//! turn.
+//! The first pass counts the scenario's calls. The second pass uses another queue in the same cluster, kills the leader
+//! before the middle call, and must produce the same results. In both passes, calls rotate through the nodes.
 //!
-//! Scenarios that disturb no others share a cluster. In the second pass they run at once, and wait for each other
-//! half-way, so that one kill meets them all.
+//! Independent scenarios share a cluster. In the second pass they run concurrently and meet at a barrier, so that one
+//! leader failure affects all scenarios.
 
 use std::{
     cell::Cell,
@@ -26,28 +25,28 @@ use super::{
     wait::eventually,
 };
 
-/// Long enough for anything that a healthy cluster does at once, with an election before it.
+/// The deadline for an operation that is normally immediate, including time for an election.
 const SOON: Duration = Duration::from_secs(20);
 
 pub struct World<'a> {
     pub cluster: &'a Cluster,
     pub client: Client,
-    /// The queue of this pass. The pool does not serve it: the scenario itself is the worker.
+    /// The queue of this pass. The scenario acts as its worker, and the pool does not serve the queue.
     pub queue: String,
     calls: Cell<u32>,
-    /// In the second pass, the number of the middle call, and where the scenarios wait for each other.
+    /// In the second pass, the index of the middle call and the barrier at which the scenarios meet.
     half_way: Option<(u32, &'a HalfWay)>,
 }
 
-/// A name that may be part of a queue's, and what is played. A failure is told with the name.
+/// A scenario's name and body. The name appears in queue names and failure messages.
 pub type Scenario = (&'static str, fn(&World));
 
-/// Plays `body` in both passes on a cluster of three.
+/// Runs both passes of `body` on a three-node cluster.
 pub fn scenario(body: fn(&World)) {
     scenarios(&[("scenario", body)]);
 }
 
-/// Plays scenarios that disturb no others in both passes on one cluster of three.
+/// Runs both passes of independent scenarios on one three-node cluster.
 pub fn scenarios(all: &[Scenario]) {
     let cluster = Cluster::start();
     let count_calls = |(name, body): &Scenario| {
@@ -71,14 +70,14 @@ fn play_disturbed(cluster: &Cluster, name: &str, body: fn(&World), middle: u32, 
     let queue = format!("{name}-disturbed");
     let world = World { half_way: Some((middle, half_way)), ..World::new(cluster, &queue) };
     let ended = catch_unwind(AssertUnwindSafe(|| body(&world)));
-    // It has failed or ended before, and the others must not wait for it.
+    // The scenario exited before the barrier, so the other scenarios must not wait for it.
     if world.calls.get() <= middle {
         half_way.come();
     }
     ended.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
-/// Where the leader is killed, once all have come.
+/// A barrier that kills the leader once all scenarios have arrived.
 struct HalfWay {
     to_come: AtomicUsize,
     kill: Once,
@@ -98,12 +97,12 @@ impl HalfWay {
 }
 
 impl<'a> World<'a> {
-    /// One pass without a disturbance, for scenarios that cause their own.
+    /// Creates a pass without a leader failure, for tests that inject their own faults.
     pub fn new(cluster: &'a Cluster, pass: &str) -> Self {
         Self { cluster, client: cluster.client(), queue: pass.to_owned(), calls: Cell::new(0), half_way: None }
     }
 
-    /// Whether this pass loses its leader. Limits on time don't hold then.
+    /// Returns whether the leader is killed in this pass, in which case short timers can expire between calls.
     pub fn is_disturbed(&self) -> bool {
         self.half_way.is_some()
     }
@@ -133,24 +132,24 @@ impl<'a> World<'a> {
         self.call(Call::put(path, body))
     }
 
-    /// A spec with `ops` ops of a kind that only the worker of these tests runs.
+    /// Returns a spec with `ops` ops of a kind that only the scripted worker runs.
     pub fn task(&self, ops: usize) -> Value {
         json!({"queue": self.queue, "ops": vec![json!({"kind": "task"}); ops]})
     }
 
-    /// The same spec with more fields.
+    /// Like [`Self::task`], with the additional fields in `more`.
     pub fn task_with(&self, ops: usize, more: Value) -> Value {
         merged(self.task(ops), more)
     }
 
-    /// Submits specs and returns an answer for each.
+    /// Submits specs and returns the result of each spec.
     #[track_caller]
     pub fn submit_all(&self, specs: &[Value]) -> Vec<Value> {
         let answer = self.post("/v1/jobs", &json!({"jobs": specs})).ok();
         answer["results"].as_array().expect("results in order").clone()
     }
 
-    /// Submits one spec that must be accepted.
+    /// Submits a spec, asserts that the spec is accepted, and returns the job ID.
     #[track_caller]
     pub fn submit(&self, spec: &Value) -> u64 {
         let results = self.submit_all(std::slice::from_ref(spec));
@@ -173,13 +172,13 @@ impl<'a> World<'a> {
         text(&self.job(id)["status"])
     }
 
-    /// The statuses of a job's ops.
+    /// Returns the statuses of a job's ops.
     #[track_caller]
     pub fn op_statuses(&self, id: u64) -> Vec<String> {
         self.job(id)["ops"].as_array().expect("a job has ops").iter().map(|op| text(&op["status"])).collect()
     }
 
-    /// Applies a verb to one job, which must be accepted.
+    /// Applies an action to a job and asserts that the action succeeds.
     #[track_caller]
     pub fn verb(&self, id: u64, verb: &str, body: Value) -> Value {
         self.try_verb(id, verb, body).ok()
@@ -204,14 +203,14 @@ impl<'a> World<'a> {
     }
 }
 
-/// Adds the fields of `more` to those of `base`, or replaces them.
+/// Merges the fields of `more` into `base`, replacing existing fields.
 pub fn merged(mut base: Value, more: Value) -> Value {
     let fields = base.as_object_mut().expect("specs are objects");
     fields.extend(more.as_object().expect("what is added is an object").clone());
     base
 }
 
-/// A string's text. Any other value as JSON.
+/// Returns the contents of a string, or the JSON form of any other value.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

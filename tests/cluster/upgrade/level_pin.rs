@@ -1,5 +1,5 @@
-//! An operator upgrades a cluster, goes back, upgrades it again, and then gives up the way back. He does it as
-//! docs/operations.md says, `Upgrade` and `Downgrade`, and no request fails.
+//! Follows docs/operations.md, `Upgrade` and `Downgrade`, under load: pins the feature level, upgrades, rolls back,
+//! upgrades again and removes the pin. No request may fail.
 
 use std::path::Path;
 
@@ -57,7 +57,7 @@ fn level_is_held_on_the_way_there_and_back_until_the_operator_lets_go() {
     assert_eq!(code, Some(0), "{said}");
 }
 
-/// Clients that submit jobs, and one that waits until its job has run.
+/// Starts one client that submits jobs and another client that also waits for each job.
 fn load(cluster: &Cluster) -> [Load; 2] {
     let client = cluster.client();
     let servers = cluster.servers().join(",");
@@ -72,7 +72,7 @@ fn load(cluster: &Cluster) -> [Load; 2] {
     [submit, run]
 }
 
-/// Runs the commands of the first block below `heading` on the machine of this node.
+/// Runs the first command block below `heading`, adapted to this node's paths.
 fn page_says(cluster: &Cluster, node: &Node, heading: &str) {
     let config = node.config_path().display().to_string();
     for example in blocks(PAGE, heading).swap_remove(0) {
@@ -82,7 +82,7 @@ fn page_says(cluster: &Cluster, node: &Node, heading: &str) {
     }
 }
 
-/// One after the other, the leader last.
+/// Performs a rolling restart, with the leader last.
 fn restart_all(cluster: &Cluster, program: Option<&Path>) {
     let last = cluster.leader().id;
     let others = cluster.nodes.iter().filter(|node| node.id != last);
@@ -97,7 +97,8 @@ fn is_at(cluster: &Cluster, level: u64) {
     eventually("the feature level is in force", SETTLE, || cluster.nodes.iter().all(is_so).then_some(()));
 }
 
-/// The leader says this once every member has told it how far it goes. By then it would have raised the level.
+/// The leader reports the pin once every member has reported its highest level. Without the pin, the leader would have
+/// raised the level by then.
 fn is_held(cluster: &Cluster, hold: &Value) {
     eventually("the leader knows who holds the level", SETTLE, || {
         (cluster.status(cluster.leader())["feature_level_hold"] == *hold).then_some(())

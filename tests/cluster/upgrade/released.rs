@@ -1,9 +1,8 @@
-//! This version can open all data that an earlier release stored: its data directories after a `kill -9` of all nodes,
-//! and its backup.
+//! Verifies that this version can open the data of every release: its data directories after SIGKILL, and its backup.
 //!
-//! For each release, `tests/fixtures/released/COMMIT/stored.tar.gz` has the data of three nodes (`data1` to `data3`), a backup
-//! of the same cluster, and `answers.json` with that cluster's answers. A later version may add fields to an answer,
-//! but must not drop or change any.
+//! Each `tests/fixtures/released/COMMIT/stored.tar.gz` contains the data of three nodes (`data1` to `data3`), a backup
+//! of the same cluster, and that cluster's responses in `answers.json`. Later versions can add fields to a response,
+//! but must not remove or change any field.
 
 use std::{
     fs::{self, File},
@@ -16,14 +15,14 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Process, World, eventually};
 
-/// The address that the members of the stored clusters have in their data.
+/// The member address in the stored data.
 const HOST: &str = "127.0.0.31";
 /// Fields that are relative to the time of the request.
 const TIMES: [&str; 5] = ["heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
-/// The stored clusters are started with their clocks this long after their last answer.
+/// A stored cluster starts with its clock set this long after its last response.
 const PAUSE_MS: u64 = 1_000;
 
-/// The files of one release, unpacked.
+/// The unpacked fixture of a release.
 struct Release {
     name: String,
     directory: PathBuf,
@@ -42,14 +41,14 @@ impl Release {
         Self { name, directory, answers: serde_json::from_slice(&answers).expect("JSON") }
     }
 
-    /// The offset of the wall clock with which no schedule and no delay of the stored cluster is due yet.
+    /// Returns a wall clock offset at which none of the stored schedules and delays is due.
     fn wall_offset_ms(&self) -> i64 {
         let then = self.answers["drain"]["since"].as_u64().expect("the cluster was drained last") + PAUSE_MS;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
         i64::try_from(then).expect("a time") - i64::try_from(now).expect("a time")
     }
 
-    /// The answers that have lost something or changed since the cluster was stored.
+    /// Returns the response fields that were removed or changed since the recording.
     fn differences(&self, world: &World) -> Vec<String> {
         let answers = self.answers.as_object().expect("by name");
         let mut found = Vec::new();
@@ -72,7 +71,7 @@ impl Release {
     }
 }
 
-/// Compares two answers. New fields are allowed.
+/// Compares two responses, ignoring new fields.
 fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
@@ -99,7 +98,7 @@ fn releases() -> Vec<PathBuf> {
     releases
 }
 
-/// Only one test at a time can use the stored addresses on this machine.
+/// Acquires a machine-wide lock, because only one test at a time can use the stored addresses.
 fn alone() -> File {
     let lock = File::create(std::env::temp_dir().join("raftq-released.lock")).expect("a file can be made");
     lock.lock().expect("a file can be locked");
@@ -123,12 +122,12 @@ fn data_directories_of_each_release_open_whole() {
         let world = World::new(&cluster, "q");
         let status = cluster.status(cluster.leader());
         assert_eq!(status["cluster"], release.answers["cluster"]["cluster"], "{}", release.name);
-        // Only the pool's own registration may have changed.
+        // Only the pool's registration may differ.
         let differences: Vec<_> =
             release.differences(&world).into_iter().filter(|what| !is_of_another_leader(what)).collect();
         assert!(differences.is_empty(), "{}:\n{}", release.name, differences.join("\n"));
 
-        // The cluster works: it accepts a job, and its stored jobs can be processed.
+        // The cluster must run a new job and survive a failover.
         world.put("/v1/drain", &json!({"drained": false})).ok();
         let next = world.submit(&json!({"shell": "echo 1"}));
         world.wait_status(next, "success");
@@ -140,7 +139,7 @@ fn data_directories_of_each_release_open_whole() {
     }
 }
 
-/// The registry names the pool of the node that leads.
+/// The worker registry lists the current leader's pool, which depends on the election.
 fn is_of_another_leader(difference: &str) -> bool {
     difference.starts_with("workers.workers")
 }
@@ -173,8 +172,8 @@ fn backup_of_each_release_restores_whole() {
     }
 }
 
-/// Whether a restore causes the difference: it ends every lease, so that these jobs wait from then on, pauses all queues,
-/// and registers the founders' pools anew.
+/// Returns whether a restore explains the difference. A restore revokes all leases, pauses all queues and registers the
+/// pools again.
 fn follows_from_a_restore(release: &Release, difference: &str) -> bool {
     let place = difference.split(": was ").next().expect("a difference says where");
     let held = |id: &str| {

@@ -1,5 +1,5 @@
-//! Rolling upgrades from the last releases. Nodes of both versions form one cluster under load, and the members' state
-//! hashes agree at each step. This fails if a change in `apply` does not wait for its feature level.
+//! Rolling upgrades under load. Both versions run in one cluster, and the members' state hashes must match after each
+//! step. The tests fail if a change to `apply` is not gated by a feature level.
 
 use std::{
     path::Path,
@@ -18,10 +18,9 @@ use crate::{
     harness::{Call, Cluster, LATEST_RELEASE, Node, Process, SETTLE, World, eventually, released_program},
 };
 
-/// How often the load goes through all verbs before the hashes are compared: each way in which a lease ends occurs, and the rest
-/// would only repeat it.
+/// The number of workload rounds between hash comparisons, which is enough to cover every way of finishing a lease.
 const ROUNDS: u64 = 8;
-/// The lease of a claim. If the answer is lost with a leader, the job is held for this long.
+/// The default lease duration. If a claim response is lost in a failover, the job stays claimed for this long.
 const LEASE: Duration = Duration::from_secs(60);
 
 #[test]
@@ -36,21 +35,21 @@ pub(super) fn rolling_upgrade(release: &str) {
     cluster.start_all();
     cluster.settle();
     let (stop, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
-    // Held to pause the load. Then all members soon have the same last entry.
+    // Taking the write lock pauses the load, so that all members reach the same log index.
     let pause = RwLock::new(());
     let _workers = [
         Process::start_version(&released, &cluster, "old-worker", &["worker", "--queue", "run", "--slots", "2"]),
         Process::start(&cluster, "new-worker", &["worker", "--queue", "run", "--slots", "2"]),
     ];
     thread::scope(|scope| {
-        // If a check below fails, the load must end, or the scope would wait for it forever.
+        // Stop the load if an assertion fails, because the scope would otherwise block forever.
         let _stops = StopsLoad(&stop);
         for thread in 0..2 {
             let (cluster, stop, rounds, pause) = (&cluster, &stop, &rounds, &pause);
             scope.spawn(move || {
                 let world = World::new(cluster, "load");
                 while !stop.load(Ordering::Relaxed) {
-                    // An error means that a comparison has failed.
+                    // The lock is poisoned if a comparison has failed.
                     let Ok(_unpaused) = pause.read() else { return };
                     let round = rounds.fetch_add(1, Ordering::Relaxed);
                     work_through_the_verbs(&world, &format!("{thread}-{round}"));
@@ -91,7 +90,7 @@ impl Drop for StopsLoad<'_> {
     }
 }
 
-/// Restarts the node with the program of a release, or with the one under test.
+/// Restarts the node with `program`, or with the binary under test if `program` is `None`.
 pub fn restart_with(cluster: &Cluster, node: &Node, program: Option<&Path>) {
     let ended = node.terminate(SETTLE);
     assert!(ended.success(), "node {} ended with {ended}", node.id);
@@ -100,8 +99,8 @@ pub fn restart_with(cluster: &Cluster, node: &Node, program: Option<&Path>) {
     cluster.wait_ready(node);
 }
 
-/// Sends every kind of request that 0ea4714 knows, including values near its limits. If this version answered or stored
-/// any of them differently before the upgrade is complete, the hashes would differ.
+/// Sends every kind of request that 0ea4714 supports, including values near its limits. The hashes differ if this
+/// version responds differently to any request before the upgrade completes.
 fn work_through_the_verbs(world: &World, name: &str) {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
     let ids = world.submit_each(&[
@@ -113,7 +112,8 @@ fn work_through_the_verbs(world: &World, name: &str) {
         json!({"queue": "run", "shell": "echo ::raftq log one; echo '::raftq progress 0.5 half'; echo '{}' > $RAFTQ_RESULT_FILE"}),
         json!({"queue": "run", "shell": "echo '{\"sleep\": 0}' > $RAFTQ_JOBS_FILE; kill -15 $$", "on_failure": "error"}),
     ]);
-    // Two threads share the queue, so any of these jobs may be gone by now. Every answer is fine, refusals too.
+    // Two threads share the queue, so the other thread may have finished these jobs. Rejections are therefore
+    // acceptable.
     let call = |path: &str, body: Value| world.call(Call::post(path, &body)).body;
     for held in world.claim_with(json!({"max": 3, "start": true})) {
         let long = "x".repeat(4096);
@@ -136,13 +136,13 @@ fn work_through_the_verbs(world: &World, name: &str) {
     world.put("/v1/schedules/cron", &json!({"cron": "* * * * *", "spec": world.task(1), "overlap": "skip"}));
 }
 
-/// After the load has stopped, all waiting jobs can be finished.
+/// Asserts that all remaining jobs can be finished after the load stops.
 fn everything_ends(cluster: &Cluster) {
     let world = World::new(cluster, "load");
     world.client.delete("/v1/schedules/often");
     world.client.delete("/v1/schedules/cron");
     eventually("all jobs of the load have ended", LEASE + SETTLE, || {
-        // Some jobs wait for half a minute after a failure.
+        // Skip the 30-second retry backoff.
         Process::output(cluster, &["kick", "--queue", "load", "--status", "delayed"]);
         let claimed = world.claim_with(json!({"max": 500, "start": true}));
         let items: Vec<Value> = claimed.iter().map(|held| held.item("finish", json!({"outcome": "success"}))).collect();

@@ -1,13 +1,14 @@
-//! Data directories of single nodes that a release could not start again, each after one ordinary request. This version can.
+//! Verifies that this version starts from data directories that a release could not restart from after a valid request.
 //!
-//! `tests/fixtures/stopped/NUMBER-LETTER.tar.gz.gz` has one whose next job gets that number: nothing before it is lost. Most of its log
-//! is one letter, so it is compressed twice.
+//! Each `tests/fixtures/stopped/NUMBER-LETTER.tar.gz.gz` contains a single node's data. The next job must get the ID
+//! NUMBER, which shows that no job was lost. The logs mostly repeat one letter, so compressing twice makes the files
+//! much smaller.
 
 use std::{fs, path::Path, process::Command};
 
 use crate::harness::{Cluster, Process, World};
 
-/// The address that these nodes have in their data.
+/// The member address in the stored data.
 const HOST: &str = "127.0.0.142";
 
 #[test]
