@@ -1,6 +1,7 @@
 //! Rolling upgrades, and data and logs that releases have stored.
 
 mod level_pin;
+mod log_replay;
 mod older_releases;
 mod released;
 pub mod rolling;

@@ -1,0 +1,78 @@
+//! Replays Raft logs that a release recorded at each feature level, and compares the state hash with that release's hash.
+//!
+//! The hash covers every entry and its responses. A mismatch means that `apply` has changed at an existing level, so members
+//! that run different versions would diverge. Gate the change with a new feature level instead of recording the log again.
+//! `scripts/dev/record-logs` records the fixtures in `tests/fixtures/logs/`.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::harness::{Cluster, SETTLE, eventually};
+
+/// The newest feature level of the latest release.
+const NEWEST_RECORDED_LEVEL: u32 = 10;
+/// A node reports only its latest hash mark, and writes a new mark ten seconds after it starts. An overloaded machine can
+/// therefore miss the recorded mark, in which case the replay is repeated. A wrong hash is never retried.
+const ATTEMPTS: u32 = 5;
+
+#[derive(Deserialize)]
+struct Recording {
+    release: String,
+    /// The last hash mark in the log.
+    mark: HashMark,
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+struct HashMark {
+    index: u64,
+    value: String,
+}
+
+#[test]
+fn replay_of_each_recorded_level_reproduces_the_state_hash() {
+    let mut mismatches = Vec::new();
+    for level in 1..=NEWEST_RECORDED_LEVEL {
+        let json = fs::read(fixture(level, "json")).expect("each level has a recording");
+        let Recording { release, mark: expected } = serde_json::from_slice(&json).expect("the recording is valid");
+        let mut marks = (0..ATTEMPTS).map(|_| replay(level, expected.index));
+        let actual = marks.find(|mark| mark.index == expected.index).expect("the node reports the recorded mark");
+        if actual != expected {
+            mismatches
+                .push(format!("level {level}: {release} computed {expected:?}, this version computed {actual:?}"));
+        }
+    }
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+}
+
+/// Starts a node that has only the recorded log. Returns the first hash mark that it reports at or after `index`.
+fn replay(level: u32, index: u64) -> HashMark {
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    let node = cluster.node(1);
+    fs::create_dir_all(node.data_dir()).expect("the data directory can be created");
+    let unpacked =
+        Command::new("tar").arg("-xzf").arg(fixture(level, "tar.gz")).arg("-C").arg(node.data_dir()).status();
+    assert!(unpacked.expect("tar is installed").success(), "cannot unpack the log of level {level}");
+    // A node rejects a log without a state store, unless this marker says that its first start was interrupted. The node then
+    // creates an empty store and applies the log from the first entry.
+    File::create(node.data_dir().join("CREATING")).expect("the marker can be created");
+    // The node must not run the recorded commands.
+    node.start_with(&["--commands-kinds", "sleep"]);
+    eventually(&format!("the log of level {level} is replayed"), SETTLE, || {
+        assert_eq!(node.exited(), None, "the node exited while replaying level {level}");
+        hash_mark(&cluster.status(node)).filter(|mark| mark.index >= index)
+    })
+}
+
+fn hash_mark(status: &Value) -> Option<HashMark> {
+    HashMark::deserialize(&status["mark"]).ok()
+}
+
+fn fixture(level: u32, extension: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/logs/level-{level:02}.{extension}"))
+}
