@@ -1,7 +1,7 @@
-//! Measures what a verb costs in the core, with few and with many live jobs. The cost must not depend on their number.
+//! Measures the cost of each command in the core, with few and with many live jobs. The cost must not depend on the
+//! number of jobs.
 //!
-//! Only `apply` and `take_changes` are timed. Rows are in a map, so no disk is measured. The core's
-//! own tests have such a map too, but it is no part of the crate.
+//! Only `apply` and `take_changes` are timed. Rows are stored in a map, so the results exclude disk I/O.
 
 use std::{
     collections::BTreeMap,
@@ -25,9 +25,9 @@ use raftq_types::{
 };
 
 const LIVE: [usize; 3] = [1_000, 100_000, 1_000_000];
-/// Jobs in each entry while the queue is filled.
+/// Jobs per entry while filling the queue.
 const FILL: usize = 1_000;
-/// The queue of the measured jobs. The other jobs are in a queue of their own.
+/// The queue of the measured jobs. The other jobs are in a separate queue.
 const MEASURED: &str = "measured";
 
 /// A state, its rows, and the index of the last entry.
@@ -62,7 +62,7 @@ impl Engine {
     fn with_live(live: usize) -> Self {
         let (background, measured) = (Arc::new(spec("background")), Arc::new(spec(MEASURED)));
         let mut engine = Self { state: State::default(), rows: Map::default(), index: 0, background, measured };
-        // The default limit would leave no room for the measured jobs.
+        // The default limit would leave no capacity for the measured jobs.
         let limit = PolicyChange { live_jobs_max: Some(2 * LIVE[2] as u64), ..PolicyChange::default() };
         engine.apply(Command::Policy(limit));
         for _ in 0..live / FILL {
@@ -72,7 +72,7 @@ impl Engine {
         engine
     }
 
-    /// Applies one command in an entry of its own, and returns how long that took.
+    /// Applies one command in a separate entry, and returns the response and the elapsed time.
     fn apply(&mut self, command: Command) -> (CommandResponse, Duration) {
         self.index += 1;
         let clocks = EntryClocks { cluster: ClusterMs(self.index), wall: WallMs(1_800_000_000_000 + self.index) };
@@ -131,10 +131,10 @@ fn success() -> LeaseAction {
     LeaseAction::Success { result: Some(Json("1".into())), jobs: Vec::new(), atomic_children: false, report }
 }
 
-/// Takes one job from submission to end, and returns how long the measured verb took.
+/// Takes one job from submission to completion, and returns the duration of the measured command.
 type Life = fn(&mut Engine) -> Duration;
 
-/// Measures each verb in turn, as part of a job's whole life.
+/// Measures each command as part of a complete job lifecycle.
 fn lives(criterion: &mut Criterion) {
     let verbs: [(&str, Life); 4] = [
         ("submit", |engine| {

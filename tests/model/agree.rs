@@ -1,8 +1,8 @@
-//! The main property: after any log, the core and the model have given the same answers and hold the same jobs, every
-//! promise is kept, and every job can still be brought to its end.
+//! The main property test. After any log, the core and the model have returned the same responses and hold the same
+//! jobs, every guarantee holds, and every job can still finish.
 //!
-//! `PROPTEST_CASES=100000 cargo test --test model agree` runs longer. A failing case is shrunk and printed, and its
-//! seed is kept in `proptest-regressions/`.
+//! `PROPTEST_CASES=100000 cargo test --test model agree` runs more cases. proptest shrinks and prints a failing case,
+//! and saves its seed in `proptest-regressions/`.
 
 use proptest::{
     prelude::*,
@@ -12,10 +12,10 @@ use raftq_types::feature_level::FeatureLevel;
 
 use crate::{agreement::Pair, generate};
 
-/// Few enough for every run of the tests. `PROPTEST_CASES` overrides it.
+/// Small enough for a regular test run. `PROPTEST_CASES` overrides this value.
 const CASES: u32 = 500;
 
-/// Every run of the tests plays the same logs. Who asks for a number of cases searches among others.
+/// A regular test run always uses the same logs. Setting the number of cases explores other logs.
 fn config() -> Config {
     let found = Config { max_shrink_iters: 20_000, ..Config::default() };
     match std::env::var_os("PROPTEST_CASES") {

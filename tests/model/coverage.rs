@@ -1,4 +1,4 @@
-//! Checks that the generator reaches every case. Agreement about cases that never occur would prove nothing.
+//! Checks that the generator covers every case. The model comparison proves nothing about cases that never occur.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::{
     simulation::{ENTRIES, log},
 };
 
-/// The answers that each verb must have given, and how often at least.
+/// The responses that each command must have returned.
 const EXPECTED: &[(&str, &[&str])] = &[
     ("submit", &["ok", "existed", "invalid", "aborted", "queue_full", "drained", "too_large"]),
     ("claim", &["ok", "not_found", "claimed", "conflict", "finished", "invalid"]),
@@ -155,7 +155,7 @@ fn count_kept(seen: &mut Seen, job: &Job) {
     note("attempts of an ended job", job.status().is_final() && job.ops.iter().any(|op| !op.history.is_empty()));
 }
 
-/// Counts how idempotency names were dropped. `dropped` is their number in one entry, which has at most a few ticks.
+/// Counts how idempotency names were dropped. `dropped` is the count for one entry, which has at most a few ticks.
 fn count_names(seen: &mut Seen, model: &Model, dropped: u32) {
     let mut note = |what, is_so| *seen.entry(("names", what)).or_default() += u32::from(is_so);
     note("used in a row", model.keys.values().any(|name| name.rises > 32));

@@ -1,4 +1,4 @@
-//! More work at once than one entry does.
+//! Tests for work that exceeds what one entry can process.
 
 use raftq_types::{
     applied::CommandResponse,
@@ -11,13 +11,13 @@ use crate::log::{Log, after, cancel, request, spec};
 
 /// How many deadlines one tick handles.
 const CHUNK: usize = 2_048;
-/// How many jobs one tick archives, and deletes, by rule.
+/// How many jobs one tick archives or deletes by policy.
 const RULED: usize = 256;
 /// How many dependents one entry wakes.
 const WAKES: usize = 10_000;
 
-/// Submits ten jobs more than one tick handles. They come in batches, because the model compares the jobs of a batch in
-/// pairs.
+/// Submits ten more jobs than one tick handles. The jobs are split into batches, because the model compares the jobs of
+/// a batch pairwise.
 fn crowd(log: &mut Log, when: StartTime) {
     let batch = |size: usize| Command::Submit { jobs: vec![Ok(Spec { when, ..spec() }.into()); size], atomic: false };
     let batches = (0..8).map(|_| request(batch(CHUNK / 8))).chain([request(batch(10))]);
@@ -73,7 +73,7 @@ fn jobs_that_grow_old_together_are_archived_and_deleted_in_chunks() {
     assert_eq!(left(&log), 0);
 }
 
-/// The dependents that are left are stored, and every entry goes on with them, whatever its requests are.
+/// The remaining dependents are stored, and every entry continues to wake them, regardless of its requests.
 #[test]
 fn dependents_beyond_a_chunk_hear_after_restarts_too() {
     let mut log = Log::new();
@@ -86,7 +86,7 @@ fn dependents_beyond_a_chunk_hear_after_restarts_too() {
     log.run(cancel(1, CancelHow::Waiting));
     log.restart();
     assert_eq!(of_status(&log, Status::Blocked), WAKES / 50);
-    // As long as dependents are left, the ended job cannot be kicked.
+    // The finished job cannot be kicked until all of its dependents have been woken.
     let answers =
         log.entry([Command::Kick { ids: vec![JobId(1)] }, cancel(last, CancelHow::Waiting)].map(request).into());
     assert_eq!(answers.iter().map(code).collect::<Vec<_>>(), ["busy", "ok"]);

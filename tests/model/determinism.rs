@@ -1,5 +1,5 @@
-//! P9: the same log gives the same answers, effects and rows, byte for byte, however it is cut into batches, and
-//! whether or not the node restarts in between.
+//! Checks P9: the same log produces the same responses, effects and rows, byte for byte, regardless of batch boundaries
+//! and node restarts.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,16 @@ use crate::{
 const SEEDS: std::ops::Range<u64> = 1000..1010;
 const ENTRIES: usize = 250;
 
-/// The answers, effects and rows of a replica, as bytes.
+/// The responses, effects and rows of a replica, as bytes.
 #[derive(PartialEq)]
 struct Outcome {
     answers: Vec<Vec<u8>>,
-    /// In order, because a client names the last event that it has seen by its number in the entry.
+    /// Order matters, because a client identifies the last event that it received by its position in the entry.
     effects: Vec<Vec<Effect>>,
     rows: BTreeMap<RowKey, Vec<u8>>,
 }
 
-/// What a replica does after it has applied an entry.
+/// A replica's action after applying an entry.
 #[derive(Clone, Copy, PartialEq)]
 enum After {
     Nothing,
@@ -57,7 +57,7 @@ fn replicas_agree_whatever_their_batches_and_restarts() {
     }
 }
 
-/// The entries and restores that the steps of a seed make.
+/// Returns the entries and restores that a seed produces.
 fn real_log(seed: u64) -> Vec<Happened> {
     let mut pair = Pair::at(simulation::level(seed));
     let step = |step| pair.step(step).unwrap_or_else(|what| panic!("agreement, which is tested elsewhere: {what}"));

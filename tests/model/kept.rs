@@ -1,4 +1,4 @@
-//! How much of a job is kept. These are bugs that the property test found, in their smallest form.
+//! Regression tests for a job's size limit. Each test is the minimal form of a bug that the property test found.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn text(bytes: usize) -> Box<str> {
     "x".repeat(bytes).into()
 }
 
-/// A log with one job of this many ops. They are tried again after every failure.
+/// Returns a log with one job that has this many ops. The ops are retried after every failure.
 fn with_job(ops: usize) -> Log {
     let mut log = Log::new();
     let mut spec = spec();
@@ -61,7 +61,7 @@ fn is_ok(answer: &CommandResponse) -> bool {
     matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok())
 }
 
-/// The bug: outputs were counted first and took the room that the result needed, so the job became too large.
+/// Regression: outputs were counted first and used the space that the result needed, so the job became too large.
 #[test]
 fn result_for_which_there_is_room_comes_before_outputs() {
     let mut log = with_job(1);
@@ -71,7 +71,7 @@ fn result_for_which_there_is_room_comes_before_outputs() {
     assert_eq!(job(&log).room(), 100);
 }
 
-/// The bug: the finish was refused for a result that would not have been kept, so the job could not end.
+/// Regression: the finish was rejected for a result that would not have been stored, so the job could not finish.
 #[test]
 fn finish_of_a_canceled_job_is_not_refused_for_its_result() {
     let mut log = with_job(1);
@@ -82,7 +82,7 @@ fn finish_of_a_canceled_job_is_not_refused_for_its_result() {
     assert_eq!(log.status(1), Status::Canceled);
 }
 
-/// Log lines are dropped to make room for new outputs, but not for outputs that are dropped themselves.
+/// Log lines are evicted for new outputs, but not for outputs that are themselves evicted.
 #[test]
 fn attempt_that_leaves_makes_room_before_lines_do() {
     let mut log = with_job(2);
@@ -95,7 +95,7 @@ fn attempt_that_leaves_makes_room_before_lines_do() {
     assert_eq!((job(&log).log_dropped, job(&log).room()), (0, lines - 4_000 + OUTPUT));
 }
 
-/// The bug: outputs that had been left out freed room when their attempts were dropped, though they had taken none.
+/// Regression: evicting an attempt freed space for its omitted outputs, although they had used no space.
 #[test]
 fn outputs_left_out_make_no_room_when_their_attempts_leave() {
     let mut log = with_job(2);
@@ -105,7 +105,7 @@ fn outputs_left_out_make_no_room_when_their_attempts_leave() {
     assert_eq!(job(&log).room(), 10);
 }
 
-/// The bug: when a reason without an attempt replaced an attempt, the room of its outputs was never freed.
+/// Regression: when a reason without an attempt replaced an attempt, the space of its outputs was never freed.
 #[test]
 fn reason_without_an_attempt_takes_the_place_and_the_room_of_one() {
     let mut log = with_job(1);
@@ -131,7 +131,7 @@ fn edit(log: &mut Log, spec: Spec) -> CommandResponse {
     log.run(Command::Edit { id: JobId(1), edit: Box::new(JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }) })
 }
 
-/// The bug: the edit ignored what the job had kept already.
+/// Regression: the edit ignored the data that the job already stored.
 #[test]
 fn edit_that_leaves_no_room_for_what_is_kept_is_refused() {
     let mut log = with_job(2);
@@ -150,7 +150,7 @@ fn spec_of(log: &Log) -> Spec {
     Spec::clone(&job(log).spec)
 }
 
-/// The bug: the log lines stayed, so the job became too large.
+/// Regression: the log lines were retained, so the job became too large.
 #[test]
 fn edit_drops_lines_for_a_larger_spec() {
     let mut log = with_job(2);
@@ -163,7 +163,7 @@ fn edit_drops_lines_for_a_larger_spec() {
     assert_eq!(job(&log).log_dropped, 1);
 }
 
-/// The bug: groups that a second submission added did not count.
+/// Regression: groups that a second submission added did not count toward the size.
 #[test]
 fn groups_that_a_twin_adds_have_their_weight() {
     let mut log = with_job(2);

@@ -1,4 +1,4 @@
-//! Short logs written by hand, for the core and the model.
+//! A helper for applying short, explicit logs to the core and the model.
 
 use std::sync::Arc;
 

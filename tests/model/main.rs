@@ -1,5 +1,4 @@
-//! Tests without processes. They compare the core with a naive model and with itself, and check the source code against
-//! its own rules.
+//! In-process tests that compare the core with a naive model and with other replicas of itself.
 
 mod agree;
 mod agreement;

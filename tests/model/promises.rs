@@ -1,5 +1,5 @@
-//! Checks the promises of docs/guarantees.md without the model: only from requests, answers, and the rows before and
-//! after.
+//! Checks the guarantees of docs/guarantees.md without the model, using only the requests, the responses, and the rows
+//! before and after each entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::store::{Place, Store};
 const KEY_UNUSED_MS: u64 = 15 * 60 * 1000;
 const KEY_WINDOW: u64 = 1024;
 
-/// What has been promised so far.
+/// The commitments that the core's responses have made so far.
 #[derive(Default)]
 pub struct Promises {
     last_job: JobId,
@@ -37,30 +37,30 @@ struct Kept {
     used: ClusterMs,
     highest: u64,
     answers: BTreeMap<u64, (u128, CommandResponse)>,
-    /// The name may have been dropped after numbers up to this.
+    /// The name may have expired after any number up to this value.
     unsure_to: Option<u64>,
 }
 
 /// A lease that was granted, and its deadline.
 struct Grant {
     job: JobId,
-    /// `None`: the lease of a pool, until another process leads.
+    /// `None` for a pool's lease, until another process becomes the leader.
     until: Option<ClusterMs>,
     leader_term: Option<LeaderTerm>,
 }
 
-/// Whether a request was new, as far as its key shows.
+/// Whether a request was new, judging by its idempotency key.
 #[derive(PartialEq)]
 enum Novelty {
     New,
-    /// Nothing was done: the request was a repeat, or its key was invalid.
+    /// The request had no effect, because it was a retry or its key was invalid.
     Repeat,
     Unknown,
 }
 
 type Verdict = Result<(), String>;
 
-/// Replaces chunks and conditional commands by the verbs inside them. These carry the promises.
+/// Unwraps chunks and conditional commands, because the guarantees apply to the inner commands.
 fn unwrapped(entry: &QueueEntry, applied: &ApplyResult) -> (QueueEntry, Vec<CommandResponse>) {
     let mut entry = entry.clone();
     for request in &mut entry.requests {
@@ -76,7 +76,7 @@ fn unwrapped(entry: &QueueEntry, applied: &ApplyResult) -> (QueueEntry, Vec<Comm
 }
 
 impl Promises {
-    /// Checks one applied entry and the rows that it left.
+    /// Checks one applied entry and the resulting rows.
     pub fn see(&mut self, entry: &QueueEntry, applied: &ApplyResult, next: NextDeadline, store: &Store) -> Verdict {
         let (entry, answers) = &unwrapped(entry, applied);
         self.new_leader(entry);
@@ -101,12 +101,12 @@ impl Promises {
         Ok(())
     }
 
-    /// After a restore all leases have ended. Ids and lease numbers that were given stay given.
+    /// A restore ends all leases. Job IDs and lease numbers that were issued are never reused.
     pub fn restored(&mut self) {
         self.grants.clear();
     }
 
-    /// After the first entry of another leader, the old pool's leases last at least this long.
+    /// Records the minimum duration of the previous pool's leases after the first entry of a new leader.
     fn new_leader(&mut self, entry: &QueueEntry) {
         for grant in self.grants.values_mut().filter(|grant| grant.until.is_none()) {
             let same =
@@ -157,7 +157,7 @@ impl Promises {
         }
     }
 
-    /// Forgets what this command may have changed, because nobody can tell from outside whether it took effect.
+    /// Stops tracking anything that this command may have changed, because its effect cannot be observed.
     fn lose_track(&mut self, command: &Command) {
         self.drained = None;
         if let Command::Leases { items, .. } = command {
@@ -196,7 +196,8 @@ impl Promises {
         }
     }
 
-    /// Within the window a repeat gets the first answer. The answers are kept until the name was unused for 15 minutes.
+    /// A retry within the window gets the original response. Responses are retained until the name has been unused for
+    /// 15 minutes.
     fn p7_repeats(
         &mut self,
         entry: &QueueEntry,
@@ -220,8 +221,8 @@ impl Promises {
         if refused || *number + KEY_WINDOW <= kept.highest {
             return Ok(Novelty::Repeat);
         }
-        // These answers are not final, and the same command comes again under the same key: a claim that found nothing,
-        // and an edit of a job that has changed.
+        // An empty claim and an edit of a changed job are not final responses, because both commands are proposed again
+        // with the same key.
         let is_nothing = match answer {
             CommandResponse::Claimed(claimed) => claimed.is_empty(),
             CommandResponse::Refused(refusal) => matches!(refusal, Refusal::Changed { .. } | Refusal::EnvironmentGone),
@@ -256,7 +257,7 @@ impl Promises {
         Ok(())
     }
 
-    /// A canceled job never starts, unless an operator kicks it, which takes the cancel back.
+    /// A canceled job never starts, unless an operator reverts the cancellation with a kick.
     fn p4_canceled_never_starts(&mut self, entry: &QueueEntry, store: &Store) -> Verdict {
         let kicked = named(entry, |command| if let Command::Kick { ids } = command { Some(ids) } else { None });
         self.canceled.retain(|id| !kicked.contains(id));
@@ -266,7 +267,7 @@ impl Promises {
         }
     }
 
-    /// A lease ends by a call of its holder, by a cancel, or when its deadline has passed.
+    /// A lease ends only through a call by its holder, a cancellation or expiry.
     fn p10_leases_last(&mut self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let canceled = named(entry, |command| if let Command::Cancel { ids, .. } = command { Some(ids) } else { None });
         let now = entry.clocks.cluster;
@@ -286,7 +287,7 @@ impl Promises {
         Ok(())
     }
 
-    /// A delay ends when its time has come, or by a kick.
+    /// A delay ends only when it elapses or the job is kicked.
     fn p10_delays_last(&self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let kicked = named(entry, |command| match command {
             Command::Kick { ids } => Some(ids),
@@ -315,8 +316,8 @@ impl Promises {
     }
 }
 
-/// Every live job can be claimed, has a lease that can end, or has a visible obstacle. The state asks for a tick when
-/// the first of these ends.
+/// Every live job is claimable, has a lease that can end, or has a visible obstacle. The state requests a tick for the
+/// earliest deadline.
 fn p12_nothing_is_forgotten(entry: &QueueEntry, next: NextDeadline, live: &BTreeMap<JobId, &Job>) -> Verdict {
     let mut first: (Option<ClusterMs>, Option<WallMs>) = (None, None);
     for job in live.values() {
@@ -341,7 +342,7 @@ fn p12_nothing_is_forgotten(entry: &QueueEntry, next: NextDeadline, live: &BTree
         }
     }
     let asks = |mine: Option<u64>, theirs: Option<u64>| mine.is_none_or(|mine| theirs.is_some_and(|at| at <= mine));
-    // A tick at once is early enough for everything.
+    // An immediate tick satisfies every deadline.
     if next.cluster == Some(ClusterMs(0)) {
         return Ok(());
     }
@@ -367,7 +368,7 @@ fn leases(job: &Job) -> impl Iterator<Item = &Lease> {
     })
 }
 
-/// All jobs that commands of one kind in this entry name.
+/// Returns all jobs that the entry's commands of one kind refer to.
 fn named<'a>(entry: &'a QueueEntry, ids: impl Fn(&'a Command) -> Option<&'a Vec<JobId>>) -> BTreeSet<JobId> {
     entry.requests.iter().filter_map(|request| ids(&request.command)).flatten().copied().collect()
 }

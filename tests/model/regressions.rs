@@ -1,4 +1,4 @@
-//! Bugs that the property test found, in their smallest form, and some that it would rarely find. One test for each.
+//! One minimal test for each bug that the property test found, and for some bugs that it would rarely find.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use raftq_types::{
 
 use crate::log::{Log, after, cancel, claim, request, spec, success};
 
-/// The bug: until its batch was stored, the deleted job was found again, and could be deleted, kicked and waited for.
+/// Regression: until its batch was stored, a deleted job was still visible and could be deleted, kicked or depended on.
 #[test]
 fn delete_twice_in_one_entry_second_finds_nothing() {
     let mut log = Log::new();
@@ -37,8 +37,8 @@ fn cancel_kill_third_time_changes_nothing() {
     }
 }
 
-/// The bug: only the first use of a key counted, so a request that a client repeated for long enough took effect twice
-/// (P7).
+/// Regression: only the first use of a key counted, so a request that a client retried for long enough was applied
+/// twice (P7).
 #[test]
 fn key_repeated_for_longer_than_its_window_keeps_its_answer() {
     let mut log = Log::new();
@@ -53,7 +53,8 @@ fn key_repeated_for_longer_than_its_window_keeps_its_answer() {
     }
 }
 
-/// The bug: an old pool's lease gets a deadline that is later than its length, and a start brought it forward (P10).
+/// Regression: a previous pool's lease gets a deadline beyond its duration, and a start moved that deadline earlier
+/// (P10).
 #[test]
 fn start_under_a_new_leader_does_not_shorten_the_grace() {
     let mut log = Log::new();
@@ -67,7 +68,7 @@ fn start_under_a_new_leader_does_not_shorten_the_grace() {
     assert_eq!(log.status(1), Status::Running);
 }
 
-/// The bug: the claim subtracted the needs that the jobs asked for, not those that their group had learned.
+/// Regression: the claim subtracted the jobs' own resource requests instead of their group's learned values.
 #[test]
 fn claim_of_several_takes_learned_needs_from_what_is_free() {
     let mut log = Log::new();
@@ -101,7 +102,7 @@ fn finish_whose_jobs_must_all_be_taken_is_refused_while_the_queue_is_closed() {
     assert_eq!(log.status(2), Status::Queued);
 }
 
-/// The bug: every replica panicked, because a job with the unique key of a refused one was assumed to have an id.
+/// Regression: every replica panicked, because a job with the unique key of a rejected job was assumed to have an ID.
 #[test]
 fn submit_waiting_for_the_twin_of_a_refused_member_is_refused() {
     let mut log = Log::new();
@@ -112,7 +113,7 @@ fn submit_waiting_for_the_twin_of_a_refused_member_is_refused() {
     assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, false, false, true]);
 }
 
-/// The bug: the old dependencies were still in the job's row, and came back with a restart (P9).
+/// Regression: the old dependencies remained in the job's row and reappeared after a restart (P9).
 #[test]
 fn kick_after_what_it_waited_for_is_gone_forgets_it_for_good() {
     let mut log = Log::at(FeatureLevel(6));
@@ -125,7 +126,7 @@ fn kick_after_what_it_waited_for_is_gone_forgets_it_for_good() {
     log.pair.check_memory().unwrap_or_else(|what| panic!("{what}"));
 }
 
-/// The bug: the job ran, though what it waited for had never succeeded.
+/// Regression: the job ran although its dependency had never succeeded.
 #[test]
 fn kick_after_what_it_waited_for_is_gone_is_refused() {
     let mut log = Log::new();
@@ -141,7 +142,7 @@ fn kick_after_what_it_waited_for_is_gone_is_refused() {
     log.pair.check_memory().unwrap_or_else(|what| panic!("{what}"));
 }
 
-/// The bug: when a job ended for the second time, this replaced its first outcome, which another op had accepted.
+/// Regression: a job's second outcome replaced its first outcome, which another op had accepted.
 #[test]
 fn outcome_accepted_before_a_kick_stands_when_the_job_ends_again() {
     let mut log = Log::at(FeatureLevel(6));
@@ -161,7 +162,7 @@ fn outcome_accepted_before_a_kick_stands_when_the_job_ends_again() {
     assert_eq!(log.status(2), Status::Success);
 }
 
-/// The bug: the job waited for itself, for ever (P12).
+/// Regression: the job waited for itself forever (P12).
 #[test]
 fn submit_waiting_for_its_own_twin_is_refused() {
     let mut log = Log::new();
@@ -174,7 +175,8 @@ fn submit_waiting_for_its_own_twin_is_refused() {
     assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, true]);
 }
 
-/// The bug: only claims of the run's own queue were woken. In other queues, claims waited though jobs now fitted.
+/// Regression: only claims on the run's own queue were woken. Claims on other queues kept waiting although jobs now
+/// fit.
 #[test]
 fn claims_of_every_queue_hear_what_a_group_has_learned() {
     let mut log = Log::new();
@@ -186,7 +188,7 @@ fn claims_of_every_queue_hear_what_a_group_has_learned() {
     log.call(1, 1, success(Some(10)));
 }
 
-/// The bug: the job was expected among the live ones, and every replica panicked.
+/// Regression: the job was assumed to be live, and every replica panicked.
 #[test]
 fn submit_of_a_twin_of_a_member_that_ends_as_it_comes_adds_its_groups() {
     let mut log = Log::new();

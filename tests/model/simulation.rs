@@ -1,6 +1,6 @@
-//! Long logs from one seed: hundreds of entries on one state, which reach cases that the short logs of `agree` cannot.
+//! Applies hundreds of entries from one seed to one state, to reach cases that the short logs of `agree` cannot.
 //!
-//! `RAFTQ_SEEDS=5000 cargo test --test model simulation` runs more of them. `RAFTQ_SEED=17` runs that one again.
+//! `RAFTQ_SEEDS=5000 cargo test --test model simulation` runs more seeds. `RAFTQ_SEED=17` reruns a single seed.
 
 use proptest::{
     strategy::{Strategy, ValueTree},
@@ -13,7 +13,7 @@ use crate::{
     generate::{self, EntrySeed},
 };
 
-/// Few enough for every run of the tests.
+/// Small enough for a regular test run.
 const SEEDS: u64 = 20;
 pub const ENTRIES: usize = 400;
 
@@ -38,7 +38,7 @@ fn live(seed: u64) -> Result<(), String> {
         if number % 25 == 0 {
             pair.check_memory()?;
         }
-        // The rest of the log is for the state that a restart loads.
+        // Apply the rest of the log to the state that a restart loads.
         if number % 50 == 25 {
             pair.restart()?;
         }
@@ -46,12 +46,12 @@ fn live(seed: u64) -> Result<(), String> {
     pair.run_dry()
 }
 
-/// The feature level for a seed. Each level gets its share.
+/// Returns the feature level for a seed, so that the seeds cover every level.
 pub fn level(seed: u64) -> FeatureLevel {
     FeatureLevel(u32::try_from(seed % u64::from(FeatureLevel::NEWEST.0)).expect("below a level") + 1)
 }
 
-/// The log of a seed.
+/// Generates the log for a seed.
 pub fn log(seed: u64, entries: usize) -> Vec<EntrySeed> {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Whatever an entry brings about can be stored, sent and read again: the entry itself, its rows and its answers.
+//! Checks that every entry, its rows and its responses are small enough to be stored, sent and decoded.
 
 use std::sync::Arc;
 
@@ -26,14 +26,14 @@ use crate::{
     store::Store,
 };
 
-/// Releases up to 0.5 read no larger row, and a member of such a release may still be there.
+/// Releases up to 0.5 cannot read a larger row, and a member may still run such a release.
 const ROW_BYTES_MAX: usize = 32 << 20;
-/// The same for answers.
+/// The corresponding limit for responses.
 const ANSWERS_BYTES_MAX: usize = 64 << 20;
-/// A longer request is refused before it gets into the log.
+/// A larger request is rejected before it reaches the log.
 const REQUEST_BYTES_MAX: usize = 48 << 20;
 
-/// Encodes all of it, and reads it again.
+/// Encodes and decodes the entry, its responses and its rows.
 pub fn check(entry: &QueueEntry, applied: &ApplyResult, changes: &RowChanges) -> Result<(), String> {
     if entry.requests.iter().any(|request| codec::encode_part(request).len() > REQUEST_BYTES_MAX) {
         return Ok(());
@@ -62,7 +62,7 @@ fn is_read_again<T: Serialize + DeserializeOwned + PartialEq>(
     }
 }
 
-/// A core alone. The model takes too long for the largest requests.
+/// The core without the model, which is too slow for the largest requests.
 struct Core {
     state: State,
     store: Store,
@@ -88,7 +88,7 @@ impl Core {
         applied.answers.remove(0)
     }
 
-    /// Submits jobs under a key, so that the answer is stored.
+    /// Submits jobs with an idempotency key, so that the response is stored.
     #[track_caller]
     fn submit(&mut self, jobs: Vec<Spec>) -> usize {
         let jobs = jobs.into_iter().map(|spec| Ok(Arc::new(spec))).collect();
@@ -108,7 +108,7 @@ fn long_name(at: usize) -> Box<str> {
     format!("{at:0>width$}", width = limits::NAME_BYTES_MAX).into()
 }
 
-/// Circles of `size` jobs with the longest names.
+/// Builds dependency cycles of `size` jobs with the longest allowed names.
 fn circles(size: usize) -> Vec<Spec> {
     let next = |at: usize| at / size * size + (at + 1) % size;
     let job = |at: usize| Spec { batch_name: Some(long_name(at)), ..after(JobRef::Named(long_name(next(at)))) };
@@ -146,7 +146,7 @@ fn answer_to_jobs_out_of_the_reach_of_a_token_is_bounded() {
     assert_eq!(refused(&answer), MOST);
 }
 
-/// A running job with as many reasons as a job can have.
+/// Creates a running job with the maximum number of reasons.
 fn talkative() -> Core {
     let mut core = Core::new();
     let text = || "r".repeat(limits::TEXT_BYTES_MAX).into();
@@ -180,7 +180,7 @@ fn jobs_of_a_talkative_parent_are_kept_and_submitted() {
     let mut core = talkative();
     finish(&mut core, true);
     core.run(request(Command::Drain { drained: false, reason: None }));
-    // While the queue takes no jobs at all, they wait.
+    // The child jobs are deferred while the queue accepts no jobs.
     for (max, submitted) in [(0, 0), (1_000_000, MOST)] {
         core.run(request(Command::Policy(PolicyChange { live_jobs_max: Some(max), ..PolicyChange::default() })));
         core.run(request(Command::Tick { hold_wall: false }));

@@ -1,5 +1,4 @@
-//! Rows in a plain map, in place of the state machine's store on disk. The core's own tests have such a map too, but it
-//! is no part of the crate that is tested here.
+//! Stores rows in a plain map instead of the state machine's on-disk store.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -32,7 +31,7 @@ impl Store {
         }
     }
 
-    /// Every job, and whether it is live, ended or archived.
+    /// Returns every job, and whether it is live, finished or archived.
     pub fn jobs(&self) -> impl Iterator<Item = (Place, Cow<'_, Job>)> {
         let ended = self.rows.iter().filter_map(|(key, row)| match (key, row) {
             (RowKey::Ended(_), Row::Job(job) | Row::Done(job, _)) => Some((Place::Ended, Cow::Borrowed(&**job))),

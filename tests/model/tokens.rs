@@ -1,8 +1,8 @@
-//! Random logs under tokens of every kind. The model knows no tokens, so nothing is compared: whatever a token may do,
-//! the core survives, keeps its invariants, and is a function of its rows.
+//! Applies random logs with tokens of every kind. The model does not support tokens, so responses are not compared. For
+//! any permissions, the core must not panic, must maintain its invariants, and must remain a function of its rows.
 //!
-//! The steps make sense only in the model's state. So the log without tokens goes on beside, and after every few
-//! entries the core begins again from there.
+//! The steps are meaningful only in the model's state. The log therefore also runs without tokens, and the core with
+//! tokens is reset to that state every few entries.
 
 use std::{
     collections::BTreeMap,
@@ -25,12 +25,12 @@ use crate::{agreement::Pair, simulation::log, store::Store};
 
 const SEEDS: u64 = 42;
 const ENTRIES: usize = 200;
-/// How many entries are applied under tokens before the core begins again.
+/// How many entries are applied with tokens before the core is reset.
 const BRANCH: usize = 12;
 const TOKENS: usize = 5;
 /// The first level that has tokens.
 const OLDEST: u32 = 4;
-/// The first level that can change their rights.
+/// The first level that can edit a token's permissions.
 const EDITS: FeatureLevel = FeatureLevel(6);
 
 #[test]
@@ -58,7 +58,7 @@ fn the_core_survives_tokens_of_every_kind() {
     }
 }
 
-/// The core with tokens, from some entry on.
+/// The core with tokens, starting at some entry.
 struct Branch {
     level: FeatureLevel,
     state: State,
@@ -116,7 +116,7 @@ impl Branch {
     }
 }
 
-/// One more than there are tokens, as clients also show some that nobody knows.
+/// There is one more ID than there are tokens, because clients also present unknown tokens.
 fn id(number: usize) -> Arc<str> {
     format!("tokenaa{}", char::from(b'a' + number as u8)).into()
 }
@@ -125,7 +125,7 @@ fn by_root(command: Command) -> CommandRequest {
     CommandRequest { principal: "root".into(), key: None, command }
 }
 
-/// What an administrator does to a token while clients use it.
+/// Generates an administrator's change to a token that clients are using.
 fn change(level: FeatureLevel, now: WallMs, random: &mut StdRng) -> TokenChange {
     let id = id(random.random_range(0..=TOKENS));
     match random.random_range(0..4) {
@@ -156,7 +156,7 @@ fn run_as(random: &mut StdRng) -> Option<Box<str>> {
     random.random_bool(0.5).then(|| "nobody".into())
 }
 
-/// A token with random rights. Most are valid.
+/// Creates a token with random permissions. Most of these tokens are valid.
 fn create(number: usize, now: WallMs, random: &mut StdRng) -> Command {
     let end = [WallMs(0), WallMs(now.0 + 300), WallMs(u64::MAX), WallMs(u64::MAX)].choose(random).copied();
     let token = NewToken {

@@ -1,4 +1,4 @@
-//! Compares answers and jobs of the core and the model, as far as the docs fix them.
+//! Compares the responses and jobs of the core and the model, to the extent that the docs specify them.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -15,7 +15,7 @@ use crate::{
     store::{Place, Store},
 };
 
-/// An answer without the parts that may differ: messages, and the lease length if no lease is left.
+/// Strips the parts of a response that can differ: messages, and the lease duration if no lease remains.
 pub fn plain(answer: &CommandResponse) -> CommandResponse {
     match answer.clone() {
         CommandResponse::Refused(refusal) => CommandResponse::Refused(plain_refusal(refusal)),
@@ -144,7 +144,7 @@ fn lease_of(lease: &job::Lease) -> Lease {
     }
 }
 
-/// Replaces ranges in the model by the core's values, once both were compared.
+/// Replaces the model's ranges with the core's values after the comparison.
 pub fn adopt(model: &mut Model, core: &State, store: &Store) {
     for (place, job) in store.jobs() {
         if let (Place::Live, Hold::Delayed(_)) = (place, &job.hold)

@@ -1,4 +1,4 @@
-//! P12: whatever state a log has left, an operator and a worker can finish every job in it.
+//! Checks P12: from any state that a log produces, an operator and a worker can finish every job.
 
 use raftq_types::{
     command::{
@@ -13,7 +13,7 @@ use super::Pair;
 
 /// Far above the number of ops of a job times its retries.
 const ROUNDS_MAX: usize = 200;
-/// Whatever is delayed for longer than so many rounds is kicked.
+/// Jobs that are still delayed after this many rounds are kicked.
 const ROUNDS_OF_DELAYS: usize = 20;
 
 impl Pair {
@@ -68,7 +68,7 @@ impl Pair {
         self.model.jobs.values().filter(|job| job.status() == status).map(|job| job.id).collect()
     }
 
-    /// An entry that is a day later.
+    /// Builds an entry that is timestamped one day later.
     fn entry(&self, commands: Vec<Command>) -> QueueEntry {
         const DAY: u64 = 86_400_000;
         let now = self.model.now;

@@ -1,5 +1,4 @@
-//! Checks the effects of an entry. They must lead from the job statuses before it to those after it, and leave nothing
-//! out.
+//! Checks that the effects of an entry describe every transition from the previous job statuses to the new statuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +90,7 @@ impl<'a> Reported<'a> {
     }
 }
 
-/// Every job that a claim could not take before must wake the claims of its queue. Needless wakes do no harm.
+/// A job that becomes claimable must wake the claims on its queue. Spurious wakeups are harmless.
 fn new_work_wakes_claims(model: &Model, ready: &BTreeSet<&str>) -> Result<(), String> {
     let before = &model.effects.claimable;
     let claimable = model.claimable();
@@ -103,7 +102,7 @@ fn new_work_wakes_claims(model: &Model, ready: &BTreeSet<&str>) -> Result<(), St
     Ok(())
 }
 
-/// Whether any of the needs is lower than before.
+/// Whether any resource request is lower than before.
 fn asks_less(before: &Needs, now: &Needs) -> bool {
     now.cores_milli < before.cores_milli
         || now.ram_mb < before.ram_mb

@@ -1,4 +1,4 @@
-//! The rows that must exist, computed from the model's jobs, names and settings.
+//! Computes the rows that must exist from the model's jobs, idempotency names and settings.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -62,7 +62,7 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
     if is_final {
         rows.insert(place, Mine::There);
     } else {
-        // The job has its own row, a bit or a grant. The comparison of jobs finds out if it has none of them.
+        // The job has a dedicated row, a bit or a grant. The job comparison fails if all three are missing.
         rows.insert(place, Mine::Perhaps);
         rows.insert(RowKey::Fresh(id.0 / SPAN), Mine::Perhaps);
         rows.insert(RowKey::Granted(id.0 / SPAN), Mine::Perhaps);
@@ -77,7 +77,7 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
         if *op.result != OpResult::default() {
             rows.insert(RowKey::Result(id, number), Mine::Result(&op.result));
         }
-        // An only attempt may be stored with the job. The comparison of histories finds out if it is missing.
+        // A single attempt can be stored in the job's row. The history comparison detects a missing attempt.
         let may_be_elsewhere = is_final && job.ops.len() == 1 && op.history.len() == 1;
         for (at, attempt) in newest(&op.history, RING_OF_ATTEMPTS) {
             let mine = if may_be_elsewhere { Mine::Perhaps } else { Mine::Attempt(attempt) };
@@ -91,7 +91,7 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
     expect_dependencies(rows, job);
 }
 
-/// Progress and checkpoint. If the job has ended, what is left of them is for a kick.
+/// Expects the progress and checkpoint rows. A finished job retains these rows only for a later kick.
 fn expect_for_next_attempt(rows: &mut Expected<'_>, job: &Job, is_final: bool) {
     let said = [(RowKey::Progress(job.id), &job.progress), (RowKey::Checkpoint(job.id), &job.checkpoint)];
     for (key, said) in said {
@@ -119,12 +119,12 @@ fn expect_dependencies(rows: &mut Expected<'_>, job: &Job) {
     }
 }
 
-/// The newest `few`, each with its position among all.
+/// Returns the newest `few` items, each with its position in `all`.
 fn newest<T>(all: &[T], few: usize) -> impl Iterator<Item = (usize, &T)> {
     all.iter().enumerate().skip(all.len().saturating_sub(few))
 }
 
-/// The indexes of ended jobs, by time and by unique key.
+/// Expects the indexes of finished jobs, by time and by unique key.
 fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     let (mut minutes, mut ended): (BTreeMap<u64, u64>, BTreeMap<RowKey, u64>) = Default::default();
     for job in model.jobs.values() {
@@ -147,7 +147,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(ended.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
 }
 
-/// The live jobs of each group, 64 ids a row.
+/// Expects the live jobs of each group, with 64 IDs per row.
 fn expect_members(rows: &mut Expected<'_>, model: &Model) {
     let mut members: BTreeMap<RowKey, u64> = BTreeMap::new();
     for job in model.live().filter(|_| model.level >= FeatureLevel(4)) {
@@ -199,7 +199,7 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
     }
 }
 
-/// Jobs, live or ended, and schedules name environments.
+/// Schedules, live jobs and finished jobs can all refer to environments.
 fn expect_schedules(rows: &mut Expected<'_>, model: &Model) {
     let mut uses: BTreeMap<u128, u64> = model.environments.keys().map(|digest| (*digest, 0)).collect();
     for (name, schedule) in &model.schedules {

@@ -1,5 +1,4 @@
-//! Applies every entry to the core and to the model. Afterwards, both must have given the same answers and hold the
-//! same jobs.
+//! Applies every entry to both the core and the model, which must return the same responses and hold the same jobs.
 
 mod compare;
 mod dry;

@@ -1,4 +1,4 @@
-//! The core and the model, with one log for both.
+//! Runs the core and the model on the same log.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -32,7 +32,7 @@ pub struct Pair {
     pub hand: Hand,
     promises: Promises,
     index: Index,
-    /// The requests and the core's answers, printed if the test fails.
+    /// The requests and the core's responses, printed if the test fails.
     trace: Vec<String>,
 }
 
@@ -43,7 +43,7 @@ pub struct Happened {
 }
 
 impl Pair {
-    /// Both sides at this feature level.
+    /// Creates the core and the model at this feature level.
     pub fn at(level: FeatureLevel) -> Self {
         let mut core = State::default();
         core.set_level(level);
@@ -73,7 +73,7 @@ impl Pair {
         Ok(Happened { restoration, entry })
     }
 
-    /// The requests that the seed makes in the model's present state, and the model's answers.
+    /// Returns the requests that the seed produces in the model's current state, and the model's responses.
     pub fn model_only(&mut self, seed: &EntrySeed) -> (Vec<CommandRequest>, Vec<CommandResponse>) {
         if let Some(restoration) = self.restoration(seed) {
             self.model.restore(&restoration);
@@ -118,7 +118,7 @@ impl Pair {
         self.core.set_level(self.level);
     }
 
-    /// Loads the core again from the stored rows.
+    /// Reloads the core from the stored rows.
     pub fn restart(&mut self) -> Result<(), String> {
         self.trace.push("a restart".to_owned());
         self.load();
@@ -129,7 +129,7 @@ impl Pair {
         format!("{what}\n\n{}\n", self.trace.join("\n"))
     }
 
-    /// Checks that a restart would load the present state.
+    /// Checks that a restart would load the current state.
     pub fn check_memory(&self) -> Result<(), String> {
         let same = same_memory(&self.core, &self.store).and_then(|()| same_histories(&self.model, &self.store));
         same.map_err(|what| self.with_trace(&what))
@@ -205,7 +205,7 @@ fn asked(request: &CommandRequest) -> String {
     format!("  {principal} {key:?} {}", short(&format!("{command:?}")))
 }
 
-/// Shortens a text, because a megabyte of output does not help to read a failure.
+/// Truncates a string, because a megabyte of output makes a failure hard to read.
 fn short(text: &str) -> String {
     const ENDS: usize = 2_000;
     let mut places = text.char_indices().map(|(at, _)| at);

@@ -1,4 +1,4 @@
-//! Compares every stored row with the rows that the model expects. None may be missing and none too many.
+//! Compares the stored rows with the rows that the model expects, and rejects both missing and extra rows.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +19,19 @@ use crate::{
     store::Store,
 };
 
-/// The number in a name's row may be less than this below the highest one, if the row says so.
+/// The exclusive bound on how far the number in a name's row can lag behind the highest number, if the row is marked as
+/// lagging.
 const LAG_MAX: u64 = 16;
 
 /// The model's expectation of one row.
 pub enum Mine<'a> {
     Exactly(Row),
-    /// The row may be absent as long as it would have this content.
+    /// The row can be absent if it would have this content.
     Unless(Row),
-    /// The row must exist. Its content is compared elsewhere: with the jobs, or with each claim that uses what a
-    /// resource group has learned.
+    /// The row must exist. Its content is compared elsewhere: with the jobs, or with each claim that uses a resource
+    /// group's learned values.
     There,
-    /// The row may exist: it is left over from an ended job, or belongs to work that is still to be done.
+    /// The row is optional, because it is left over from a finished job or belongs to pending work.
     Perhaps,
     Spec(&'a Spec),
     Result(&'a OpResult),
@@ -57,7 +58,7 @@ pub fn same_rows(model: &Model, store: &Store) -> Result<(), String> {
     missing.map_or(Ok(()), |(key, _)| Err(format!("row {key:?} is missing")))
 }
 
-/// The two rows that a name of one request would have as an ordinary one.
+/// Converts the row of a single-use idempotency name to the two rows of a regular name.
 fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
     let (RowKey::SingleKey(step, _), Row::SingleKey(single)) = (key, row) else { return None };
     let (principal, name) = (single.principal.clone(), single.name.clone());
@@ -68,8 +69,8 @@ fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
     ])
 }
 
-/// The ring of a name's answers keeps answers that are too old to be asked for, until their slots are needed. Notices
-/// are compared without the numbers in their keys, with the core's state.
+/// A name's ring buffer retains expired responses until their slots are reused. Notices are compared with the core's
+/// state instead, ignoring the numbers in their keys.
 fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
     if matches!(key, RowKey::Notice(_)) {
         return true;
@@ -114,7 +115,7 @@ impl Mine<'_> {
     }
 }
 
-/// The content that an absent row stands for.
+/// The content that an absent row implies.
 fn default(key: &RowKey) -> Option<Row> {
     match key {
         RowKey::Drain => Some(Row::Drain(Box::default())),
@@ -124,7 +125,7 @@ fn default(key: &RowKey) -> Option<Row> {
     }
 }
 
-/// The text of a child's refusal may differ.
+/// Ignores the error message of a rejected child job, which can differ.
 fn same_result(mine: &OpResult, theirs: &OpResult) -> Result<(), String> {
     let codes = |of: &OpResult| {
         let codes = of.jobs.iter().map(|job| job.as_ref().copied().map_err(|(code, _)| code.clone()));

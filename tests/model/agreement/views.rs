@@ -1,4 +1,4 @@
-//! Compares the read side of the core with a walk over the model's jobs, and its memory with the rows.
+//! Compares the core's queries with a scan of the model's jobs, and the core's memory with its rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ use crate::{
 
 const ANY: usize = 100_000;
 
-/// Compares counts, orders and look-ups. Each is computed again from all of the model's jobs.
+/// Compares counts, orderings and lookups, each recomputed from all of the model's jobs.
 pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     let live: Vec<JobId> = model.live().map(|job| job.id).collect();
     same("live jobs", &live, &core.jobs_after(JobId(0)).map(|job| job.id).collect())?;
@@ -63,7 +63,7 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     same_schedules(model, core)
 }
 
-/// What each entry has left to tell, whatever its order.
+/// Returns the pending notices of each entry, ignoring their order.
 fn unnumbered(notices: &PendingNotices) -> BTreeSet<(Index, String)> {
     notices.iter().map(|(id, notice)| (id.index, format!("{notice:?}"))).collect()
 }
@@ -116,7 +116,7 @@ fn in_pool(job: &crate::reference::Job) -> bool {
     job.held().is_some_and(|(_, lease)| lease.deadline.is_none())
 }
 
-/// For each group that exists or is in use: its limit, and how many leases count against it.
+/// Returns the limit and the number of leases of each group that exists or is in use.
 fn limits(model: &Model) -> BTreeMap<Arc<str>, (Option<u32>, u32)> {
     let mut limits: BTreeMap<_, _> = model.limits.iter().map(|(name, max)| (name.clone(), (Some(*max), 0))).collect();
     for job in model.live().filter(|job| job.held().is_some()) {
@@ -127,7 +127,7 @@ fn limits(model: &Model) -> BTreeMap<Arc<str>, (Option<u32>, u32)> {
     limits
 }
 
-/// Compares the ring of each op's attempts, read in the way in which the API reads it.
+/// Compares the ring buffer of each op's attempts, read as the API reads it.
 pub fn same_histories(model: &Model, store: &Store) -> Result<(), String> {
     for (_, job) in store.jobs() {
         let mine = &model.jobs[&job.id];
@@ -148,7 +148,7 @@ pub fn same_histories(model: &Model, store: &Store) -> Result<(), String> {
     Ok(())
 }
 
-/// An attempt, from a row of its own or from that of its job.
+/// Extracts an attempt from a dedicated row or from its job's row.
 fn attempt(row: &Row) -> Option<&Attempt> {
     match row {
         Row::Attempt(attempt) | Row::Done(_, attempt) => Some(attempt),

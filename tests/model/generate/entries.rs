@@ -7,13 +7,13 @@ use super::{
     storms::{squeeze, storm},
 };
 
-/// One entry to be made.
+/// The parameters of one generated entry.
 #[derive(Clone, Debug)]
 pub struct EntrySeed {
     pub cluster_ms: u64,
     pub wall_ms: i64,
     pub leader_term: OfficeSeed,
-    /// A restore before the entry; the value says whether it pauses all queues.
+    /// A restore before the entry. The value specifies whether the restore pauses all queues.
     pub restore: Option<bool>,
     pub requests: Vec<(KeySeed, Step)>,
 }
@@ -45,25 +45,25 @@ pub enum KeySeed {
     },
     /// A name that was never used.
     Fresh,
-    /// A wrong name or number: empty, too long, unprintable, too large.
+    /// An invalid name or number: empty, too long, unprintable or too large.
     Wrong(usize),
-    /// Repeats an earlier request exactly.
+    /// An exact retry of an earlier request.
     Again {
         pick: usize,
     },
-    /// An earlier key with another request.
+    /// Reuses an earlier key for a different request.
     Conflict {
         pick: usize,
     },
 }
 
-/// A whole log.
+/// Generates a complete log.
 pub fn log(entries: impl Into<proptest::collection::SizeRange>) -> impl Strategy<Value = Vec<EntrySeed>> {
     let entries_of = prop_oneof![150 => entry().prop_map(|entry| vec![entry]), 1 => minute()];
     vec(entries_of, entries).prop_map(|entries| entries.concat())
 }
 
-/// Two entries with more than a minute between them.
+/// Generates two entries that are more than a minute apart.
 fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
     (squeeze(), 60_000..150_000u64)
         .prop_map(|([first, second], passed_ms)| {

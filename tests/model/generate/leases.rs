@@ -1,4 +1,4 @@
-//! Generates the calls of workers.
+//! Generates worker calls.
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -14,7 +14,7 @@ pub struct ClaimSeed {
     pub pool: bool,
     pub queues: Vec<usize>,
     pub ids: Option<Vec<Pick>>,
-    /// With ids.
+    /// Applies only to a claim by ID.
     pub any_state: bool,
     pub kind: Option<usize>,
     pub max: u32,
@@ -24,11 +24,11 @@ pub struct ClaimSeed {
     pub resource_group: Option<usize>,
 }
 
-/// What a claim says of the machine.
+/// The free resources that a claim reports.
 #[derive(Clone, Copy, Debug)]
 pub enum FreeSeed {
     Amounts(Amounts),
-    /// What the jobs that the worker holds have left of it.
+    /// The resources that remain after subtracting the jobs that the worker holds.
     Left,
 }
 
@@ -38,7 +38,7 @@ pub struct ItemSeed {
     pub action: ActionSeed,
 }
 
-/// The lease that a call names.
+/// The lease that a call refers to.
 #[derive(Clone, Copy, Debug)]
 pub enum Whose {
     /// A current lease.
@@ -49,11 +49,11 @@ pub enum Whose {
     Latest,
     /// A lease that was never granted.
     MadeUp(Pick),
-    /// Repeats an earlier call exactly.
+    /// An exact retry of an earlier call.
     Again(usize),
 }
 
-/// What happens to a finish whose children are refused.
+/// How a finish handles rejected child jobs.
 #[derive(Clone, Copy, Debug)]
 pub enum RefusedChildren {
     AreTold,
@@ -63,7 +63,7 @@ pub enum RefusedChildren {
 
 #[derive(Clone, Debug)]
 pub enum ActionSeed {
-    /// With or without a process id.
+    /// With or without a process ID.
     Start {
         pid: Option<u32>,
     },
@@ -104,13 +104,13 @@ pub enum ActionSeed {
 pub enum ResultSeed {
     None,
     Small,
-    /// Fills the job's remaining room, up to so many bytes.
+    /// Fills the job's remaining size budget, up to this many bytes.
     Filling(usize),
-    /// One byte more than the job has room for.
+    /// Exceeds the job's remaining size budget by one byte.
     TooLarge,
 }
 
-/// What an attempt measured and wrote.
+/// The measurements and output of an attempt.
 #[derive(Clone, Debug, Default)]
 pub struct ReportSeed {
     pub lines: usize,
@@ -118,7 +118,7 @@ pub struct ReportSeed {
     pub seq: Option<u64>,
     pub wall_ms: Option<u64>,
     pub peak_mb: Option<u64>,
-    /// Exit code, processor time, shell and error.
+    /// Exit code, CPU time, shell and error.
     pub more: Option<i32>,
     /// How many bytes the command wrote to standard output and error.
     pub outputs: [Option<usize>; 2],

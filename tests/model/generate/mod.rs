@@ -1,7 +1,7 @@
 //! Generates random logs.
 //!
-//! A strategy draws abstract steps ("cancel the third live job"). A [`Hand`] turns them into real requests for the
-//! model's present state. So a sequence still makes sense after it was shrunk.
+//! A strategy draws abstract steps, such as "cancel the third live job". A [`Hand`] turns the steps into concrete
+//! requests for the model's current state, so a sequence remains meaningful after shrinking.
 
 mod entries;
 mod hand;

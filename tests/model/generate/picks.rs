@@ -1,18 +1,18 @@
-//! Generates choices of jobs, and priorities and delays.
+//! Generates job selections, priorities and delays.
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-/// The job that a step is about.
+/// The job that a step targets.
 #[derive(Clone, Copy, Debug)]
 pub enum Pick {
     Live(usize),
     Held(usize),
     Any(usize),
-    /// One that has failed and was buried, if there is any.
+    /// A job that failed and was buried, if any exists.
     Failed(usize),
     /// All jobs of a group.
     Group(usize),
-    /// Ten jobs by id, from this one on.
+    /// Ten jobs by ID, starting at this job.
     From(usize),
     /// The job that was submitted last.
     Newest,

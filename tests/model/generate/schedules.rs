@@ -1,4 +1,4 @@
-//! Generates steps about schedules.
+//! Generates schedule steps.
 
 use proptest::{option, prelude::*};
 
@@ -16,7 +16,7 @@ pub enum ScheduleSeed {
     Remove,
     Pause(bool),
     Run,
-    /// Moves the schedule from its present slot, or from a wrong one. If there is a slot to take, it has this age.
+    /// Advances the schedule from its current slot or from an incorrect slot. A due slot, if any, has this age.
     Advance {
         stale: bool,
         age_ms: i64,

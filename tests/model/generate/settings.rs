@@ -1,10 +1,10 @@
-//! Generates changes of settings and of the worker registry.
+//! Generates changes to the settings and the worker registry.
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::picks::queue;
 
-/// Changes any of the settings at once. `None` leaves one as it is.
+/// Changes several settings together. `None` leaves a setting unchanged.
 #[derive(Clone, Debug)]
 pub struct SettingsSeed {
     pub live_max: Option<u64>,
@@ -14,7 +14,7 @@ pub struct SettingsSeed {
     pub bury_impossible: Option<bool>,
 }
 
-/// `None`: never.
+/// `None` disables the rule.
 #[derive(Clone, Copy, Debug)]
 pub struct AgeRule(pub Option<u64>);
 
@@ -25,7 +25,7 @@ pub struct PoolSeed {
     pub queues: Option<Vec<usize>>,
 }
 
-/// Resources of a machine or needs of a job, in steps. `None`: not given.
+/// A machine's resources or a job's resource requests, in steps. `None` means unspecified.
 #[derive(Clone, Copy, Debug)]
 pub struct Amounts {
     pub cores: Option<u64>,
@@ -40,7 +40,7 @@ pub enum WorkerSeed {
         ttl_ms: u64,
         has: Option<Amounts>,
     },
-    /// A worker that says from which queues it takes commands.
+    /// A worker that reports the queues whose commands it runs.
     Serving {
         has: Option<Amounts>,
         queues: Vec<usize>,

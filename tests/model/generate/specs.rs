@@ -29,7 +29,7 @@ pub struct SpecSeed {
     pub resource_group: Option<usize>,
     pub needs_override: u8,
     pub environment: Option<usize>,
-    /// Whether it has a reason, a comment and a name.
+    /// Whether the spec has a reason, a comment and a name.
     pub says: bool,
     /// The size of the first op's payload, if it is large.
     pub payload_bytes: Option<usize>,

@@ -1,4 +1,4 @@
-//! The strategy: which steps there are, and how often each occurs.
+//! Defines the steps of the strategy and their frequencies.
 
 use proptest::{collection::vec, option, prelude::*};
 
@@ -18,7 +18,7 @@ pub enum Step {
     Submit {
         specs: Vec<SpecSeed>,
         atomic: bool,
-        /// Leaves out jobs whose unique key has succeeded.
+        /// Skips jobs whose unique key belongs to a successful job.
         once: bool,
     },
     Claim(ClaimSeed),
@@ -47,11 +47,12 @@ pub enum Step {
         follow: bool,
     },
     Delete(Vec<Pick>),
-    /// Replaces the fields of the job's spec that this one sets.
+    /// Replaces the fields of the job's spec that this seed sets.
     Edit {
         pick: Pick,
         to: Option<SpecSeed>,
-        /// Whether the job is unchanged since it was read; `None`: the edit does not say when that was.
+        /// Whether the job is unchanged since it was read. With `None`, the edit does not specify when the job was
+        /// read.
         is_current: Option<bool>,
     },
     /// A request with too many items.
@@ -59,18 +60,18 @@ pub enum Step {
         verb: Box<Step>,
         many: bool,
     },
-    /// One number of the request is as small or large as a client can write it.
+    /// Sets one numeric field of the request to an extreme value that a client can send.
     Odd {
         step: Box<Step>,
         which: usize,
         odd: usize,
     },
-    /// A verb on jobs, as a chunk of a bulk call.
+    /// A job command that is sent as a chunk of a bulk call.
     Chunk {
         verb: Box<Step>,
         chosen: Chosen,
     },
-    /// A verb with the condition that the job has not changed.
+    /// A command that is conditional on the job being unchanged.
     If {
         pick: Pick,
         is_current: bool,
@@ -94,12 +95,12 @@ pub enum Step {
         max: Option<u32>,
     },
     ClusterPolicy(SettingsSeed),
-    /// Sets or removes the command that hears of failures.
+    /// Sets or removes the failure notification command.
     FailureCommand {
         policy: SettingsSeed,
         command: Option<FailureCommand>,
     },
-    /// Tells of a failure, by a job.
+    /// Submits a notification job for a failure.
     Tell {
         pick: usize,
         job: Option<SpecSeed>,
@@ -109,7 +110,7 @@ pub enum Step {
         change: WorkerSeed,
     },
     Environment(usize),
-    /// Forgets a resource group.
+    /// Resets a resource group's learned values.
     Forget(usize),
     ForgetQueue(usize),
     Schedule {
@@ -118,12 +119,12 @@ pub enum Step {
     },
 }
 
-/// Where the jobs of a chunk come from.
+/// How the jobs of a chunk were selected.
 #[derive(Clone, Copy, Debug)]
 pub enum Chosen {
     ByName,
     AsTheyAre,
-    /// Chosen by a filter, and every other one has changed since.
+    /// Selected by a filter, after which every second job changed.
     AsSomeWere,
 }
 
@@ -136,7 +137,7 @@ pub fn step() -> BoxedStrategy<Step> {
     .boxed()
 }
 
-/// Requests of clients that have numbers.
+/// Generates client requests that have numeric fields.
 fn numbered() -> BoxedStrategy<Step> {
     prop_oneof![
         6 => vec(spec(), 1..2).prop_map(|specs| Step::Submit { specs, atomic: false, once: false }),
@@ -181,7 +182,7 @@ fn beyond(verb: impl Strategy<Value = Step>) -> impl Strategy<Value = Step> {
     (verb, any::<bool>()).prop_map(|(verb, many)| Step::Beyond { verb: Box::new(verb), many })
 }
 
-/// Other requests whose number or duration may be out of range.
+/// Generates other requests whose number or duration can be out of range.
 fn countable() -> impl Strategy<Value = Step> {
     prop_oneof![
         vec(spec(), 0..1).prop_map(|specs| Step::Submit { specs, atomic: false, once: false }),
@@ -192,7 +193,7 @@ fn countable() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A verb with one result for each job.
+/// Generates a command that returns one result per job.
 fn verb() -> BoxedStrategy<Step> {
     prop_oneof![
         5 => (picks(), 0..3u8, any::<bool>()).prop_map(|(picks, how, says)| Step::Cancel { picks, how, says }),
@@ -215,7 +216,7 @@ fn chosen() -> impl Strategy<Value = Chosen> {
     prop_oneof![Just(Chosen::ByName), Just(Chosen::AsTheyAre), Just(Chosen::AsSomeWere)]
 }
 
-/// An edit with the condition that the job has not changed since the client read it.
+/// Makes an edit conditional on the job being unchanged since the client read it.
 fn condition(is_current: bool, then: Step) -> Step {
     let Step::Edit { pick, .. } = then else { panic!("only edits come here") };
     Step::If { pick, is_current, then: Box::new(then) }

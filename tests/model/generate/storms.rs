@@ -1,5 +1,5 @@
-//! Repeats the same few steps in one entry, so that limits on repetition are reached, and puts steps together that
-//! rarely meet by chance.
+//! Repeats a few steps in one entry to reach the limits on repetition, and combines steps that rarely occur together by
+//! chance.
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -20,7 +20,7 @@ pub fn storm() -> BoxedStrategy<Requests> {
     prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list()].boxed()
 }
 
-/// A list is given several times. In between some of its jobs fail or succeed, and lines get another key or other
+/// Submits a list several times. Between submissions, some jobs fail or succeed, and lines change their keys or
 /// settings.
 fn list() -> BoxedStrategy<Requests> {
     let line = (eager(), vec(dependency(), 0..3), option::of(0..2usize)).prop_map(|(mut spec, depends, group)| {
@@ -49,7 +49,7 @@ fn list() -> BoxedStrategy<Requests> {
     rounds.boxed()
 }
 
-/// A worker starts again under its name, on a machine that may have changed, before its last lease has ended.
+/// Restarts a worker with the same name, possibly with different resources, while its last lease is still active.
 fn restart() -> BoxedStrategy<Requests> {
     let restart = (0..3usize, worker(), worker(), claim(), item()).prop_map(|(id, before, after, claim, item)| {
         let claim = Step::Claim(ClaimSeed { worker: id, ..claim });
@@ -60,8 +60,8 @@ fn restart() -> BoxedStrategy<Requests> {
     restart.boxed()
 }
 
-/// The requests of two entries. A job that needs a whole machine waits, and when a minute has passed, one worker has
-/// just taken a less urgent job and asks for more.
+/// Generates the requests of two entries. A job that needs an entire machine waits. A minute later, a worker claims a
+/// lower-priority job and then requests more jobs.
 pub fn squeeze() -> BoxedStrategy<[Requests; 2]> {
     const WHOLE: u64 = 5;
     let job = |priority, ram| {
@@ -91,7 +91,7 @@ pub fn squeeze() -> BoxedStrategy<[Requests; 2]> {
         .boxed()
 }
 
-/// Runs a new job in one entry more often than attempts are kept.
+/// Runs a new job, within one entry, more times than the attempt history retains.
 fn life() -> BoxedStrategy<Requests> {
     let turns = vec(turn(), 1..40).prop_map(|turns| turns.concat());
     (eager(), turns)
@@ -106,7 +106,7 @@ fn life() -> BoxedStrategy<Requests> {
         .boxed()
 }
 
-/// A spec without anything that keeps the job from running.
+/// Generates a spec whose job can run immediately.
 fn eager() -> impl Strategy<Value = SpecSeed> {
     spec().prop_map(|spec| SpecSeed {
         fault: None,
@@ -161,7 +161,7 @@ fn turn() -> impl Strategy<Value = Vec<Step>> {
     prop_oneof![20 => call, 1 => edit, 1 => put_aside, 2 => take_back]
 }
 
-/// Buries and kicks a job until it has more reasons than are kept.
+/// Buries and kicks a job until it has more reasons than are retained.
 fn reasons() -> impl Strategy<Value = Requests> {
     (any::<usize>(), 90..120usize).prop_map(|(pick, times)| {
         let picks = vec![Pick::Live(pick)];
@@ -174,7 +174,7 @@ fn numbers() -> impl Strategy<Value = Requests> {
     (0..4usize, 1..60usize).prop_map(|(name, times)| vec![(KeySeed::Next { name }, Step::Environment(0)); times])
 }
 
-/// Uses many idempotency names once each. Later they are dropped together.
+/// Uses many idempotency names once each, so that they later expire together.
 fn names() -> impl Strategy<Value = Requests> {
     vec(Just((KeySeed::Fresh, Step::Environment(0))), 250..270)
 }

@@ -1,4 +1,4 @@
-//! A list that is given again, as docs/jobs.md says it under Unique keys.
+//! Resubmission of a job list (docs/jobs.md, Unique keys).
 
 use std::sync::Arc;
 
@@ -58,8 +58,7 @@ impl Model {
         self.if_open(jobs, |model| model.all_or_each(atomic, submit))
     }
 
-    /// The job takes the settings of its line. What it waits for, when it may start, and who has submitted it and why
-    /// stay.
+    /// Applies the line's settings to the job. The dependencies, start time, submitter and reasons stay unchanged.
     fn take_settings(&mut self, id: JobId, line: &Spec) {
         let job = &self.jobs[&id];
         let mut spec = Spec::clone(&job.spec);
@@ -89,7 +88,7 @@ struct List<'a> {
 }
 
 impl List<'_> {
-    /// The accepted lines; of those with one key, the first.
+    /// Returns the accepted lines. If several lines share a key, only the first is included.
     fn lines(&self) -> impl Iterator<Item = (usize, &Arc<Spec>)> {
         let accepted = (0..self.jobs.len()).filter(|at| self.plans[*at].is_ok() && self.first(*at) == *at);
         accepted.filter_map(|at| Some((at, self.jobs[at].as_ref().ok()?)))
@@ -107,7 +106,7 @@ impl List<'_> {
         }
     }
 
-    /// The line that a dependency names.
+    /// Returns the line that a dependency refers to.
     fn line(&self, at: usize, on: &JobRef) -> Option<usize> {
         let line = match on {
             JobRef::Back(back) => at.checked_sub(*back as usize),
@@ -146,8 +145,8 @@ impl List<'_> {
         new.into_iter().filter_map(|at| self.job(at)).map(|job| job.id).collect()
     }
 
-    /// Whether a job waits for a failed one, or for a group whose oldest job has failed, and its line no longer says
-    /// so.
+    /// Whether a job depends on a failed job, or on a group whose oldest job has failed, although its line no longer
+    /// lists that dependency.
     fn waits_in_vain(&self, at: usize, spec: &Spec, latch: &Latch) -> bool {
         let awaited = match &latch.group {
             Some(group) => self.model.live().find(|job| job.spec.groups.contains(group)),
@@ -162,7 +161,7 @@ impl List<'_> {
             })
     }
 
-    /// Whether the job of a line does not wait for what the line names, if the lines `new` get new jobs.
+    /// Whether a line's job is missing a dependency that the line lists, given that the lines in `new` get new jobs.
     fn misses(&self, at: usize, job: &Job, on: &JobRef, new: &[usize]) -> bool {
         let awaited: Vec<JobId> = job.depends.iter().flatten().map(|latch| latch.on).collect();
         let is_other = |id: JobId| id != job.id && !awaited.contains(&id);

@@ -1,8 +1,7 @@
-//! The records of attempts, and how much of a job is kept: the last ten attempts of each op, and two mebibytes of a job
-//! in all.
+//! Attempt records and a job's size limit. A job retains the last ten attempts of each op, and 2 MiB in total.
 //!
-//! Log lines are dropped first, the oldest before the others. Outputs without room are left out. Larger specs and
-//! results are refused.
+//! Log lines are evicted first, starting with the oldest. Outputs that do not fit are omitted. Specs and results that
+//! do not fit are rejected.
 
 use std::sync::Arc;
 
@@ -22,16 +21,16 @@ const ATTEMPTS_KEPT: usize = 10;
 const REASONS_KEPT: usize = 100;
 const SPEC_BYTES_MAX: usize = 1 << 20;
 const JOB_BYTES_MAX: usize = 2 << 20;
-/// Replaces an output for which the job has no room.
+/// Replaces an output that would exceed the job's size limit.
 const OMITTED: &str = "... omitted: the job has kept all that it may ...";
 
-/// The last `few`.
+/// Returns the last `few` items.
 pub fn last<T>(all: &[T], few: usize) -> &[T] {
     &all[all.len().saturating_sub(few)..]
 }
 
 impl Op {
-    /// The attempts that are kept, the oldest first.
+    /// Returns the retained attempts, oldest first.
     pub fn attempts_kept(&self) -> &[Arc<Attempt>] {
         last(&self.history, ATTEMPTS_KEPT)
     }
@@ -42,7 +41,7 @@ impl Job {
         last(&self.reasons, REASONS_KEPT)
     }
 
-    /// The log lines that are kept, with their serials.
+    /// Returns the retained log lines with their serial numbers.
     pub fn log_kept(&self) -> impl Iterator<Item = (u64, &LogLine)> {
         let numbered = self.log.iter().enumerate().skip(self.log_dropped);
         numbered.map(|(at, line)| (at as u64 + 1, &**line))
@@ -54,12 +53,12 @@ impl Job {
         results.chain(attempts).sum()
     }
 
-    /// The constant for each line is the core's choice.
+    /// The per-line overhead is an implementation choice of the core.
     pub fn log_bytes(&self) -> usize {
         self.log_kept().map(|(_, line)| line.kind.len() + line.text.len() + 16).sum()
     }
 
-    /// How many more bytes of results and outputs the job may keep.
+    /// Returns how many more bytes of results and outputs the job can store.
     pub fn room(&self) -> usize {
         JOB_BYTES_MAX.saturating_sub(self.spec.bytes() + self.output_bytes())
     }
@@ -73,7 +72,7 @@ impl Job {
         }
     }
 
-    /// The oldest attempt is dropped before the outputs of the new one are measured.
+    /// The oldest attempt is evicted before the new attempt's outputs are measured.
     fn keep(&mut self, op: usize, attempt: Attempt) {
         self.ops[op].history.push(Arc::new(attempt));
         if self.spec.bytes() + self.output_bytes() > JOB_BYTES_MAX {
@@ -124,14 +123,14 @@ impl Model {
         job.keep(op, attempt);
     }
 
-    /// If a lease ends without an outcome, it was an attempt only if the op was started.
+    /// A lease that ends without an outcome counts as an attempt only if the op was started.
     pub(super) fn remember_started(&mut self, id: JobId, op: usize, reason: &str, report: &FinishReport) {
         if !matches!(self.jobs[&id].ops[op].status, OpStatus::Reserved(_)) {
             self.remember(id, op, Some(reason), report);
         }
     }
 
-    /// Records why an op ended or was buried that never ran.
+    /// Records why an op that never ran was finished or buried.
     pub(super) fn remember_unrun(&mut self, id: JobId, op: usize, reason: &str, error: Option<&str>) {
         let ended_at = Some(self.now.wall);
         let job = self.jobs.get_mut(&id).expect("the caller found it");
@@ -139,7 +138,7 @@ impl Model {
         job.keep(op, Attempt { ended_at, fail_reason, error, ..Attempt::default() });
     }
 
-    /// Fails this op and all later ones, each with a reason.
+    /// Fails this op and all later ops, each with a reason.
     pub(super) fn fail_from(&mut self, id: JobId, op: usize) {
         let ops = self.jobs[&id].ops.len();
         (op + 1..ops).for_each(|later| self.remember_unrun(id, later, "preceding_op", None));
@@ -147,7 +146,7 @@ impl Model {
     }
 }
 
-/// Refuses a spec that is too large, by itself or with what the job has kept.
+/// Rejects a spec that is too large, alone or together with the data that the job stores.
 pub fn too_heavy(spec: &Spec, kept: usize) -> Option<Refusal> {
     let bytes = spec.bytes();
     (bytes > SPEC_BYTES_MAX || bytes + kept > JOB_BYTES_MAX).then(|| Refusal::TooLarge { message: "".into() })

@@ -1,5 +1,5 @@
-//! Cancel: a job that does not run ends at once. The holder of a running op is told to stop, or may finish the op as
-//! the last one.
+//! Cancellation. A job that is not running finishes immediately. The holder of a running op is either signaled to stop
+//! or allowed to finish that op, after which no other op runs.
 
 use raftq_types::{
     applied::JobBrief,

@@ -15,14 +15,14 @@ use raftq_types::{
 
 use super::{Model, OpStatus, attempts::last};
 
-/// Reasons of one spec.
+/// The maximum number of reasons in a spec.
 const REASONS_MAX: usize = 100;
 
 type Member = Result<Arc<Spec>, Refusal>;
 
 impl Model {
-    /// Each job gets its own answer. With `atomic`, the finish is refused if one of its jobs is. A job that ends as
-    /// canceled submits nothing.
+    /// Each job gets a separate result. With `atomic`, the finish is rejected if any of its jobs is rejected. A job
+    /// that finishes as canceled submits nothing.
     pub(super) fn submit_children(
         &mut self,
         parent: JobId,
@@ -47,7 +47,7 @@ impl Model {
         }
     }
 
-    /// A faulty job refuses the finish. While the queue is drained or full, all jobs are kept for later.
+    /// An invalid job causes the finish to be rejected. While the queue is drained or full, all jobs are deferred.
     pub(super) fn submit_or_keep_children(
         &mut self,
         parent: JobId,
@@ -80,7 +80,8 @@ impl Model {
         Ok(answers)
     }
 
-    /// Submits the kept jobs of the oldest parent, if the queue is open and has room for them all, or is empty.
+    /// Submits the deferred jobs of the oldest parent, if the queue is open and either has capacity for all of them or
+    /// is empty.
     pub(super) fn submit_kept_children(&mut self) {
         let live = self.live().count() as u64;
         let Some((&(parent, op), jobs)) = self.kept_jobs.first_key_value().filter(|_| self.drained().is_none()) else {
@@ -89,7 +90,7 @@ impl Model {
         let max = self.settings.live_jobs_max;
         if self.level >= FeatureLevel(7) {
             let jobs = jobs.clone();
-            // Not one by one: a tenth of the queue has to be free, or 256 places.
+            // To avoid submitting jobs one at a time, wait until a tenth of the capacity or 256 places are free.
             if live + (jobs.len() as u64).min(256).min((max / 10).max(1)) > max {
                 return;
             }
@@ -101,7 +102,7 @@ impl Model {
         }
         let jobs: Vec<Member> =
             self.kept_jobs.remove(&(parent, op)).expect("the key was read above").into_iter().map(Ok).collect();
-        // The places that were reserved for kept jobs are theirs.
+        // Deferred jobs can use the capacity that was reserved for them.
         let others = std::mem::take(&mut self.kept_jobs);
         let answers: Vec<ChildResult> = self.submit_batch(&jobs, false).into_iter().map(child).collect();
         self.kept_jobs = others;
@@ -113,8 +114,8 @@ impl Model {
         }
     }
 
-    /// Submits as many as there is room for: always the first of those that wait for none that is left. The others are
-    /// kept. What was deleted meanwhile is not waited for, and what waits for a refused job is refused.
+    /// Submits as many jobs as fit, always choosing the first job that depends on no remaining job. The other jobs stay
+    /// deferred. Dependencies on deleted jobs are dropped, and dependents of a rejected job are rejected.
     fn submit_part(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>], room: usize) {
         let on: Vec<Vec<Option<usize>>> = (0..jobs.len()).map(|at| members_awaited(jobs, at)).collect();
         let mut now: BTreeSet<usize> = BTreeSet::new();
@@ -127,7 +128,7 @@ impl Model {
             return;
         }
         if now.is_empty() {
-            // They wait for each other, and are refused for it.
+            // The jobs form a dependency cycle and will be rejected.
             now = (0..jobs.len()).collect();
         }
         self.kept_jobs.remove(&(parent, op));
@@ -173,7 +174,7 @@ impl Model {
         Ok(Arc::new(spec))
     }
 
-    /// How many places kept jobs take of those that the queue has.
+    /// Returns how much of the queue's capacity is reserved for deferred jobs.
     pub(super) fn reserved(&self) -> u64 {
         let kept = || self.kept_jobs.values().map(|jobs| jobs.len() as u64).sum();
         if self.level < FeatureLevel(3) { 0 } else { kept() }
@@ -187,7 +188,7 @@ impl Model {
         if spec.reasons.is_empty() {
             let all: Vec<_> = from.spec.reasons.iter().chain(from.reasons_kept()).cloned().collect();
             spec.reasons = last(&all, REASONS_MAX).to_vec();
-            // The newest ones, 1 KiB in all.
+            // Retain the newest reasons, up to 1 KiB in total.
             while self.level >= FeatureLevel(6)
                 && spec.reasons.iter().map(|reason| reason.text.len()).sum::<usize>() > 1024
             {
@@ -203,7 +204,7 @@ impl Model {
     }
 }
 
-/// The jobs of the same list that a job waits for, dependency by dependency.
+/// Returns, for each dependency of a job, the job in the same list that it refers to.
 fn members_awaited(jobs: &[Arc<Spec>], at: usize) -> Vec<Option<usize>> {
     let depends = jobs[at].ops.iter().flat_map(|op| &op.depends);
     let member = |on: &JobRef| match on {
@@ -211,11 +212,11 @@ fn members_awaited(jobs: &[Arc<Spec>], at: usize) -> Vec<Option<usize>> {
         JobRef::Named(name) => jobs.iter().position(|job| job.batch_name.as_ref() == Some(name)),
         JobRef::Id(_) | JobRef::Group(_) => None,
     };
-    // Whoever waits for itself is refused for that.
+    // A job that depends on itself is rejected.
     depends.map(|depends| member(&depends.on).filter(|on| *on != at)).collect()
 }
 
-/// The job for a list that has only these members, when others of its list have ids.
+/// Rewrites a job for a list that contains only these members, when other jobs of the original list already have IDs.
 fn told_apart(
     spec: &Spec,
     at: usize,
@@ -236,7 +237,7 @@ fn told_apart(
     Arc::new(spec)
 }
 
-/// The answer in the parent's result, without the message, which may differ.
+/// Converts a response to its form in the parent's result, without the message, which can differ.
 fn child(verdict: Result<Submitted, Refusal>) -> ChildResult {
     verdict.map(|submitted| submitted.id).map_err(|refusal| (refusal.code().into(), "".into()))
 }

@@ -1,4 +1,4 @@
-//! Claim: takes the most urgent op that the claim may have, or exactly the jobs that it names.
+//! Claims. A claim takes the highest-priority eligible op, or exactly the jobs that it lists.
 
 use std::sync::Arc;
 
@@ -57,7 +57,8 @@ impl Model {
         claimed
     }
 
-    /// The most urgent job that the pool could take, if it can wait there for a slot and keep nothing from others.
+    /// Returns the highest-priority job that the pool could claim, if the job can wait for a slot without blocking
+    /// others.
     fn first_that_may_wait(&self, claim: &Claim, queues: &[Arc<str>]) -> Option<JobId> {
         let first = self
             .live()
@@ -168,14 +169,14 @@ impl Model {
         job.spec.limits.iter().all(|(name, _)| self.has_room(name, job.id))
     }
 
-    /// Whether the group has a place for this job, beside those that are kept for others.
+    /// Whether the group has capacity for this job, excluding the capacity that is reserved for other jobs.
     pub(super) fn has_room(&self, group: &str, id: JobId) -> bool {
         let Some(max) = self.limits.get(group) else { return true };
         let kept = self.kept_for(group).filter(|job| job.id != id && !self.is_paused(&job.spec.queue)).count();
         self.places_held(group) + kept < *max as usize
     }
 
-    /// Counts the leases of all jobs in the group, each time it is called.
+    /// Counts the leases of all jobs in the group, without caching.
     pub(super) fn places_held(&self, group: &str) -> usize {
         let holds = |job: &&Job| job.held().is_some() && job.spec.limits.iter().any(|(of, _)| &**of == group);
         self.jobs.values().filter(holds).count()

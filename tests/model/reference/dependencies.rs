@@ -1,5 +1,5 @@
-//! Dependencies. They are checked when an op is next to run, against outcomes that were stored when the other jobs
-//! ended.
+//! Dependencies are checked when an op is next to run, against the outcomes that were stored when the other jobs
+//! finished.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,9 +26,10 @@ pub const WAKES_CHUNK: usize = 10_000;
 pub struct Latch {
     pub on: JobId,
     pub accept: FinalStatuses,
-    /// How the other job ended, as this job first saw it. Later ends do not change it.
+    /// The first outcome of the other job that this job observed. Later outcomes do not replace it.
     pub outcome: Option<Status>,
-    /// The dependency is on the earlier jobs of a group, and `on` is no job but says which dependency this is.
+    /// Set for a dependency on the earlier jobs of a group. In that case, `on` identifies the dependency instead of a
+    /// job.
     pub group: Option<Arc<str>>,
 }
 
@@ -45,7 +46,7 @@ impl Latch {
         if self.accept == FinalStatuses::default() { any } else { self.accept }
     }
 
-    /// The message about a failed dependency: job, status and what was required.
+    /// Returns the message for a failed dependency, with the job, its status and the required statuses.
     fn mismatch(&self) -> Option<String> {
         let (accepted, outcome) = (self.accepted(), self.outcome?);
         let all = [(accepted.success, "success"), (accepted.error, "error"), (accepted.canceled, "canceled")];
@@ -64,12 +65,12 @@ impl Latch {
     }
 }
 
-/// The job that a dependency refers to: an existing one, or one of the same batch.
+/// The job that a dependency refers to, which either exists or is in the same batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Job(JobId),
     Member(usize),
-    /// The jobs of a group that were submitted before.
+    /// The previously submitted jobs of a group.
     Group,
 }
 
@@ -77,7 +78,7 @@ pub enum Target {
 pub type Targets = Vec<Vec<Target>>;
 
 impl Model {
-    /// Resolves the dependencies of a job. The refusal names the first that refers to no job.
+    /// Resolves the dependencies of a job. The error reports the first dependency that refers to no job.
     pub(super) fn targets(&self, jobs: &[Result<Arc<Spec>, Refusal>], at: usize) -> Result<Targets, Refusal> {
         let spec = jobs[at].as_ref().map_err(Refusal::clone)?;
         let mut targets = Vec::new();
@@ -102,8 +103,8 @@ impl Model {
         (member != at).then_some(Target::Member(member))
     }
 
-    /// Checks the dependencies of the next op, if nothing else holds the job. A failed one decides at once, even while
-    /// others are open or a delay lasts.
+    /// Checks the dependencies of the next op, if nothing else holds the job. A failed dependency takes effect
+    /// immediately, even if other dependencies or a delay are pending.
     pub(super) fn settle(&mut self, id: JobId) {
         let job = self.jobs.get_mut(&id).expect("the caller found it");
         let is_delayed = job.status() == Status::Delayed && self.level >= FeatureLevel(7);
@@ -127,8 +128,8 @@ impl Model {
         self.changed(id);
     }
 
-    /// What a job that waits for this one with these statuses knows of it. A buried job has not ended, but it has
-    /// failed for whoever waits for a failure only.
+    /// Returns the outcome that a dependent with these accepted statuses observes. A buried job has not finished, but
+    /// counts as failed for a dependent that accepts only failure.
     pub(super) fn outcome_for(&self, other: &super::Job, accept: FinalStatuses) -> Option<Status> {
         let is_wanted = self.level >= FeatureLevel(7) && wants_failure(accept);
         match other.status() {
@@ -137,8 +138,8 @@ impl Model {
         }
     }
 
-    /// Stores the outcome of an ended job with its dependents, and checks these again. The dependents of one that this
-    /// ends come first if its id is lower. Of a buried job only those hear that wait for its failure.
+    /// Stores a finished job's outcome in its dependents and rechecks them. If this finishes a job with a lower ID,
+    /// that job's dependents are woken first. A buried job wakes only the dependents that wait for its failure.
     pub(super) fn wake_dependents(&mut self, ended: JobId, status: Status) {
         let is_buried = status == Status::Buried;
         let status = if is_buried { Status::Error } else { status };
@@ -161,12 +162,12 @@ impl Model {
         }
     }
 
-    /// Whether a job of the group that was submitted before this one has not ended.
+    /// Whether the group has an unfinished job that was submitted before this job.
     pub(super) fn is_open(&self, group: &Arc<str>, before: JobId) -> bool {
         self.level >= FeatureLevel(4) && self.live().any(|job| job.id < before && job.spec.groups.contains(group))
     }
 
-    /// Tells the next job that waits for a group that this has ended. False if there is none.
+    /// Wakes the next job whose group dependency has finished. Returns false if there is no such job.
     pub(super) fn wake_for_group(&mut self) -> bool {
         let waits = |job: &super::Job| {
             let open = job.depends.iter().flatten().filter(|latch| latch.outcome.is_none());
@@ -183,7 +184,7 @@ impl Model {
         true
     }
 
-    /// A job that still waits for others has not changed.
+    /// A job that still has pending dependencies is unchanged.
     fn look_again(&mut self, id: JobId) {
         let job = self.jobs.get_mut(&id).expect("the job was found above");
         if job.status().is_final() {
@@ -192,7 +193,7 @@ impl Model {
         let latches = &job.depends[job.current()];
         let failed = latches.iter().any(|latch| latch.outcome.is_some() && !latch.is_met());
         if failed && job.status() == Status::Delayed && self.level >= FeatureLevel(7) {
-            // It can never run, so nobody waits for the end of its delay.
+            // The job can never run, so its delay is irrelevant.
             return self.settle(id);
         }
         if job.hold.hold != Hold::Blocked {
@@ -205,9 +206,9 @@ impl Model {
         }
     }
 
-    /// What a job that is kicked knows of the jobs that it waits for: it waits again for those that have not ended,
-    /// also if they had before. For the others an end that it accepted counts, then how they ended last. What nobody
-    /// can know any more is dropped.
+    /// Recomputes the dependencies of a kicked job. The job waits for unfinished dependencies, even if they had
+    /// finished before. For the others, a previously accepted outcome takes precedence over the latest outcome. A
+    /// dependency whose outcome can no longer be determined is dropped.
     pub(super) fn known_anew(&self, id: JobId) -> Vec<Vec<Latch>> {
         let job = &self.jobs[&id];
         let next = job.next_op();
@@ -228,8 +229,9 @@ impl Model {
         job.depends.iter().enumerate().map(renew).collect()
     }
 
-    /// Before feature level 7, for a job that is kicked after its end. Outcomes that it accepted stay; for the others,
-    /// the jobs are looked up again. A dependency on a deleted job is dropped, because its outcome can never be known.
+    /// Reopens the dependencies of a finished job that is kicked below feature level 7. Accepted outcomes remain, and
+    /// the other jobs are looked up again. A dependency on a deleted job is dropped, because its outcome can never be
+    /// known.
     pub(super) fn reopen_dependencies(&mut self, id: JobId) {
         let now: BTreeMap<JobId, Status> = self.jobs.values().map(|job| (job.id, job.status())).collect();
         let groups = self.jobs[&id].depends.iter().flatten().filter_map(|latch| latch.group.clone());
@@ -248,7 +250,7 @@ impl Model {
         }
     }
 
-    /// An unfinished job that depends on this one and is not in `going`.
+    /// Returns an unfinished job that depends on this job and is not in `going`.
     pub fn waits_for(&self, id: JobId, going: &[JobId]) -> Option<JobId> {
         let waits =
             |job: &&super::Job| job.depends.iter().flatten().any(|latch| latch.on == id && latch.outcome.is_none());

@@ -1,5 +1,4 @@
-//! The effects of an entry, as far as they are fixed. The core may choose their order within one request, and may
-//! repeat them.
+//! The specified effects of an entry. The core can reorder the effects within one request, and can repeat them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +13,7 @@ use raftq_types::{
 
 use super::Model;
 
-/// The jobs that a claim without conditions could take, and their needs.
+/// The jobs that an unconditional claim could take, with their resource requests.
 pub type Claimable = BTreeMap<JobId, Needs>;
 
 #[derive(Clone, Debug, Default)]
@@ -23,15 +22,15 @@ pub struct Effects {
     pub statuses: BTreeMap<JobId, Status>,
     pub claimable: Claimable,
     pub last_job: JobId,
-    /// Jobs whose status, version, log or progress changed. Archiving is not reported, because the job had ended
-    /// before.
+    /// Jobs whose status, version, log or progress changed. Archiving is not reported, because the job has already
+    /// finished.
     pub news: BTreeSet<JobId>,
     /// The stop signals for holders, in order.
     pub stops: Vec<(JobId, LeaseId, CancelSignal)>,
-    /// Leases that ended, but not by a call of their holders.
+    /// Leases that ended without a call from their holders.
     pub leases_ended: BTreeSet<(JobId, LeaseId)>,
     pub removed: BTreeSet<JobId>,
-    /// Jobs that will not be tried again after a failure.
+    /// Failed jobs that will not be retried.
     pub given_up: BTreeSet<JobId>,
     pub schedules: Vec<(Arc<str>, ScheduleEvent)>,
     /// Whether settings have changed.

@@ -17,12 +17,12 @@ use super::{
     registry::fits,
 };
 
-/// For so long the job is left to other workers.
+/// How long the job is offered only to other workers.
 const MINUTE_MS: u64 = 60_000;
-/// A suspect worker takes one job in so long.
+/// A suspect worker can claim one job per interval of this length.
 const SECOND_MS: u64 = 1_000;
 const WORKERS_MAX: usize = 10;
-/// So many jobs in a row make a worker suspect.
+/// The number of consecutive failed jobs that makes a worker suspect.
 const SUSPECT_FROM: u32 = 3;
 
 fn may_be_the_machine(level: FeatureLevel, reason: &str, error: Option<&str>) -> bool {
@@ -33,7 +33,7 @@ fn may_be_the_machine(level: FeatureLevel, reason: &str, error: Option<&str>) ->
 }
 
 impl Job {
-    /// The workers to which the job is not given for now.
+    /// Returns the workers that are temporarily excluded from the job.
     pub fn unable(&self) -> BTreeSet<Box<str>> {
         match &self.hold.hold {
             Hold::Elsewhere(elsewhere) => elsewhere.unable.clone(),
@@ -43,7 +43,7 @@ impl Job {
 }
 
 impl Model {
-    /// Whether others are to try a job that has failed. Its holder is then in trouble.
+    /// Whether a failed job should be retried on other workers. If so, the failure counts against the holder.
     pub(super) fn try_elsewhere(
         &mut self,
         id: JobId,
@@ -52,7 +52,7 @@ impl Model {
         failure: &Failure<'_>,
     ) -> Option<Lasting> {
         let job = &self.jobs[&id];
-        // A command that may have run must not run twice, if its spec says so.
+        // The command may have run, and its spec can forbid a second run.
         let may_have_run = matches!(failure.reason, "not_found" | "not_executable");
         let had_no_process = (failure.report.wall_ms, failure.report.peak_ram_mb) == (Some(0), Some(0))
             && failure.report.error.is_some()
@@ -79,7 +79,7 @@ impl Model {
         });
         let unable: BTreeSet<Box<str>> =
             before.map(|attempt| attempt.worker.clone()).chain([lease.worker.clone()]).collect();
-        // The pool knows it from the other members. One of them may lead within ten tries.
+        // The pool learns this from the other members, one of which may become the leader within ten tries.
         let is_told = lease.leader_term.is_some()
             && failure.retryable == Some(true)
             && !matches!(failure.reason, "start_failed" | "exit_nonzero")
@@ -87,7 +87,7 @@ impl Model {
         let has_another = self.has_another(job, &unable);
         if unable.len() >= WORKERS_MAX || !(is_told || has_another) {
             if !matches!(failure.reason, "start_failed" | "exit_nonzero") {
-                // It fails everywhere, so it is not their machines.
+                // The job fails everywhere, so the workers' machines are not the cause.
                 unable.iter().for_each(|worker| self.ends_trouble(worker));
             }
             return None;
@@ -121,14 +121,14 @@ impl Model {
         self.workers.get_mut(worker).into_iter().for_each(|worker| worker.trouble = None);
     }
 
-    /// How many jobs a claim of this worker may take.
+    /// Returns how many jobs this worker can take in one claim.
     pub(super) fn may_claim(&self, worker: &str) -> u32 {
         let trouble = self.workers.get(worker).and_then(|worker| worker.trouble.as_ref());
         let suspicion = trouble.filter(|trouble| trouble.jobs >= SUSPECT_FROM);
         suspicion.map_or(u32::MAX, |trouble| u32::from(trouble.rests_until <= self.now.cluster))
     }
 
-    /// A pool does not rest unless a worker serves one of its queues.
+    /// A pool is throttled only if a worker serves one of its queues.
     fn rest_of(&self, worker: &str) -> ClusterMs {
         let is_pool = self.workers.get(worker).is_some_and(|worker| worker.expires.is_none());
         let others = self.workers.values().filter(|other| other.expires.is_some());
@@ -137,7 +137,7 @@ impl Model {
         if rests { self.now.cluster.after(SECOND_MS) } else { ClusterMs(0) }
     }
 
-    /// A suspect worker rests after each claim that gave it a job.
+    /// Throttles a suspect worker after each claim that granted it a job.
     pub(super) fn begin_rest(&mut self, worker: &str) {
         let until = self.rest_of(worker);
         let trouble = self.workers.get_mut(worker).and_then(|worker| worker.trouble.as_mut());

@@ -20,28 +20,28 @@ pub struct Job {
     pub spec: Arc<Spec>,
     pub ops: Vec<Op>,
     pub hold: Lasting,
-    /// From when its delay counts.
+    /// The time from which the job's delay is measured.
     pub submitted_at: ClusterMs,
     pub version: Index,
     pub received_at: WallMs,
     pub changed_at: WallMs,
     pub ended_at: Option<WallMs>,
     pub archived: bool,
-    /// All log lines, the oldest first.
+    /// All log lines, oldest first.
     pub log: Vec<Arc<LogLine>>,
-    /// How many of them were dropped.
+    /// The number of evicted log lines.
     pub log_dropped: usize,
-    /// All reasons that verbs have added. The last ones are kept.
+    /// All reasons that commands have added. The core retains only the most recent reasons.
     pub reasons: Vec<Reason>,
     pub progress: Option<Json>,
     pub checkpoint: Option<Json>,
     /// When an op of the job was first started.
     pub started_at: Option<WallMs>,
-    /// For each op its dependencies, with the outcomes that are known.
+    /// The dependencies of each op, with their known outcomes.
     pub depends: Vec<Vec<super::dependencies::Latch>>,
-    /// Minimum needs that failures have set.
+    /// The minimum resource requests that failures have set.
     pub raised: Needs,
-    /// How often it was released, buried and kicked.
+    /// How often the job was released, buried and kicked.
     pub counts: JobCounts,
 }
 
@@ -54,7 +54,7 @@ pub struct Op {
     pub reserved_at: Option<WallMs>,
     pub exec_at: Option<WallMs>,
     pub lease_ended_at: Option<WallMs>,
-    /// The records of all leases, and of ends without a lease. The last ones are kept.
+    /// The records of all leases, and of outcomes without a lease. The core retains only the most recent records.
     pub history: Vec<Arc<Attempt>>,
     pub retries_used: u32,
     pub lost: u32,
@@ -86,11 +86,11 @@ pub struct Lease {
     pub length_ms: u64,
     pub deadline: Option<ClusterMs>,
     pub log_next: u64,
-    /// The later ops are canceled after this one.
+    /// Whether the later ops are canceled after this op.
     pub cancel_after: bool,
 }
 
-/// A hold. The model may know its end only as a range.
+/// A hold, whose deadline the model may know only as a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lasting {
     pub hold: Hold,
@@ -115,8 +115,8 @@ impl Lasting {
 }
 
 impl Job {
-    /// Looks at the ops in order. Success and queued change nothing, reserved and running set the status, and
-    /// canceling, error and canceled set it and stop. If all are a success, so is the job.
+    /// Derives the status from the ops in order. Success and queued change nothing, reserved and running set the
+    /// status, and canceling, error and canceled set the status and stop the scan. The job is a success if all ops are.
     pub fn status(&self) -> Status {
         let mut status = Status::Queued;
         for op in &self.ops {
@@ -135,12 +135,12 @@ impl Job {
         if status == Status::Queued { self.held_status() } else { status }
     }
 
-    /// Buried, and neither put aside by somebody nor for want of a worker.
+    /// Whether the job was buried for a failure, as opposed to manually or for lack of a worker.
     pub fn has_failed(&self) -> bool {
         self.status() == Status::Buried && self.hold.hold == Hold::Buried
     }
 
-    /// Whether it must not run twice, and nobody knows how a run has ended.
+    /// Whether the job must not run twice and the outcome of a run is unknown.
     pub fn is_in_doubt(&self) -> bool {
         !self.spec.policy.rerun_on_loss && self.ops.iter().any(|op| op.lost > 0)
     }
@@ -154,7 +154,7 @@ impl Job {
         }
     }
 
-    /// The first op that has not succeeded, also of a job that has ended.
+    /// Returns the first op that has not succeeded, even if the job has finished.
     pub fn next_op(&self) -> usize {
         self.ops.iter().take_while(|op| op.status == OpStatus::Success).count()
     }
@@ -184,7 +184,7 @@ impl Job {
         JobBrief { id: self.id, status: self.status(), version: self.version, changed }
     }
 
-    /// Ends every unfinished op with this status, and so the job.
+    /// Finishes the job by setting every unfinished op to this status.
     pub fn end_unfinished(&mut self, status: &OpStatus) {
         for op in self.ops.iter_mut().filter(|op| !op.is_final()) {
             op.status = status.clone();
@@ -214,7 +214,8 @@ impl Op {
 }
 
 impl Model {
-    /// Notes that this entry has changed the job: version, time, and `ended_at` if and only if it has ended.
+    /// Records that this entry changed the job. Updates the version and time, and sets `ended_at` if and only if the
+    /// job has finished.
     pub(super) fn changed(&mut self, id: JobId) {
         let (index, wall) = (self.index, self.now.wall);
         let job = self.jobs.get_mut(&id).expect("only jobs that exist change");
@@ -239,7 +240,7 @@ impl Model {
         self.effects.news.insert(id);
     }
 
-    /// When a job fails and is buried, those are woken that wait for its failure.
+    /// When a job fails and is buried, wakes the dependents that wait for its failure.
     fn note_burial(&mut self, id: JobId) {
         let job = &self.jobs[&id];
         if job.status() != Status::Buried {

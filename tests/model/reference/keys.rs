@@ -1,5 +1,5 @@
-//! Idempotency keys: the answers to the last 1024 numbers of each name are kept until 15 minutes of cluster time after
-//! its last use.
+//! Idempotency keys. The responses for the last 1024 numbers of each name are retained for 15 minutes of cluster time
+//! after the name's last use.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,7 +19,8 @@ use super::{
 const WINDOW: u64 = 1024;
 const UNUSED_MS: u64 = 15 * 60 * 1000;
 const NAMES_MAX: usize = 1_000_000;
-/// One tick drops no more names than this, because each has up to 1024 answers. The next one goes on.
+/// The maximum number of names that one tick drops, because each name has up to 1024 responses. The next tick continues
+/// the work.
 const DROPPED_BY_TICK: usize = 256;
 
 /// The core rounds the time of the last use up to a multiple of this, so that no name is dropped early.
@@ -28,18 +29,18 @@ pub const USE_STEP_MS: u64 = 10_000;
 /// The state of one name.
 #[derive(Clone, Debug, Default)]
 pub struct Name {
-    /// By number: the digest of the request, and its answer.
+    /// The request digest and the response for each number.
     pub answers: BTreeMap<u64, (u128, Arc<CommandResponse>)>,
     pub highest: u64,
     pub used: ClusterMs,
-    /// How often the highest number has risen since `used` last changed.
+    /// How often the highest number has increased since `used` last changed.
     pub rises: u64,
-    /// It was used for number 0 alone. Such names have limits of their own, which no log of a test reaches.
+    /// Whether the name was used only with number 0. Such names have separate limits, which no test log reaches.
     pub is_single: bool,
 }
 
 impl Name {
-    /// The lowest number that can still be repeated.
+    /// Returns the lowest number that can still be retried.
     pub fn oldest(&self) -> u64 {
         (self.highest + 1).saturating_sub(WINDOW)
     }
@@ -64,7 +65,7 @@ impl Name {
 }
 
 impl Model {
-    /// Names belong to a principal: others may use the same one.
+    /// Names are scoped to a principal, so different principals can use the same name.
     pub(super) fn under_key(&mut self, key: &IdempotencyKey, command: &Command) -> CommandResponse {
         if let Err(refusal) = allow(wrong_key(key)) {
             return CommandResponse::Refused(refusal);
@@ -87,9 +88,9 @@ impl Model {
         }
         let answer = self.command(command);
         match &answer {
-            // A claim that waits is proposed again under the same key until it finds something.
+            // A waiting claim is proposed again with the same key until it finds a job.
             CommandResponse::Claimed(claimed) if claimed.is_empty() => return answer,
-            // An edit is made again, and proposed under the same key.
+            // The edit is recomputed and proposed again with the same key.
             CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
             _ => {}
         }
@@ -101,7 +102,7 @@ impl Model {
         answer
     }
 
-    /// The names that have been unused longest are dropped first.
+    /// Drops the least recently used names first.
     pub(super) fn drop_unused_names(&mut self) {
         let now = self.now.cluster;
         let mut due: Vec<_> = self.keys.iter().filter(|(_, name)| name.dropped_at() <= now).collect();

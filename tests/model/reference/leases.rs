@@ -1,4 +1,4 @@
-//! The calls of a lease's holder: start, touch, finish, release, bury.
+//! The calls of a lease holder: start, touch, finish, release and bury.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::{
     limits::{allow, wrong_call},
 };
 
-/// What happens after a failure with a certain reason.
+/// The handling of a failure with a given reason.
 struct Rule {
     counts_as_attempt: bool,
     retry: Retry,
@@ -26,7 +26,7 @@ struct Rule {
 enum Retry {
     Yes,
     No,
-    /// Retry up to five times, whatever the job's own retries are.
+    /// Retry up to five times, regardless of the job's retry limit.
     StartFailure,
     Released,
     /// As if the lease had expired.
@@ -137,7 +137,7 @@ impl Model {
         Ok(state)
     }
 
-    /// The answer to the holder: its lease as it was before the call.
+    /// Returns the response to the holder, which describes the lease before the call.
     fn lease_state(&self, id: JobId, op: usize) -> LeaseState {
         let op = &self.jobs[&id].ops[op];
         let cancel = match &op.status {
@@ -162,8 +162,8 @@ impl Model {
         }
     }
 
-    /// Sets the deadline anew and does not add to it. A pool's lease has none while its leader leads, and the one that
-    /// it gets afterwards is final.
+    /// Resets the deadline instead of extending it. A pool's lease has no deadline during its leader term, and the
+    /// deadline that it receives afterward is final.
     fn touch(&mut self, id: JobId, op: usize, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) {
         self.log(id, op, lines, seq);
         self.renew(id, op);
@@ -181,7 +181,7 @@ impl Model {
         self.log(id, op, &report.log, report.log_seq);
     }
 
-    /// Lines with a sequence number that the lease has seen already are a repeat.
+    /// Lines with a sequence number that the lease has already seen are duplicates.
     fn log(&mut self, id: JobId, op: usize, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) {
         let at = self.now.wall;
         let job = self.jobs.get_mut(&id).expect("its lease was found");
@@ -199,7 +199,7 @@ impl Model {
         }
     }
 
-    /// A result is kept as a whole or refused. A job that ends as canceled keeps none.
+    /// A result is either stored in full or rejected. A job that finishes as canceled stores no result.
     fn check_room(&self, id: JobId, op: usize, result: Option<&Json>) -> Result<(), Refusal> {
         let job = &self.jobs[&id];
         let fits = result.is_none_or(|json| json.0.len() <= job.room());
@@ -224,7 +224,7 @@ impl Model {
         }
         let job = self.end_lease(id, op, lease, LeaseEnd::FinishedSuccess);
         job.ops[op].status = OpStatus::Success;
-        // Progress and checkpoint were for another attempt of this op.
+        // The progress and checkpoint were only needed for another attempt of this op.
         (job.progress, job.checkpoint) = (None, None);
         if lease.cancel_after {
             job.end_unfinished(&OpStatus::Canceled);
@@ -234,11 +234,11 @@ impl Model {
     }
 
     fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>) {
-        // Some commands end with 128 whatever was wrong.
+        // Some commands exit with 128 for any error.
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
         let counts = is_128 && failure.retryable != Some(false) && self.level >= FeatureLevel(7);
         let rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
-        // If an interrupted op must not run twice, it counts as lost, and a lost op was an attempt.
+        // An interrupted op that must not run twice counts as lost, and a lost op counts as an attempt.
         let lost = matches!(rule.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;
         if rule.counts_as_attempt {
             self.count_start(id, op);
@@ -281,7 +281,7 @@ impl Model {
         }
     }
 
-    /// Uses a retry if there is one. Returns how many were used before.
+    /// Consumes a retry if any remain. Returns the number of retries that were used before.
     fn takes_retry(&mut self, id: JobId, op: usize, failure: &Failure<'_>, rule: &Rule) -> Option<u32> {
         let wall = self.now.wall;
         let job = self.jobs.get_mut(&id).expect("its lease was found");
@@ -317,7 +317,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// The back-off doubles each time up to the cap. Up to `base` of jitter is added.
+    /// The backoff doubles each time up to the cap, plus up to `base` of jitter.
     fn back_off(&self, base: u64, cap: u64, turn: u32) -> Lasting {
         let doubled = (0..turn).fold(base, |ms, _| ms.saturating_mul(2)).min(cap);
         if doubled == 0 && base == 0 {
@@ -331,7 +331,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// As `on_failure` says: the job is buried, or the op and all later ones end in error.
+    /// Applies `on_failure`: either buries the job, or fails the op and all later ops.
     pub(super) fn fail_for_good(&mut self, id: JobId, op: usize) {
         self.effects.given_up.insert(id);
         let job = self.jobs.get_mut(&id).expect("the job had a lease above");
@@ -345,7 +345,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// Queues the job again without using a retry. A started op that must not run twice counts as lost instead.
+    /// Requeues the job without using a retry. A started op that must not run twice counts as lost instead.
     fn release(&mut self, id: JobId, op: usize, lease: &Lease, back: &Return<'_>) {
         let is_lost = !self.jobs[&id].spec.policy.rerun_on_loss;
         self.remember_started(id, op, if is_lost { "lost_contact" } else { back.reason }, back.report);
@@ -381,7 +381,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// A finish of a reserved op counts as started too.
+    /// Finishing a reserved op also counts as a start.
     fn count_start(&mut self, id: JobId, op: usize) {
         let wall = self.now.wall;
         let job = self.jobs.get_mut(&id).expect("its lease was found");
@@ -390,7 +390,7 @@ impl Model {
         }
     }
 
-    /// If a command could not run, this was no attempt, even if the worker had reported a start.
+    /// A command that could not run is not an attempt, even if the worker reported a start.
     fn uncount_start(&mut self, id: JobId, op: usize) {
         let job = self.jobs.get_mut(&id).expect("its lease was found");
         if !matches!(job.ops[op].status, OpStatus::Reserved(_)) {
@@ -398,7 +398,7 @@ impl Model {
         }
     }
 
-    /// A canceling job ends as canceled, whatever its holder reports.
+    /// A canceling job finishes as canceled, regardless of what its holder reports.
     pub(super) fn ends_canceled(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> bool {
         let job = self.jobs.get_mut(&id).expect("its lease was found");
         if !matches!(job.ops[op].status, OpStatus::Canceling(..)) {
@@ -432,8 +432,8 @@ pub struct Failure<'a> {
     pub report: &'a FinishReport,
 }
 
-/// The table in docs/jobs.md, Failures and retries. Any other reason is a worker's own, and the worker says whether to
-/// retry. It may rule a retry out, but cannot ask for one that the table excludes.
+/// The table in docs/jobs.md, Failures and retries. Any other reason is a custom reason, for which the worker specifies
+/// whether to retry. A worker can forbid a retry, but cannot request a retry that the table excludes.
 fn rule_of(reason: &str, retryable: Option<bool>) -> Rule {
     match table(reason) {
         Rule { counts_as_attempt, retry: Retry::Yes } if retryable == Some(false) => {
@@ -458,7 +458,7 @@ fn table(reason: &str) -> Rule {
     }
 }
 
-/// The last lease of an op and its end are kept. A repeat of the call that ended it is answered with ok.
+/// An op stores its last lease and how that lease ended. A retry of the call that ended the lease succeeds.
 fn is_identical_repeat(job: &super::Job, lease: LeaseId, action: &LeaseAction) -> bool {
     let outcome = match action {
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } => LeaseEnd::FinishedSuccess,

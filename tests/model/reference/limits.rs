@@ -1,4 +1,4 @@
-//! The limits of one request. The first field that exceeds one is refused.
+//! The limits of one request. The error reports the first field that exceeds a limit.
 
 use raftq_types::{
     command::{Claim, ClaimTarget, Command, FinishReport, IdempotencyKey, LeaseAction, LeaseActionModifier},
@@ -8,22 +8,22 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-/// Ids, items or jobs of a request.
+/// The maximum number of IDs, items or jobs in a request.
 const MANY: usize = 10_000;
-/// Jobs that one claim asks for.
+/// The maximum number of jobs in a claim.
 const CLAIM: usize = 1_000;
 const LEASE_MS: std::ops::RangeInclusive<u64> = 100..=86_400_000;
 const NAME_BYTES: usize = 200;
 const TEXT_BYTES: usize = 4 << 10;
 const OUTPUT_BYTES: usize = 64 << 10;
-/// Beyond this JSON numbers are not exact.
+/// The largest integer that JSON represents exactly.
 const EXACT: u64 = (1 << 53) - 1;
 const RETRIES: u32 = 100_000;
 pub const TEN_YEARS_S: u64 = 10 * 366 * 86_400;
 pub const TEN_YEARS_MS: u64 = 1_000 * TEN_YEARS_S;
 pub const RAM_MB: u64 = 64 << 20;
 const CHECKPOINT_BYTES: usize = 256 << 10;
-/// Bytes that are not text are sent as base64, which is a third longer, in an object.
+/// Binary data is sent in an object as base64, which is a third longer.
 const CHECKPOINT_JSON_BYTES: usize = CHECKPOINT_BYTES.div_ceil(3) * 4 + 16;
 
 pub type Field = Option<&'static str>;
@@ -40,7 +40,7 @@ fn long(field: &'static str, text: Option<&str>, max: usize) -> Field {
     over(field, text.map_or(0, str::len), max)
 }
 
-/// The field, if its text is too long.
+/// Returns the field if its text is too long.
 pub fn wrong_text(field: &'static str, text: Option<&str>) -> Field {
     long(field, text, TEXT_BYTES)
 }
@@ -53,7 +53,7 @@ fn wrong_priority(priority: Option<Priority>) -> Field {
     more("priority", priority.unwrap_or_default().0.unsigned_abs(), EXACT)
 }
 
-/// The first field of a job's policy, and of when and where it runs, that exceeds its limit.
+/// Returns the first policy, timing or placement field of a job that exceeds its limit.
 pub fn wrong_policy(spec: &Spec) -> Field {
     let (policy, needs) = (&spec.policy, spec.needs.unwrap_or_default());
     let when = match spec.when {

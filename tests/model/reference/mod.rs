@@ -1,10 +1,10 @@
-//! A naive model of the queue. It is written from docs/ alone, never from the core's code.
+//! A naive reference model of the queue. Write the model only from docs/, never from the core's code.
 //!
-//! Jobs are in a plain map, and every question walks over all of them: there are no indexes and nothing is cached. The
-//! model shares with the core only types without rules (specs, commands, answers). If the docs leave a number to the
-//! core, such as the jitter of a back-off, the model allows a range and then takes the core's number.
+//! Jobs are in a plain map, and every query scans all of them without indexes or caches. The model shares only plain
+//! data types with the core (specs, commands and responses). If the docs leave a value unspecified, such as the jitter
+//! of a backoff, the model accepts a range and then adopts the core's value.
 //!
-//! If both disagree, one of them has a bug, and the docs say which.
+//! If the model and the core disagree, the docs determine which has the bug.
 
 mod again;
 mod attempts;
@@ -56,12 +56,12 @@ pub use notices::Failures;
 pub use registry::Worker;
 pub use schedules::Schedule;
 
-/// The whole queue.
+/// The complete state of the queue.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    /// Which rules are in force.
+    /// Determines which rules are active.
     pub level: FeatureLevel,
-    /// Every job that exists, whatever its status.
+    /// All existing jobs, in any status.
     pub jobs: BTreeMap<JobId, Job>,
     pub last_job: JobId,
     pub last_lease: LeaseId,
@@ -71,36 +71,36 @@ pub struct Model {
     pub drain: Drain,
     pub pool: Pool,
     pub settings: ClusterPolicy,
-    /// Paused queues, each with the end of its pause if it has one. The empty name stands for all.
+    /// Paused queues, each with the optional expiry of its pause. The empty name means all queues.
     pub paused: BTreeMap<Arc<str>, Option<ClusterMs>>,
     pub limits: BTreeMap<Arc<str>, u32>,
-    /// Limit groups that jobs have brought along, and that nobody relies on otherwise. They may make room for others.
+    /// Limit groups that jobs created implicitly and that nothing else relies on. These groups can be evicted.
     pub brought_limits: BTreeSet<Arc<str>>,
     pub schedules: BTreeMap<Arc<str>, Schedule>,
     pub workers: BTreeMap<Arc<str>, Worker>,
-    /// Workers that have left or had more, and until when that counts.
+    /// Workers that have left or reduced their resources, with the time until which their previous resources count.
     gone: Vec<(Worker, ClusterMs)>,
-    /// By digest.
+    /// Environments by digest.
     pub environments: BTreeMap<u128, Json>,
-    /// How often jobs of each queue have ended with each status. Forgotten queues are counted under the empty name.
+    /// The number of finished jobs per queue and status. Removed queues are counted under the empty name.
     pub totals: BTreeMap<Arc<str>, BTreeMap<Status, u64>>,
-    /// Jobs that a finish submitted while the queue took none, by parent and op.
+    /// Deferred child jobs that a finish submitted while the queue was not accepting jobs, by parent and op.
     pub kept_jobs: BTreeMap<(JobId, u32), Vec<Arc<Spec>>>,
     pub failures: Failures,
     /// Jobs that were deleted by their finish, by lease.
     pub removed: BTreeMap<LeaseId, JobId>,
     learned: BTreeMap<Arc<str>, needs::Runs>,
     pub keys: BTreeMap<(Arc<str>, Arc<str>), Name>,
-    /// Jobs that have ended, while not all dependents know it. They are woken after each request, the oldest first, as
-    /// many as the entry may. The next entry goes on.
+    /// Finished jobs whose dependents have not all been woken. Dependents are woken after each request, oldest first,
+    /// up to the entry's limit. The next entry continues the work.
     pub ended: BTreeMap<JobId, Status>,
-    /// Jobs whose burial was noted.
+    /// Jobs whose burial was recorded.
     buried: BTreeSet<JobId>,
-    /// How many more dependents this entry may wake.
+    /// How many more dependents this entry can wake.
     wakes_left: usize,
-    /// How many jobs were buried because no worker could take them: when they became ready, and later by a tick.
+    /// The number of jobs that were buried because no worker could run them: on becoming ready, and later by a tick.
     pub found_impossible: [u32; 2],
-    /// How many jobs lists that were given again have replaced.
+    /// The number of jobs that resubmitted lists have replaced.
     pub replaced: u32,
     /// How many idempotency names were dropped so far.
     pub names_dropped: u32,
@@ -113,19 +113,19 @@ pub struct Model {
 }
 
 impl Model {
-    /// An empty queue at this feature level.
+    /// Creates an empty queue at this feature level.
     pub fn at(level: FeatureLevel) -> Self {
         Self { level, ..Self::default() }
     }
 
-    /// Applies a whole entry.
+    /// Applies a complete entry.
     pub fn apply(&mut self, index: Index, entry: &QueueEntry) -> Vec<CommandResponse> {
         self.begin(index, entry.clocks, entry.leader_term);
         entry.requests.iter().map(|request| self.request(request)).collect()
     }
 
-    /// What an entry does before its first request: it sets the clocks, and gives the leases of another leader's pool a
-    /// deadline.
+    /// Runs before an entry's first request. Sets the clocks, and assigns a deadline to the leases of a previous
+    /// leader's pool.
     pub fn begin(&mut self, index: Index, clocks: EntryClocks, leader_term: LeaderTerm) {
         self.begin_effects();
         self.wakes_left = WAKES_CHUNK;
@@ -184,7 +184,7 @@ impl Model {
             Command::Edit { id, edit } | Command::EditNeeds { id, edit } => match self
                 .each(&[*id], |model, id| model.edit(id, edit, matches!(command, Command::EditNeeds { .. })))
             {
-                // The whole call is refused, because the API makes the edit again.
+                // The entire call is rejected, because the API recomputes the edit.
                 CommandResponse::Jobs(all) if matches!(all[..], [Err(Refusal::Changed { .. })]) => {
                     CommandResponse::Refused(Refusal::Changed { id: *id })
                 }
@@ -231,7 +231,7 @@ impl Model {
         CommandResponse::Jobs(ids.iter().map(one).collect())
     }
 
-    /// Applies the verb to each job that has not changed since it was chosen.
+    /// Applies the command to each job that is unchanged since it was selected.
     fn chunk(&mut self, command: &Command, ids: &[JobId], versions: &[Index], next: Option<JobId>) -> CommandResponse {
         let is_other = |at: usize| {
             let now = self.jobs.get(&ids[at]).map_or(0, |job| job.version.0);
@@ -249,7 +249,7 @@ impl Model {
         }
     }
 
-    /// A job by id. If there is none, every verb answers `not_found`.
+    /// Looks up a job by ID. Every command responds with `not_found` for a missing job.
     fn job(&mut self, id: JobId) -> Result<&mut Job, Refusal> {
         self.jobs.get_mut(&id).ok_or(Refusal::NotFound { id })
     }

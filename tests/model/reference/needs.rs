@@ -1,4 +1,5 @@
-//! Needs: what a job asked for, what its resource group has learned, and what its failures have raised.
+//! Resource requests: the job's own values, the values that its resource group has learned, and increases after
+//! failures.
 
 use std::sync::Arc;
 
@@ -20,15 +21,15 @@ use super::{
 
 const RAM_STEP_MB: u64 = 100;
 const TIME_STEP_S: u64 = 1800;
-/// What a run needed beyond so many steps is not told apart: 400 GiB, or 85 days.
+/// Usage beyond this many steps (400 GiB or 85 days) is not distinguished.
 const STEPS: u64 = 4_096;
 
-/// All runs of a resource group that reported something.
+/// All runs of a resource group that reported usage.
 #[derive(Clone, Debug, Default)]
 pub struct Runs {
     ram_mb: Vec<u64>,
     time_s: Vec<u64>,
-    /// The most that these jobs had asked for.
+    /// The largest resource requests of these jobs.
     asked: Needs,
 }
 
@@ -42,7 +43,7 @@ impl Runs {
     }
 }
 
-/// The 95th percentile, rounded up to a step; with fewer than 20 runs the maximum.
+/// Returns the 95th percentile, or the maximum if there are fewer than 20 runs, rounded up to a step.
 fn recommended(runs: &[u64], step: u64) -> Option<u64> {
     let mut sorted = runs.to_vec();
     sorted.sort_unstable();
@@ -52,12 +53,12 @@ fn recommended(runs: &[u64], step: u64) -> Option<u64> {
 }
 
 impl Model {
-    /// The needs that count. `needs_override` 0: learned if there are any, 1: the larger, 2: own only. They are never
-    /// less than a failure has set.
+    /// Returns the effective resource requests. `needs_override` selects the learned values if available (0), the
+    /// larger values (1) or the job's own values (2). The result is never below the minimum that a failure has set.
     pub fn needs(&self, job: &Job) -> Needs {
         let own = job.spec.needs.unwrap_or_default();
         let runs = job.spec.policy.resource_group.as_ref().and_then(|group| self.learned.get(group));
-        // Small jobs say nothing about one that asks for more than any of them did.
+        // Values learned from smaller jobs do not predict the usage of a job that requests more than any of them.
         let tells = |own: u64, asked: fn(&Needs) -> u64| {
             self.level < FeatureLevel(7) || runs.is_none_or(|runs| own <= asked(&runs.asked))
         };
@@ -70,7 +71,7 @@ impl Model {
             (1, Some(learned)) => learned.max(own),
             _ => own,
         };
-        // It is rounded down instead if the largest worker of the queue has something in between.
+        // Round down instead if the capacity of the queue's largest worker lies between the two steps.
         let rounded = |amount: u64, step: u64, has: fn(Free) -> Option<u64>| {
             let largest = self.largest_of(job, self.pool.queues.contains(&job.spec.queue), has);
             let is_between = largest.is_some_and(|largest| amount - step < largest && largest < amount);
@@ -78,7 +79,8 @@ impl Model {
         };
         let ram_mb = runs.and_then(Runs::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |has| has.ram_mb));
         let time_s = runs.and_then(Runs::time_s).map(|s| rounded(s, TIME_STEP_S, |has| has.time_s));
-        // A raise counts only while a worker of the queue has that much, or had within the last five minutes.
+        // An increase applies only while a worker of the queue has that capacity, or had it within the last five
+        // minutes.
         let raised = |amount: u64, has: fn(Free) -> Option<u64>| {
             let largest = self.largest_of(job, self.pool.queues.contains(&job.spec.queue), has);
             let gone = self.gone.iter().map(|(worker, _)| worker);
@@ -97,7 +99,7 @@ impl Model {
         }
     }
 
-    /// Learns from successes, and from failures for lack of memory or time, if they report something.
+    /// Learns from successes, and from out-of-memory and timeout failures, if they report usage.
     pub(super) fn learn(&mut self, id: JobId, report: &FinishReport) {
         if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
             return;
@@ -111,7 +113,7 @@ impl Model {
         runs.time_s.extend(report.wall_ms.map(|ms| ms.div_ceil(1000)));
     }
 
-    /// A group exists from the first job that names it.
+    /// A group is created by the first job that refers to it.
     pub(super) fn know_group(&mut self, spec: &Spec) {
         if let Some(group) = &spec.policy.resource_group {
             self.learned.entry(group.clone()).or_default();
@@ -129,8 +131,9 @@ impl Model {
         }
     }
 
-    /// After `ram`: max(2 x peak up to 8192 MB, else 1.3 x peak; peak + 1000), rounded up to 100, never lower. After
-    /// `time`: one hour more. If the report has no peak, the job is assumed to have needed what it asked for.
+    /// After a `ram` failure, raises memory to max(2 x peak up to 8192 MB, else 1.3 x peak; peak + 1000), rounded up to
+    /// 100 and never lowered. After a `time` failure, adds one hour. If the report has no peak, the job's request is
+    /// used instead.
     pub(super) fn raise(&mut self, id: JobId, reason: &str, report: &FinishReport) {
         if self.level >= FeatureLevel(4) && self.jobs[&id].spec.policy.needs_override == 2 {
             return;
@@ -146,10 +149,10 @@ impl Model {
                 let peak = report.peak_ram_mb.unwrap_or(before.ram_mb);
                 let more = if peak <= 8192 { 2 * peak } else { (13 * peak).div_ceil(10) };
                 raised.ram_mb = more.max(peak + 1000).next_multiple_of(RAM_STEP_MB).max(before.ram_mb).min(RAM_MB);
-                // No worker has more, so none would take the job.
+                // No worker could claim a job that requests more.
                 raised.ram_mb = largest.map_or(raised.ram_mb, |most| raised.ram_mb.min(most.max(before.ram_mb)));
             }
-            // No worker stays for as long.
+            // No worker runs for that long.
             "time" if longest_s.is_some_and(|longest_s| longer_s > longest_s) => {
                 raised.time_s = before.time_s;
             }
@@ -158,7 +161,7 @@ impl Model {
         }
     }
 
-    /// `None` if a worker that may take the job does not say what it has.
+    /// Returns `None` if a worker that can take the job does not report its resources.
     fn largest(&self, job: &Job, has: fn(Free) -> Option<u64>) -> Option<u64> {
         self.largest_of(job, self.is_for_pool(job), has)
     }
@@ -176,8 +179,8 @@ impl Model {
         fits(&self.needs(job), &claim.free.unwrap_or_default())
     }
 
-    /// Subtracts the needs of one job from what the same claim may still take. Time is not used up, because jobs run
-    /// side by side.
+    /// Subtracts one job's resource requests from the claim's free resources. Time is not consumed, because jobs run
+    /// concurrently.
     pub(super) fn use_up(&self, claim: &mut Claim, id: JobId) {
         let needs = self.needs(&self.jobs[&id]);
         let Some(free) = &mut claim.free else { return };

@@ -1,4 +1,4 @@
-//! Failures that somebody wants to hear of (docs/jobs.md, Failure notifications).
+//! Failures that require a notification (docs/jobs.md, Failure notifications).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,12 +14,12 @@ use raftq_types::{
 
 use super::{Model, limits::wrong_text};
 
-/// Who is to hear of what.
+/// The state of failure notifications.
 #[derive(Clone, Debug, Default)]
 pub struct Failures {
     /// The cluster's command.
     pub command: Option<Arc<str>>,
-    /// What was not told yet. The core chooses the numbers within one entry.
+    /// The pending notices. The core chooses the numbers within one entry.
     pub notices: PendingNotices,
     /// The status of each job when it last changed.
     statuses: BTreeMap<JobId, Status>,
@@ -42,7 +42,7 @@ impl Model {
         let (status, rule) = (self.jobs[&id].status(), self.jobs[&id].spec.policy.on_failure.clone());
         let was = self.failures.statuses.insert(id, status);
         if was != Some(status) && matches!(status, Status::Buried | Status::Error) {
-            // What a person has put aside is no failure.
+            // A job that an operator put on hold has not failed.
             if self.jobs[&id].hold.hold != Hold::Aside {
                 self.note(&rule, FailureNotice::Job(id));
             }
@@ -61,7 +61,7 @@ impl Model {
         }
     }
 
-    /// A notice stays if the queue takes no jobs now.
+    /// A notice stays pending while the queue is not accepting jobs.
     pub(super) fn tell(&mut self, told: &[Notification]) -> CommandResponse {
         for Notification { notice, job } in told {
             let is_known = self.failures.notices.contains_key(notice);

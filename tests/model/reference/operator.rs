@@ -1,4 +1,4 @@
-//! What operators do to jobs: kick, bury, priority, archive, delete, edit.
+//! Operator commands: kick, bury, priority, archive, delete and edit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ use super::{
 };
 
 impl Model {
-    /// Jobs that are kicked together run in their order, so each is kicked after those that it waits for.
+    /// Jobs that are kicked together run in dependency order, so each job is kicked after its dependencies.
     pub(super) fn kick_all(&mut self, ids: &[JobId]) -> CommandResponse {
         if self.level < FeatureLevel(7) {
             return self.each(ids, Model::kick);
@@ -44,8 +44,9 @@ impl Model {
         order.push(id);
     }
 
-    /// Queues a job now. Successful ops stay, the first other op and those after it run again, retries and losses are
-    /// reset, and attempts are kept. A job that is not buried, delayed, failed or canceled is skipped.
+    /// Queues a job immediately. Successful ops remain, and the first unsuccessful op and all later ops run again.
+    /// Retries and losses are reset, and attempts are retained. A job that is not buried, delayed, failed or canceled
+    /// is skipped.
     pub(super) fn kick(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
         let today = self.level >= FeatureLevel(7);
         let job = self.job(id)?;
@@ -58,7 +59,7 @@ impl Model {
         if was_replaced || self.holder_of(unique.as_ref()).is_some_and(|holder| holder != id) {
             return Err(Refusal::Conflict { message: "".into() });
         }
-        // The job ended in this request, and its dependents do not know that yet.
+        // The job finished in this request, and its dependents have not been woken yet.
         if was_final && self.ended.contains_key(&id) && self.waits_for(id, &[]).is_some() {
             return Err(Refusal::Busy { message: "".into() });
         }
@@ -103,15 +104,16 @@ impl Model {
         Ok(self.jobs[&id].brief(true))
     }
 
-    /// Whether what the job waits for has ended otherwise. Then it can be canceled and submitted anew, and not kicked.
+    /// Whether a dependency finished with an unaccepted status. Such a job can be canceled and resubmitted, but not
+    /// kicked.
     pub fn would_end_again(&self, id: JobId) -> bool {
         let fails = |latch: &Latch| latch.outcome.is_some() && !latch.is_met();
         self.known_anew(id)[self.jobs[&id].next_op()].iter().any(fails)
     }
 
-    /// An operator may bury every job that has no lease.
+    /// An operator can bury any job that has no lease.
     pub(super) fn bury(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
-        // What somebody has put aside is told from what has failed.
+        // A job that was put on hold is distinguished from a failed job.
         let put_aside = if self.level >= FeatureLevel(7) { Hold::Aside } else { Hold::Buried };
         let takes_failed = self.level >= FeatureLevel(9);
         let job = self.job(id)?;
@@ -132,7 +134,7 @@ impl Model {
         Ok(self.jobs[&id].brief(true))
     }
 
-    /// Changes every op that has not ended.
+    /// Changes the priority of every unfinished op.
     pub(super) fn reprioritize(&mut self, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
         let today = self.level >= FeatureLevel(7);
         let job = self.job(id)?;
@@ -166,7 +168,7 @@ impl Model {
         Ok(self.jobs[&id].brief(changed))
     }
 
-    /// Archives jobs that ended longer ago than the age, by their end, one chunk at a time.
+    /// Archives one chunk of the jobs that exceed the age, in order of finish time.
     pub(super) fn autoarchive(&mut self, which: &Autoarchive) -> CommandResponse {
         let now = self.now.wall.0;
         let old = |end: u64| which.age_ms.is_none_or(|age| end.saturating_add(age) < now);
@@ -186,7 +188,7 @@ impl Model {
         CommandResponse::Archived { archived: chunk.len() as u64, left, next }
     }
 
-    /// Deletes jobs for good. Jobs that are deleted together may depend on each other.
+    /// Deletes jobs permanently. Jobs that are deleted together can depend on each other.
     pub(super) fn delete(&mut self, ids: &[JobId]) -> CommandResponse {
         let mut going: Vec<JobId> = ids.iter().copied().filter(|id| self.may_go(*id).is_ok()).collect();
         while let Some(at) = going.iter().position(|id| self.waits_for(*id, &going).is_some()) {
@@ -206,7 +208,7 @@ impl Model {
 
     pub(super) fn remove(&mut self, id: JobId) {
         let outcome = self.jobs.remove(&id).map(|job| job.status());
-        // Kept jobs remember if it has not ended as they require. There is no job 0.
+        // Deferred jobs record that the deleted job did not finish as they require. Job 0 never exists.
         for kept in self.kept_jobs.values_mut().flatten().filter(|_| self.level >= FeatureLevel(10)) {
             for said in Arc::make_mut(kept).ops.iter_mut().flat_map(|op| &mut op.depends) {
                 if said.on == JobRef::Id(id) && !(Latch { on: id, accept: said.accept, outcome, group: None }).is_met()
@@ -232,7 +234,7 @@ impl Model {
         }
     }
 
-    /// Changes fields of a job without a lease. Ops that have ended, and dependencies, stay as they are.
+    /// Edits a job that has no lease. Finished ops and dependencies stay unchanged.
     pub(super) fn edit(&mut self, id: JobId, edit: &JobEdit, names_needs: bool) -> Result<JobBrief, Refusal> {
         let job = self.job(id)?;
         if edit.read_at.is_some_and(|version| version != job.version) {

@@ -1,5 +1,5 @@
-//! Plans a batch before it is carried out. Jobs of a batch may depend on each other, and if one is refused, so are
-//! those that depend on it.
+//! Plans a batch before applying it. Jobs in a batch can depend on each other, and rejecting a job also rejects its
+//! dependents.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,21 +13,21 @@ use super::{
 
 type Member = Result<Arc<Spec>, Refusal>;
 
-/// What happens to a job that is not refused.
+/// The outcome for an accepted job.
 #[derive(Clone, Debug)]
 pub enum Plan {
     New(Arc<Spec>, Targets),
-    /// A live job has its unique key.
+    /// A live job has the same unique key.
     Existing(Arc<Spec>, JobId),
-    /// An earlier job of the batch has its unique key, and takes its place.
+    /// An earlier job in the batch has the same unique key and replaces this job.
     Twin(Arc<Spec>, usize),
-    /// This job has succeeded with its unique key, and each key is to succeed once.
+    /// A job with the same unique key has succeeded, and the request allows each key to succeed only once.
     Done(Arc<Spec>, JobId),
 }
 
 impl Model {
-    /// The checks, in the order in which they decide: the job's own fields, circles, the unique key, room, and refused
-    /// jobs that it depends on. Jobs that are `replaced` leave their keys and their room to new ones.
+    /// Runs the checks in order of precedence: the job's fields, cycles, the unique key, capacity, and rejected
+    /// dependencies. Jobs in `replaced` release their keys and capacity to new jobs.
     pub(super) fn plan(&self, jobs: &[Member], once: bool, replaced: &[JobId]) -> Vec<Result<Plan, Refusal>> {
         let mut links: Vec<Result<Targets, Refusal>> = (0..jobs.len()).map(|at| self.link(jobs, at)).collect();
         refuse_groups(&mut links);
@@ -85,7 +85,7 @@ impl Model {
     }
 }
 
-/// A job that waits for a group can't be submitted beside one that waits for a later job.
+/// A job that depends on a group cannot be in the same batch as a job that depends on a later job.
 fn refuse_groups(links: &mut [Result<Targets, Refusal>]) {
     let mut links_of = links.iter().enumerate().filter_map(|(at, link)| Some((at, link.as_ref().ok()?)));
     if links_of.any(|(at, targets)| members(targets).iter().any(|member| *member > at)) {
@@ -96,7 +96,7 @@ fn refuse_groups(links: &mut [Result<Targets, Refusal>]) {
     }
 }
 
-/// Refuses jobs that wait for each other in a circle.
+/// Rejects jobs that form a dependency cycle.
 fn refuse_circles(links: &mut [Result<Targets, Refusal>]) {
     let edges: Vec<Vec<usize>> = links.iter().map(|link| link.as_ref().map_or(Vec::new(), members)).collect();
     for at in (0..links.len()).filter(|at| reaches(&edges, *at, *at)) {
@@ -104,7 +104,7 @@ fn refuse_circles(links: &mut [Result<Targets, Refusal>]) {
     }
 }
 
-/// Refuses jobs that depend, directly or not, on a refused one or on a circle that a unique key closes.
+/// Rejects jobs that depend, directly or indirectly, on a rejected job or on a cycle that a unique key closes.
 fn refuse_hopeless(plans: &mut [Result<Plan, Refusal>]) {
     let edges: Vec<Vec<usize>> = plans.iter().map(waits_for).collect();
     let lost = |at: usize, plans: &[Result<Plan, Refusal>]| {

@@ -1,4 +1,4 @@
-//! The registry of workers, and the policy that buries a job which no known worker can take.
+//! The worker registry, and the policy that buries a job that no known worker can run.
 
 use std::sync::Arc;
 
@@ -17,18 +17,18 @@ use super::{
     job::{Job, Lasting},
 };
 
-/// One more than the longest time, a day.
+/// One millisecond more than the maximum of one day.
 const TTL_MS_MAX_AND_MORE: u64 = 86_400_001;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Worker {
-    /// `None`: the machine of a member's pool. It stays known until it is removed.
+    /// `None` for a member's pool, which stays registered until it is removed.
     pub expires: Option<ClusterMs>,
     /// `None`: the worker does not report its resources.
     pub has: Option<Free>,
     pub info: Json,
     pub seen_at: WallMs,
-    /// The queues from which it takes commands, as far as it says so.
+    /// The queues whose commands the worker runs, if reported.
     pub queues: Vec<Arc<str>>,
     pub trouble: Option<StartFailureStreak>,
 }
@@ -38,7 +38,7 @@ impl Worker {
         self.expires.is_none()
     }
 
-    /// Whether it takes such jobs, as far as it says which queues it serves.
+    /// Whether the worker serves this job, judging by the queues that it reports.
     fn serves(&self, job: &Job) -> bool {
         let kind = &*job.spec.ops[job.current()].kind;
         self.queues.is_empty()
@@ -55,7 +55,7 @@ impl Worker {
     }
 }
 
-/// A resource that is not given has no limit.
+/// An unspecified resource is unlimited.
 pub fn fits(needs: &Needs, free: &Free) -> bool {
     let within = |need: u64, free: Option<u64>| free.is_none_or(|free| need <= free);
     within(needs.cores_milli.into(), free.cores_milli)
@@ -101,7 +101,7 @@ impl Model {
         CommandResponse::Done
     }
 
-    /// A worker that reports again is still in the trouble that it was in.
+    /// A worker that registers again retains its failure history.
     fn put(&mut self, id: &Arc<str>, worker: Worker) {
         let trouble = self.workers.get(id).and_then(|known| known.trouble.clone());
         let before = self.workers.insert(id.clone(), Worker { trouble, ..worker });
@@ -110,7 +110,7 @@ impl Model {
         }
     }
 
-    /// What a worker had counts for five minutes more. The pool of a member goes only with the member.
+    /// A worker's previous resources count for five more minutes. A member's pool is removed only with the member.
     fn note_gone(&mut self, worker: &Worker) {
         if self.level >= FeatureLevel(7) && !worker.is_pool() {
             self.gone.push((worker.clone(), self.now.cluster.after(300_000)));
@@ -127,8 +127,8 @@ impl Model {
         gone.values().for_each(|worker| self.note_gone(worker));
     }
 
-    /// Buries jobs that have just become ready, if no known worker can take them. After a change of workers, needs or
-    /// settings, the next tick checks again.
+    /// Buries jobs that have just become ready, if no known worker can run them. After a change to workers, resource
+    /// requests or settings, the next tick checks again.
     pub(super) fn bury_stirred(&mut self) {
         let stirred = std::mem::take(&mut self.stirred);
         for id in stirred {
@@ -137,7 +137,7 @@ impl Model {
         self.stirred.clear();
     }
 
-    /// Returns how many jobs were buried, or came back because a worker has what they need.
+    /// Returns how many jobs were buried, or were requeued because a worker now has enough resources.
     pub(super) fn bury_impossible(&mut self) -> usize {
         let now = self.now.cluster;
         self.gone.retain(|(_, until)| *until > now);
@@ -178,11 +178,11 @@ impl Model {
         found
     }
 
-    /// Without a known worker that might take the job, nothing is impossible. A pool that might take it but has never
-    /// led counts as unknown.
+    /// A job is never unschedulable unless a known worker serves it. A pool that serves the job counts as unknown if
+    /// its node has never been the leader.
     fn is_impossible(&self, job: &Job) -> bool {
         let has_slots = self.is_for_pool(job) && self.pool.size > 0;
-        // A pool without slots may get some again.
+        // A pool without slots can be resized later.
         let with_pool = has_slots || (self.level >= FeatureLevel(7) && self.is_for_pool(job));
         let needs = self.needs(job);
         let pool_is_known = self.workers.values().any(Worker::is_pool);
@@ -201,7 +201,7 @@ impl Model {
         self.workers.values().filter(move |worker| if worker.is_pool() { with_pool } else { worker.serves(job) })
     }
 
-    /// The obstacles that keep a live job from running.
+    /// Returns the obstacles that prevent a live job from running.
     pub fn held_by(&self, job: &Job) -> Vec<WaitReason> {
         if let Some((_, lease)) = job.held() {
             return vec![WaitReason::Worker(lease.worker.clone())];
@@ -248,7 +248,7 @@ impl Model {
         obstacles
     }
 
-    /// An active pool whose machine is not known yet may take any job.
+    /// An active pool whose resources are not known yet might take any job.
     fn lacks_worker(&self, job: &Job) -> Option<WaitReason> {
         let (is_for_pool, works) = (self.is_for_pool(job), self.pool.active && self.pool.size > 0);
         let is_known = self.workers.values().any(Worker::is_pool);

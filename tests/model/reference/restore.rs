@@ -1,4 +1,4 @@
-//! A restore: all leases count as lost, and no id or lease number is given again.
+//! Restoring a backup. All leases count as lost, and no job ID or lease number is reused.
 
 use raftq_core::RestorePoint;
 use raftq_types::{command::EntryClocks, ids::JobId, job::LeaderTerm};
@@ -6,7 +6,7 @@ use raftq_types::{command::EntryClocks, ids::JobId, job::LeaderTerm};
 use super::Model;
 
 impl Model {
-    /// Makes the state of a backup the first state of a new cluster, without leases.
+    /// Turns the state of a backup into the initial state of a new cluster, without leases.
     pub fn restore(&mut self, restoration: &RestorePoint) {
         let clocks = EntryClocks { cluster: self.now.cluster, wall: restoration.wall };
         self.begin(restoration.index, clocks, LeaderTerm::default());

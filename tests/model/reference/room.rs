@@ -1,4 +1,4 @@
-//! Room that is kept for a job which less urgent ones keep out (docs/jobs.md, Priority).
+//! Capacity reservations for a job that lower-priority jobs would starve (docs/jobs.md, Priority).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,7 @@ use super::{
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// Room is kept for two minutes at a time, and for longer once less than one is left.
+/// A reservation lasts two minutes, and is renewed when less than one minute remains.
 const KEPT_MS: u64 = 120_000;
 
 pub type Urgency = (Priority, JobId);
@@ -37,8 +37,8 @@ impl Job {
 }
 
 impl Model {
-    /// The job for which this worker keeps its room, if the claim asks for it: whether it fits now. If it never will
-    /// soon, the worker goes on with others.
+    /// Returns the job that this worker is reserved for, if the claim covers that job, and whether the job fits now. If
+    /// the job will not fit soon, the worker continues with other jobs.
     pub(super) fn room_kept(&mut self, claim: &Claim, queues: &[Arc<str>]) -> Option<(JobId, bool)> {
         let is_here = |job: &&Job| job.next().is_some_and(|next| next.worker.as_deref() == Some(&*claim.worker));
         let job = self.live().find(is_here)?;
@@ -57,14 +57,15 @@ impl Model {
         None
     }
 
-    /// The most urgent job that would fit the worker without the less urgent ones that it holds.
+    /// Returns the highest-priority job that would fit the worker without the lower-priority jobs that the worker
+    /// holds.
     pub(super) fn kept_out(&self, claim: &Claim, queues: &[Arc<str>]) -> Option<Urgency> {
         claim.free?;
         let is_out = |job: &&Job| !self.fits(claim, job) && self.limits_have_room(job) && self.is_kept_out(claim, job);
         self.have_waited(claim, queues).into_iter().filter(is_out).map(Job::urgency).min()
     }
 
-    /// A place in each limit group is kept for the most urgent job that less urgent ones keep out of them.
+    /// Reserves a place in each limit group for the highest-priority job that lower-priority jobs are blocking.
     pub(super) fn keep_places(&mut self, claim: &Claim, queues: &[Arc<str>]) {
         let waited = self.have_waited(claim, queues);
         let out = waited.into_iter().filter(|job| self.fits(claim, job) && self.lacks_a_place(job));
@@ -85,7 +86,7 @@ impl Model {
             && groups().any(holders)
     }
 
-    /// Other jobs for which a place in this group is kept.
+    /// Returns the jobs that have a reservation in this group.
     pub(super) fn kept_for<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
         self.live().filter(move |job| job.next().is_some() && job.is_in(group))
     }
@@ -99,7 +100,8 @@ impl Model {
         }
     }
 
-    /// Of jobs that claims can't tell apart the first for which nothing is kept, if it has waited for a minute.
+    /// For each set of jobs that claims cannot distinguish, returns the first job without a reservation, if it has
+    /// waited for a minute.
     fn have_waited(&self, claim: &Claim, queues: &[Arc<str>]) -> Vec<&Job> {
         if self.level < FeatureLevel(7) {
             return Vec::new();
@@ -143,7 +145,7 @@ impl Model {
         fits(&self.needs(job), &free)
     }
 
-    /// Only what has run for less than half as long as the job has waited is expected to end soon.
+    /// A job is expected to finish soon only if it has run for less than half as long as the other job has waited.
     fn keeps_out(&self, held: &Job, job: &Job) -> bool {
         let since = held.ops[held.current()].reserved_at.unwrap_or(self.now.wall);
         let most_ms = if self.level >= FeatureLevel(8) { 12 * HOUR_MS } else { HOUR_MS };
@@ -158,7 +160,7 @@ impl Job {
     }
 }
 
-/// All that a claim can see of a job before it takes it.
+/// Returns all properties of a job that are visible to a claim.
 fn looks(job: &Job) -> String {
     let (spec, mut groups) = (&job.spec, job.spec.limits.iter().map(|(name, _)| name).collect::<Vec<_>>());
     groups.sort();

@@ -16,7 +16,7 @@ use raftq_types::{
 use super::{Model, limits::TEN_YEARS_MS, submit::check};
 
 const TOO_LONG_MS: u64 = TEN_YEARS_MS + 1;
-/// Reasons of one spec.
+/// The maximum number of reasons in a spec.
 const REASONS_MAX: usize = 100;
 
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct Schedule {
     pub next: NextSlot,
     /// Every slot that was taken, in order.
     pub taken: Vec<Taken>,
-    /// Ranges of slots that were taken one after the other.
+    /// Ranges of consecutively taken slots.
     pub spans: Vec<TakenSpan>,
     pub last_job: Option<JobId>,
 }
@@ -52,7 +52,7 @@ impl Model {
         done.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
     }
 
-    /// A new definition keeps the creator of the first one, and the slots that were taken.
+    /// Redefining a schedule preserves its original creator and the slots that were taken.
     fn define(&mut self, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
         check_definition(definition)?;
         self.check_environment(&definition.spec).map_err(|_| Refusal::invalid("spec.environment", ""))?;
@@ -78,7 +78,7 @@ impl Model {
         Ok(())
     }
 
-    /// Removes a schedule. Its jobs stay.
+    /// Removes a schedule but not its jobs.
     fn remove_schedule(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
         self.schedules.remove(name).ok_or_else(|| unknown(name))?;
         self.effects.schedules.push((name.clone(), ScheduleEvent::Removed));
@@ -123,8 +123,8 @@ impl Model {
         Ok(())
     }
 
-    /// A slot may be taken if it is due, was not taken, and is before the next one. At level 1, no later slot may have
-    /// been taken either.
+    /// A slot can be taken if it is due, has not been taken, and precedes the next slot. At level 1, no later slot may
+    /// have been taken either.
     fn may_take(&self, schedule: &Schedule, slot: &DueSlot, next: NextSlot) -> bool {
         let come = slot.at <= self.now.wall;
         let new = if self.level == FeatureLevel::FIRST {
@@ -168,7 +168,7 @@ impl Model {
         Taken { slot: slot.at, at: self.now.wall, outcome }
     }
 
-    /// Submits a job now, even if the schedule is paused or its last job still runs.
+    /// Submits a job immediately, even if the schedule is paused or its last job is still running.
     fn run_schedule(&mut self, name: &str) -> Result<Submitted, Refusal> {
         let schedule = self.schedules.get(name).ok_or_else(|| unknown(name))?.clone();
         let why = format!("schedule {name}, asked for by {}", self.principal);
@@ -177,7 +177,7 @@ impl Model {
         Ok(submitted)
     }
 
-    /// Submits a job with a reason that names its slot.
+    /// Submits a job with a reason that identifies its slot.
     fn submit_for(&mut self, name: &str, schedule: &Schedule, why: &str) -> Result<Submitted, Refusal> {
         if let Some(drained) = self.drained() {
             return Err(drained);
@@ -210,7 +210,7 @@ impl Model {
 }
 
 impl Schedule {
-    /// The sixteen newest spans are remembered, by their ends.
+    /// Retains the sixteen newest spans, ordered by their end times.
     fn remember(&mut self, was_planned: bool, slot: WallMs) {
         match self.spans.pop() {
             Some(span) if was_planned && span.to < slot => self.spans.push(TakenSpan { from: span.from, to: slot }),

@@ -19,7 +19,7 @@ const AGE_MS_MAX: u64 = 10 * 366 * 86_400_000;
 const LIVE_JOBS_MAX_MAX: u64 = 1_000_000_000;
 
 impl Model {
-    /// A second drain keeps the first principal, reason and time.
+    /// A second drain preserves the original principal, reason and time.
     pub(super) fn set_drain(&mut self, drained: bool, reason: Option<Box<str>>) -> CommandResponse {
         if drained != self.drain.drained {
             let by = self.principal.as_ref().into();
@@ -38,7 +38,7 @@ impl Model {
         CommandResponse::Done
     }
 
-    /// The last pause counts, whatever the one before was.
+    /// A new pause replaces any previous pause.
     pub(super) fn pause_for(&mut self, queue: Option<Arc<str>>, for_ms: u64) -> CommandResponse {
         if !(1..=AGE_MS_MAX).contains(&for_ms) {
             return CommandResponse::Refused(Refusal::invalid("for_ms", ""));

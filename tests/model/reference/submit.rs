@@ -1,5 +1,5 @@
-//! Submit: a drain refuses the whole call. Then each job is checked: its fields, the unique key, the number of live
-//! jobs.
+//! Submission. A drained queue rejects the entire call. Otherwise, each job is checked for its fields, its unique key
+//! and the limit on live jobs.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ type Member = Result<Arc<Spec>, Refusal>;
 type Verdict = Result<Submitted, Refusal>;
 
 impl Model {
-    /// With `once` a job is left out as well if its unique key belongs to one that has succeeded.
+    /// With `once`, a job is also skipped if its unique key belongs to a successful job.
     pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, once: bool) -> CommandResponse {
         self.if_open(jobs, |model| model.submit_if(jobs, atomic, once))
     }
@@ -91,7 +91,7 @@ impl Model {
         verdicts
     }
 
-    /// Whether the job has failed. What must not run twice, and was lost, is left to people.
+    /// Whether the job has failed. A lost job that must not run twice is left for an operator.
     pub(super) fn is_to_run_again(&self, id: JobId) -> bool {
         let job = &self.jobs[&id];
         job.has_failed() && !(self.level >= FeatureLevel(8) && job.is_in_doubt())
@@ -123,7 +123,7 @@ impl Model {
         }
     }
 
-    /// Adds the groups to the job that has the key, unless it would then be too large.
+    /// Adds the groups to the job that holds the key, unless that job would become too large.
     fn join(&mut self, id: JobId, newcomer: &Spec) {
         let job = self.jobs.get_mut(&id).expect("the job has the key");
         let mut spec = Spec::clone(&job.spec);
@@ -137,7 +137,7 @@ impl Model {
         }
     }
 
-    /// The id that each job will have, because jobs may wait for later ones of the batch.
+    /// Returns the ID that each job will get, because jobs can depend on later jobs in the batch.
     pub(super) fn future_ids(&self, plans: &[Result<Plan, Refusal>]) -> Vec<Option<JobId>> {
         let mut last = self.last_job.0;
         let mut ids: Vec<Option<JobId>> = Vec::new();
@@ -191,7 +191,7 @@ impl Model {
         (self.live().count() as u64 + self.reserved() >= limit).then_some(Refusal::QueueFull { limit })
     }
 
-    /// The live job that has a unique key: the newest, if older ones had failed.
+    /// Returns the live job that holds a unique key. If older holders have failed, this is the newest job.
     pub(super) fn holder_of(&self, unique: Option<&Arc<str>>) -> Option<JobId> {
         let unique = unique?;
         self.live().filter(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id).max()
@@ -204,14 +204,15 @@ impl Model {
         successes.find(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id)
     }
 
-    /// For a job that must not run twice: the newest one with its key, if that ended as an error after it was lost.
+    /// For a job that must not run twice, returns the newest job with the same key, if that job failed after it was
+    /// lost.
     pub(super) fn lost_with(&self, spec: &Spec) -> Option<JobId> {
         spec.unique.as_ref().filter(|_| self.level >= FeatureLevel(9) && !spec.policy.rerun_on_loss)?;
         let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique)?;
         (newest.status() == Status::Error && newest.is_in_doubt()).then_some(newest.id)
     }
 
-    /// A spec may only name an environment that is stored.
+    /// A spec can refer only to a stored environment.
     pub(super) fn check_environment(&self, spec: &Spec) -> Result<(), Refusal> {
         match spec.environment.filter(|digest| !self.environments.contains_key(digest)) {
             Some(_) => Err(Refusal::invalid("environment", "")),
@@ -288,7 +289,7 @@ impl Model {
     }
 }
 
-/// The first field that exceeds a limit (docs/jobs.md, Limits), or the size of the whole spec.
+/// Rejects the first field that exceeds a limit (docs/jobs.md, Limits), or a spec whose total size is too large.
 pub(super) fn check(spec: &Spec) -> Result<(), Refusal> {
     bad_field(spec).map(|field| Refusal::invalid(field, "")).or(too_heavy(spec, 0)).map_or(Ok(()), Err)
 }

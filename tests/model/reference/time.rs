@@ -1,5 +1,5 @@
-//! What happens because time passes: leases and delays end, and names are dropped. Only a tick does this. All other
-//! entries set the clocks and end nothing, so a request that arrived before a deadline is served before it.
+//! Expiry of leases, delays and idempotency names. Only a tick expires anything. Other entries only set the clocks, so
+//! a request that arrived before a deadline is applied before that deadline takes effect.
 
 use raftq_types::{
     applied::CommandResponse,
@@ -14,9 +14,9 @@ use super::{
     job::{Job, Lasting, Lease, OpStatus},
 };
 
-/// How many leases, delays, `run_at` and archivings one tick handles. The next one goes on.
+/// How many leases, delays, `run_at` times and archive operations one tick handles. The next tick continues the work.
 const CHUNK: usize = 2_048;
-/// How many jobs one tick archives, and deletes, by the operator's rules.
+/// How many jobs one tick archives or deletes by policy.
 const RULED_CHUNK: usize = 256;
 
 fn cluster_deadline(job: &Job) -> Option<ClusterMs> {
@@ -37,7 +37,7 @@ fn time_to_run(job: &Job) -> Option<WallMs> {
 }
 
 impl Model {
-    /// First what is due on the cluster clock, then dependents, then what is due on the wall clock.
+    /// Handles cluster clock deadlines, then dependents, then wall clock deadlines.
     pub(super) fn tick(&mut self, hold_wall: bool) -> CommandResponse {
         let mut left = CHUNK;
         for id in self.first_due(&mut left, cluster_deadline, self.now.cluster) {
@@ -61,7 +61,7 @@ impl Model {
         CommandResponse::Done
     }
 
-    /// The earliest jobs that are due, as many as are left of the chunk.
+    /// Returns the earliest due jobs, up to the remaining chunk size.
     fn first_due<T: Ord>(&self, left: &mut usize, deadline: fn(&Job) -> Option<T>, now: T) -> Vec<JobId> {
         let mut due: Vec<(T, JobId)> = self.jobs.values().filter_map(|job| Some((deadline(job)?, job.id))).collect();
         due.retain(|(at, _)| *at <= now);
@@ -78,12 +78,12 @@ impl Model {
             self.changed(id);
             self.settle(id);
         } else if let Hold::Next(_) = job.hold.hold {
-            // Nobody has changed the job.
+            // This does not count as a change to the job.
             job.hold = Lasting::exactly(Hold::None);
         }
     }
 
-    /// The operator's rules for ended jobs: archived, and later deleted, when they are older than the rule says.
+    /// Applies the retention policy, which archives and later deletes finished jobs that exceed the configured ages.
     fn keep_policy(&mut self, chunk: usize) {
         let chunk = chunk.min(RULED_CHUNK);
         let now = self.now.wall.0;
@@ -114,10 +114,10 @@ impl Model {
         }
     }
 
-    /// A reserved job is queued again, and nothing is counted. A started one counts as lost, and runs again or fails as
-    /// its spec says.
+    /// A reserved job is requeued without changing its counters. A started job counts as lost, and is rerun or fails
+    /// according to its spec.
     pub(super) fn lose(&mut self, id: JobId, op: usize, lease: &Lease) {
-        // What a pool held ahead of its slots counts as reserved.
+        // A job that a pool prefetched counts as reserved.
         if self.level >= FeatureLevel(8) && lease.leader_term.is_some() && lease.pid == 0 {
             let of = &mut self.jobs.get_mut(&id).expect("its lease was found").ops[op];
             if matches!(of.status, OpStatus::Running(_)) {
@@ -142,11 +142,11 @@ impl Model {
         self.changed(id);
     }
 
-    /// Runs the job again as often as its spec allows. After that, `on_failure` decides.
+    /// Reruns the job as often as its spec allows, and then applies `on_failure`.
     pub(super) fn lose_once(&mut self, id: JobId, op: usize) {
         let (today, now) = (self.level >= FeatureLevel(7), self.now.wall);
         let job = self.jobs.get_mut(&id).expect("its lease was found");
-        // After a day of work a worker's death says nothing about the job, and earlier ones are forgotten.
+        // After a day of work, a worker crash is no evidence against the job, so earlier losses are reset.
         let ran_ms = job.ops[op].exec_at.map_or(0, |since| now.0.saturating_sub(since.0));
         job.ops[op].lost = if today && ran_ms >= 86_400_000 { 1 } else { job.ops[op].lost + 1 };
         if !job.spec.policy.rerun_on_loss || job.ops[op].lost > job.spec.policy.lost_limit {
@@ -156,7 +156,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// For the first entry of another process that leads: gives the leases of the earlier pool a deadline
+    /// Assigns a deadline to the previous pool's leases on the first entry of a new leader process
     /// (docs/jobs.md, Lost workers).
     pub(super) fn enter_leader_term(&mut self, leader_term: LeaderTerm) {
         self.leader_term = leader_term;

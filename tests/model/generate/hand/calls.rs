@@ -1,4 +1,4 @@
-//! Makes claims and the calls of lease holders.
+//! Builds claims and lease calls.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ fn with(priority: Option<i64>, action: LeaseAction) -> LeaseAction {
     extra.map_or(action.clone(), |extra| LeaseAction::With(Box::new(action), extra))
 }
 
-/// The memory of each machine: as much as the largest of ordinary jobs needs.
+/// The memory of each machine, which equals the request of the largest regular job.
 const MACHINE_MB: u64 = 500;
 
 pub fn claim(model: &Model, seed: &ClaimSeed) -> Claim {
@@ -137,7 +137,7 @@ pub fn text(bytes: usize) -> Box<str> {
     "x".repeat(bytes).into()
 }
 
-/// Makes a result that fills the job, or is too large for it. That depends on what the job has kept so far.
+/// Builds a result that reaches or exceeds the job's size limit, given the data that the job already stores.
 fn result(job: Option<&Job>, seed: ResultSeed) -> Option<Json> {
     let room = job.map_or(0, Job::room);
     match seed {

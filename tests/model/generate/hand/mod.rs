@@ -1,4 +1,4 @@
-//! Turns an abstract step into a real request that makes sense in the model's present state.
+//! Turns an abstract step into a concrete request that is meaningful in the model's current state.
 
 mod calls;
 mod odd;
@@ -30,10 +30,10 @@ use crate::reference::Model;
 
 const KINDS: [&str; 3] = ["exec", "sleep", "etl.load"];
 const QUEUES: [&str; 3] = ["default", "slow", "q.$3"];
-/// More ids and leases than are given while a backup is away.
+/// Exceeds the number of job IDs and leases that are issued between a backup and its restore.
 const JUMP: u64 = 50;
 
-/// Remembers requests and leases, so that later steps can repeat them, send them late, or send them for the wrong job.
+/// Records requests and leases, so that later steps can retry them, send them late, or send them for the wrong job.
 #[derive(Clone, Debug)]
 pub struct Hand {
     clocks: EntryClocks,
@@ -42,7 +42,7 @@ pub struct Hand {
     /// Number of request bodies so far.
     digests: u128,
     next_number: BTreeMap<usize, u64>,
-    /// Number of names that were used once.
+    /// Number of single-use idempotency names so far.
     fresh: usize,
     granted: Vec<(JobId, LeaseId)>,
     calls: Vec<LeaseItem>,
@@ -68,7 +68,7 @@ impl Hand {
     pub fn begin(&mut self, seed: &EntrySeed) -> (EntryClocks, LeaderTerm) {
         self.clocks.cluster = self.clocks.cluster.after(seed.cluster_ms);
         let wall_ms = self.clocks.wall.0.saturating_add(seed.cluster_ms).saturating_add_signed(seed.wall_ms);
-        // No machine shows the epoch itself.
+        // A real wall clock never reads exactly the epoch.
         self.clocks.wall = WallMs(wall_ms.max(1_000));
         match seed.leader_term {
             OfficeSeed::Same => return (self.clocks, self.leader_term),
@@ -80,7 +80,7 @@ impl Hand {
         (self.clocks, self.leader_term)
     }
 
-    /// A restore of the model's present state.
+    /// Builds a restore of the model's current state.
     pub fn restoration(&self, model: &Model, paused: bool) -> RestorePoint {
         RestorePoint {
             index: Index(model.index.0 + JUMP),
@@ -112,7 +112,7 @@ impl Hand {
         request
     }
 
-    /// Remembers the leases that an answer granted.
+    /// Records the leases that a response granted.
     pub fn answered(&mut self, answer: &CommandResponse) {
         let claimed = match answer {
             CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. } => claimed,
@@ -124,7 +124,7 @@ impl Hand {
 
     /// The principal and the idempotency key of a request.
     fn key(&mut self, seed: KeySeed) -> (&'static str, Option<IdempotencyKey>) {
-        // Two principals use the same name. Each has its own numbers.
+        // Two principals use the same name, each with separate numbers.
         const NAMES: [(&str, &str); 4] =
             [("alice", "client0"), ("alice", "client1"), ("bob", "client0"), ("bob", "client2")];
         let mut next = |name: usize, by: u64| {
@@ -150,7 +150,7 @@ impl Hand {
         (principal, Some(self.keyed(name.to_owned(), number)))
     }
 
-    /// Every request gets its own digest. Repeats are a step of their own.
+    /// Every request gets a distinct digest. Retries are a separate step.
     fn keyed(&mut self, name: String, number: u64) -> IdempotencyKey {
         IdempotencyKey { name: name.into(), number, digest: self.digest() }
     }

@@ -1,4 +1,4 @@
-//! Puts odd numbers into requests: nothing, one, the most, and more than that.
+//! Injects boundary values into requests: zero, one, the maximum, and values above the maximum.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use raftq_types::{
     schedule::Timing,
 };
 
-/// The largest number that JSON holds exactly, and the limit of most fields.
+/// The largest integer that JSON represents exactly, and the limit of most fields.
 const EXACT: u64 = (1 << 53) - 1;
 const ODD: [u64; 6] = [0, 1, u32::MAX as u64, EXACT, EXACT + 1, u64::MAX];
 
-/// A number of a request.
+/// A numeric field of a request.
 enum Number<'a> {
     U32(&'a mut u32),
     U64(&'a mut u64),
@@ -82,7 +82,7 @@ fn of_spec(spec: &mut Arc<Spec>) -> Vec<Number<'_>> {
     let policy = &mut spec.policy;
     let mut numbers =
         vec![Number::U32(&mut policy.retries), Number::U32(&mut policy.lost_limit), Number::U64(&mut policy.lease_ms)];
-    // With a cap of 0 the jitter alone decides whether there is a delay, and the model does not know it.
+    // With a cap of 0, only the jitter determines whether there is a delay, and the model cannot predict the jitter.
     numbers.extend((policy.backoff_cap_ms > 0).then_some(Number::U64(&mut policy.backoff_base_ms)));
     numbers.extend(policy.no_retry_after_ms.iter_mut().map(Number::U64));
     numbers.extend(spec.priority.iter_mut().map(|priority| Number::I64(&mut priority.0)));

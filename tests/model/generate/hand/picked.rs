@@ -1,4 +1,4 @@
-//! Chooses the job that a pick means in the model's present state.
+//! Resolves a pick to a job in the model's current state.
 
 use raftq_types::ids::JobId;
 
@@ -8,7 +8,7 @@ pub fn ids(model: &Model, picks: &[Pick]) -> Vec<JobId> {
     picks.iter().flat_map(|pick| all(model, *pick)).collect()
 }
 
-/// Never none, because verbs name at least one job.
+/// Never returns an empty list, because commands require at least one job.
 fn all(model: &Model, pick: Pick) -> Vec<JobId> {
     const RANGE: usize = 10;
     let several: Vec<JobId> = match pick {
@@ -45,7 +45,7 @@ fn nth<T>(all: &[T], pick: usize) -> Option<&T> {
     if all.is_empty() { None } else { all.get(pick % all.len()) }
 }
 
-/// One of the last few.
+/// Picks from the last few items.
 pub fn recent<T>(all: &[T], pick: usize) -> Option<&T> {
     const FEW: usize = 12;
     nth(&all[all.len().saturating_sub(FEW)..], pick)

@@ -1,4 +1,4 @@
-//! Makes specs, and schedules with specs.
+//! Builds specs and schedules.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Hand {
             ScheduleSeed::Run => ScheduleChange::Run { name },
             ScheduleSeed::Advance { .. } => ScheduleChange::Advance(self.advance(model, name, seed)),
             ScheduleSeed::Put { spec, every_ms, skip, paused, if_absent } => {
-                // A spec that cannot be decoded never gets this far.
+                // A spec that cannot be decoded never reaches this point.
                 let fault = spec.fault.filter(|fault| !matches!(fault, Fault::Undecodable));
                 let spec = self.spec(model, &SpecSeed { fault, ..SpecSeed::clone(spec) }).expect("it can be decoded");
                 let (missed, overlap) = (Missed::Once, if *skip { Overlap::Skip } else { Overlap::Allow });
@@ -99,7 +99,7 @@ impl Hand {
         Ok(Arc::new(spec))
     }
 
-    /// Takes the fields that an operator may change from the seed, and the rest from the job.
+    /// Takes the editable fields from the seed, and the remaining fields from the job.
     pub(super) fn edited(&self, model: &Model, id: JobId, seed: &SpecSeed) -> Option<Arc<Spec>> {
         let old = &model.jobs.get(&id)?.spec;
         let mut new = Spec::clone(self.spec(model, seed).as_ref().ok()?);
