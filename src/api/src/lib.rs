@@ -9,9 +9,14 @@
 //! but every build would compile another macro, and fields that are serialized as `null` would need annotations.
 //!
 //! ```text
-//!   bytes ── decode ──► Spec, ClaimRequest, ... ── into ──► queue::command
-//!   bytes ◄── serde ─── JobDoc, SubmitAnswer, ... ◄── from ── queue::{applied, job, rows}
+//!   bytes ── json::decode ──► Spec, ClaimRequest, ... ─── into ──► raftq_types: commands
+//!   bytes ◄───── serde ────── JobDoc, SubmitAnswer, ... ◄── from ── raftq_types: responses and jobs
 //! ```
+//!
+//! - `messages` has the request and response bodies of each route, and `error` has the error responses.
+//! - `spec` has the job spec as a submitter writes it, and its conversions.
+//! - `filter` parses and evaluates the expressions that select jobs.
+//! - `json` decodes and validates JSON.
 
 mod error;
 mod filter;

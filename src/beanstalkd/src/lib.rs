@@ -1,18 +1,18 @@
 //! A bridge that serves the beanstalkd protocol to clients and calls the cluster's HTTP API.
 //!
 //! ```text
-//!   connection ─► wire (lines, bodies) ─► session ─┬─► lane of puts ────────► POST /v1/jobs
-//!                                                  ├─► lane of lease calls ─► POST /v1/leases
-//!                                                  ├─► waiters ─────────────► POST /v1/claim
-//!                                                  └─► reads and the rest
+//!   connection ─► protocol ─► session ─┬─► backend: batched puts ────────► POST /v1/jobs
+//!                                      ├─► backend: batched lease calls ─► POST /v1/leases
+//!                                      ├─► reserve: waiting sessions ────► POST /v1/claim
+//!                                      └─► backend: all other requests
 //! ```
 //!
 //! A tube maps to a queue, a reservation maps to a lease, and job IDs are the same on both sides. A lease is bound only
-//! to a deadline, whereas beanstalkd also binds a reservation to a connection. This module therefore tracks the
+//! to a deadline, whereas beanstalkd also binds a reservation to a connection. This crate therefore tracks the
 //! reserved jobs and releases them when their connection closes. If this process crashes, the jobs are requeued when
 //! their leases expire.
 //!
-//! This module does not depend on node internals. `docs/coming-from.md` lists the differences from beanstalkd.
+//! This crate does not depend on node internals. `docs/coming-from.md` lists the differences from beanstalkd.
 
 mod backend;
 mod protocol;

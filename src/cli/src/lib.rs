@@ -1,11 +1,13 @@
 //! The command-line interface.
 //!
-//! Each group of commands has its own file. A command reads its flags, sends requests through [`raftq_client`], and
-//! prints through [`output::Console`]. A command returns a [`error::ExitKind`] (0 ok, 1 the job or some IDs failed, 2
-//! usage, 3 unreachable or no leader, 4 rejected, 5 outcome unknown, 6 timeout) or a [`error::CliError`]. A failure is
-//! printed to standard error as one sentence, or with `--json` as an API error object.
+//! Each group of commands has its own module in `commands`. A command reads its flags, sends requests through
+//! [`raftq_client`], and prints through [`output::Console`]. A command returns a [`error::ExitKind`] (0 ok, 1 the job
+//! or some IDs failed, 2 usage, 3 unreachable or no leader, 4 rejected, 5 outcome unknown, 6 timeout) or a
+//! [`error::CliError`]. A failure is printed to standard error as one sentence, or with `--json` as an API error
+//! object.
 //!
-//! No other module uses clap or prints.
+//! The commands share `parse` for arguments and input, `requests` for API calls, and `output` for printing. `loadgen`
+//! generates the load for `raftq bench` and `raftq drill`.
 
 mod commands;
 mod context;

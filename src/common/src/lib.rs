@@ -1,5 +1,7 @@
 //! Building blocks that nodes, workers and clients share: networking, TLS, clocks, OS helpers and output files.
 //!
+//! The crate also has the history checker (`checker`), which `raftq drill` and the fault-injection test share.
+//!
 //! Without the `node` feature, the crate has only what a client needs, and uses no Linux-specific API.
 
 #[cfg(feature = "node")]

@@ -10,17 +10,17 @@
 //!             blocked ──► queued when its dependencies have finished
 //! ```
 //!
-//! [`State::apply`] takes one [`command::Entry`] and returns an [`applied::Applied`]. The result depends only on the
-//! state, its rows and the entry. This module does not use I/O, clocks, randomness, floats or hash order, and the entry
+//! [`State::apply`] takes one `QueueEntry` and returns an `ApplyResult`. The result depends only on the
+//! state, its rows and the entry. This crate does not use I/O, clocks, randomness, floats or hash order, and the entry
 //! carries both timestamps. `apply` cannot fail: a rejection is a value, and a broken invariant is a panic.
 //!
 //! # Terms
 //!
 //! - A *job* has *ops* that run in order. The job's status is derived from the op statuses.
-//! - A *live* job has not finished. Live jobs are in memory, except for the [`job::Spec`], which is a row. A finished
+//! - A *live* job has not finished. Live jobs are in memory, except for the `Spec`, which is a row. A finished
 //!   job exists only as rows.
 //! - A job's *hold* explains why its next op is queued but cannot run: delayed, blocked or buried. Other obstacles,
-//!   such as a pause or a full limit group, are computed on request instead of stored ([`query::HeldBy`]).
+//!   such as a pause or a full limit group, are computed on request instead of stored (`WaitReason`).
 //! - A *lease* grants one op to one holder. The lease is part of the op's status.
 //! - Jobs that a claim cannot distinguish have the same *shape*. Claims compare shapes, not jobs.
 //!
@@ -29,13 +29,13 @@
 //! # How an entry is applied
 //!
 //! ```text
-//!   Entry{clocks, leader term, requests}
+//!   QueueEntry{clocks, leader term, requests}
 //!      │  new leader: the previous pool's leases get a deadline
 //!      ▼
-//!   each request: keys (retry? stored response) ─► verbs/<verb> ─► Step: change · admit · revive · retire
-//!      │                                                          │ updates indexes, rows, counters and effects
-//!      ▼                                                          ▼
-//!   Applied{answers, effects}                                  Changes (rows), stored in one batch
+//!   each request: idempotency (retry? stored response) ─► commands ─► ApplyContext: change · admit · revive · retire
+//!      │                                                              │ updates indexes, rows, counters and effects
+//!      ▼                                                              ▼
+//!   ApplyResult{answers, effects}                                  RowChanges, stored in one batch
 //! ```
 //!
 //! # Layers
@@ -43,16 +43,16 @@
 //! Each directory depends only on the layers below. `tests/repo/import_cycles.rs` reads the order from this list.
 //!
 //! ```text
-//!   apply.rs   start here: applies a log entry and produces a response for each request
-//!   verbs/     the rules of each command, one file per command: submit, claim, finish, pause ...
+//!   apply/     start here: applies a log entry and produces a response for each request
+//!   commands/  the rules of each command, one file per command: submit, claim, cancel, pause ...
 //!   step/      the context of one entry: job transitions, their consequences, and authorization
-//!   ask/       read-only queries: wait reasons, queue positions, worker demand
+//!   query/     read-only queries: wait reasons, queue positions, worker demand
 //!   state/     in-memory tables, their indexes, loading, and invariants
 //!   rows/      the stored format: keys, rows, and pending writes
-//!   model/     plain types: IDs, specs, jobs, settings, commands, responses, rejections, limits
 //! ```
 //!
-//! Other modules use the re-exports at the end of this file and do not see the layers.
+//! The plain types (IDs, specs, jobs, settings, commands, responses, rejections and limits) are in `raftq_types`.
+//! `testing` is the test harness, which also runs the golden scripts in `testscripts`.
 //!
 //! # Order and time
 //!
@@ -66,14 +66,14 @@
 //! - **A live job is in memory. On disk it has a `Live` row or is part of a row that 64 jobs share ([`rows`]).** A
 //!   finished job has neither.
 //! - **Only the current op of a job can have a lease** (P3).
-//! - **[`state::indexes::JobIndexes`] is a function of the live jobs.** A command removes a job from the indexes before a
-//!   change and reinserts the job afterward.
+//! - **[`state::indexes::JobIndexes`] is a function of the live jobs.** A command removes a job from
+//!   the indexes before a change and reinserts the job afterward.
 //! - **The state is a function of its rows**: [`State::load`] produces an identical replica. Every test checks this
 //!   after every step.
 //! - **Lease IDs and job IDs only increase** (P2, P3).
 //!
 //! [`invariants::check`] checks these invariants and more. Bodies, results, logs and outputs are never held in memory,
-//! and this module does not depend on JSON, HTTP, Raft or disks.
+//! and this crate does not depend on JSON, HTTP, Raft or disks.
 
 mod apply;
 mod commands;

@@ -1,11 +1,11 @@
-//! Replication: the Raft log (openraft), the state built from it, and cluster membership. No other module uses
-//! openraft. The rest of the program uses this module through [`Node`].
+//! Replication: the Raft log (openraft), the state built from it, and cluster membership. No other crate uses
+//! openraft. The server uses this crate through [`Node`].
 //!
 //! ```text
 //!    propose                                 other nodes                        view
 //!       │                                         ▲ frames over TCP              │
 //! ┌─────▼─────────────┐      ┌────────────────────▼───┐  read index   ┌──────────▼────────┐
-//! │ propose, proposer │      │ peer, transport        │◄─────────────►│ leadership::read_index │
+//! │ proposal          │      │ rpc, transport         │◄─────────────►│ leadership        │
 //! └─────┬─────────────┘      └────────────────────▲───┘               └──────────┬────────┘
 //!       │ one entry, many requests                │ append, vote, snapshot       │
 //! ┌─────▼─────────────────────────────────────────▼───┐                          │
@@ -21,21 +21,23 @@
 //!
 //! # Reading order
 //!
-//! Read in this order. Each line imports only from the lines above it.
-//!
-//! | module | what it does |
+//! | Module | Purpose |
 //! |---|---|
-//! | `types`, `options`, `status`, `stop` and the other small files | plain types and rules |
+//! | `types`, `options`, `status`, `fatal` and the other small files | plain types and rules |
+//! | `storage` | the journal and the RocksDB state store |
 //! | `log` | writes entries and votes to the journal |
 //! | `state` | applies committed entries; holds the state and its rows |
-//! | `peer` | messages and connections between nodes |
-//! | `propose` | the callers' side of a proposal |
+//! | `rpc` | messages and connections between nodes |
 //! | `snapshot` | builds, sends and installs snapshots |
-//! | `core` | `NodeCore`: what all parts of a running node share |
+//! | `node_core` | `NodeCore`: what all parts of a running node share |
 //! | `transport` | openraft's requests to other nodes, and the handlers for their requests |
-//! | `proposer` | puts waiting requests into one entry |
-//! | `leadership` | linearizable reads, fast failover after a crash |
-//! | `cluster` | membership, maintenance, backup, restore |
+//! | `proposal` | admits commands and batches them into log entries |
+//! | `membership` | bootstraps the cluster, changes its members and coordinates shutdowns |
+//! | `leadership` | linearizable reads, fast failover, leadership transfer and the permit to run commands |
+//! | `upgrade` | tracks the members' versions and raises the feature level |
+//! | `maintenance` | periodic checks and status reports |
+//! | `backup` | backup, restore, and recovery from the loss of a majority |
+//! | `outputs` | finds and replicates job output files |
 //! | `node` | [`Node`]: opens the stores, starts Raft and the tasks |
 //!
 //! # Invariants
@@ -60,8 +62,9 @@
 //!
 //! # Out of scope
 //!
-//! This module does not interpret queue commands, except to decide which are accepted when disks are full. Ticks are
-//! submitted by `leader`. This module does not forward client requests: a follower returns the leader's identity.
+//! This crate does not interpret queue commands, except to decide which are accepted when disks are full. Ticks are
+//! submitted by the server's `leader` module. This crate does not forward client requests: a follower returns the
+//! leader's identity.
 
 mod backup;
 mod fatal;

@@ -1,4 +1,4 @@
-//! [`NodeCore`] holds the state that the transport, leadership, cluster and proposer modules share.
+//! [`NodeCore`] holds the state that the parts of a running node share.
 
 use std::{
     collections::BTreeMap,

@@ -194,7 +194,7 @@ impl RaftOptions {
             max_payload_entries: 64,
             max_append_entries: Some(1024),
             state_machine_channel_size: Some(APPLY_BACKLOG_MAX),
-            // openraft counts entries, but these limits are in bytes, so `cluster::maintenance` triggers snapshots and
+            // openraft counts entries, but these limits are in bytes, so `maintenance` triggers snapshots and
             // purges.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX >> 1,

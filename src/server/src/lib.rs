@@ -1,4 +1,11 @@
 //! The raftq node: configuration, the HTTP API, the leader's tasks and the process that runs them.
+//!
+//! - `node` starts and stops the components. Start reading there.
+//! - `config` loads and validates the configuration.
+//! - `http` serves the API. `views` computes the responses to reads, and `waiters` wakes waiting requests.
+//! - `leader` has the tasks that run only on the leader, including the built-in worker pool.
+//! - `calendar` computes when schedules are due.
+//! - `metrics` and `history` report the current and past activity of the node and the queue.
 
 // Leader-only tasks and command execution.
 pub mod calendar;

@@ -1,4 +1,7 @@
 //! Plain data types for jobs, commands and responses. These types do not depend on rows or on the state.
+//!
+//! `raftq_core` applies a `command` to a `job`, and returns the responses in `applied` or a `refusal`. `codec` is the
+//! binary format, and `feature_level` lists the rules that each level enables.
 
 pub mod access;
 pub mod batch;

@@ -1,8 +1,14 @@
-//! Runs jobs. This module knows what a command is, but not where jobs come from: both the leader's pool and the remote
-//! worker (`raftq worker`) call it.
+//! Runs jobs, both for the leader's pool and for the remote worker (`raftq worker`).
+//!
+//! - `runner` accepts tasks and returns reports. It does not know where jobs come from.
+//! - `supervisor` is the process that owns the commands, and `protocol` has its messages.
+//! - `leases` tracks the leases of the running jobs and the calls that report to the queue.
+//! - `remote` is the event loop of `raftq worker`.
+//! - `autoscaler` implements `raftq runners`, which starts workers in a batch system.
+//! - `sys` accesses users, processes and cgroups.
 //!
 //! ```text
-//!   pool, remote runner            supervisor (own process)          commands
+//!   pool, remote worker            supervisor (own process)          commands
 //!        │ Task                         │                               │
 //!   ┌────▼─────┐  Start, Stop, Alive ┌──▼───────────┐ fork, exec,  ┌────▼────┐
 //!   │  Runner  ├────────────────────►│ one loop over│ signals      │ process │
@@ -22,7 +28,7 @@
 //! background processes (TERM, grace period, KILL) and reaps them before reporting. After a report, no process of that
 //! lease is running.
 //!
-//! **What this module does not do**: decide about retries, talk to the queue, or trust a clock that can jump
+//! **What the runner does not do**: decide about retries, talk to the queue, or trust a clock that can jump
 //! ([`Boottime`] includes suspend and never jumps).
 
 pub mod autoscaler;

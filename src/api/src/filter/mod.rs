@@ -10,7 +10,7 @@
 //! are numbers, true, false, null, "text", or a bare word. A comparison on a list (`groups`, `ops.kind`) holds if it
 //! holds for any element. `and` binds tighter than `or`, and `not` and parentheses work as usual. Names and values are
 //! case-sensitive, but `and`, `or`, `not` and `in` are not. A comparison that no job can satisfy is rejected
-//! ([`shape`]).
+//! (`field_types`).
 //!
 //! A timestamp can be compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]). `=` matches
 //! within the span, `>` matches starting at its beginning, and `<=` matches up to its end.

@@ -1,4 +1,4 @@
-//! Validates user-supplied JSON: args, meta, results, checkpoints and progress.
+//! Decodes JSON requests (`decode`) and validates user-supplied JSON: args, meta, results, checkpoints and progress.
 //!
 //! The queue stores this text and embeds it in responses without parsing it. serde_json does not fully validate the
 //! values that it skips, so a row could otherwise contain an out-of-range number or an unpaired surrogate. One bad

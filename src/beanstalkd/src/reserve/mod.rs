@@ -10,7 +10,7 @@
 //! Each claimed job goes to the session that has waited longest for the job's tube, regardless of which session
 //! triggered the claim. A long poll claims jobs without starting them, and the receiving session starts its job. If no
 //! session is waiting when a job arrives, the job is returned without incrementing its counters. A poll that is no
-//! longer needed is canceled, and [`strays`] recovers any jobs that were granted to it.
+//! longer needed is canceled, and `orphaned_claims` recovers any jobs that were granted to it.
 
 mod orphaned_claims;
 mod wait_queue;

@@ -1,11 +1,11 @@
 //! The load generator, which sends requests as fast as the cluster responds and measures the results.
 //!
 //! ```text
-//!   Run ──► loops ──► LoopClient ──► Connections ──► the leader, or any member for reads
-//!             │
-//!             ├──► Samples        latencies, and which jobs were acknowledged
-//!             ├──► SilenceMeter   how long the whole cluster answered nothing
-//!             └──► Witness        what was said of each job, for the judge
+//!   LoadRun ──► loops ──► LoopClient ──► LoopConnections ──► the leader, or any member for reads
+//!                 │
+//!                 ├──► Samples           latencies and acknowledged jobs
+//!                 ├──► DowntimeMeter     intervals without a response from any node
+//!                 └──► HistoryRecorder   the responses about each job, for the checker
 //! ```
 //!
 //! The load consists of closed loops: each loop has one request in flight and sends the next request after the

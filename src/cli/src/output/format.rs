@@ -81,7 +81,7 @@ pub fn sanitize(text: &str) -> String {
     shown
 }
 
-/// Like `harmless`, but escapes line breaks as `\n`.
+/// Like `sanitize`, but escapes line breaks as `\n`.
 pub fn sanitize_line(text: &str) -> String {
     sanitize(text).replace('\n', "\\n").replace('\t', " ")
 }

@@ -298,8 +298,8 @@ fn colorize_rows(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     rows
 }
 
-/// Renders a table that wraps long cells. Views truncate cells instead ([`super::output::format::columns`]), because they show
-/// one line per job.
+/// Renders a table that wraps long cells. Views truncate cells instead ([`super::output::format::render_columns`]),
+/// because they show one line per job.
 fn render_table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);

@@ -26,7 +26,8 @@ pub struct History {
     told: Mutex<Observations>,
 }
 
-/// The start and completion times of a call. The completion time is [`super::OPEN`] if the outcome is unknown.
+/// The start and completion times of a call. The completion time is [`super::NEVER_COMPLETED`] if the outcome is
+/// unknown.
 pub type CallSpan = (u64, u64);
 
 #[derive(Debug, Default)]

@@ -2,10 +2,10 @@
 //! docs/guarantees.md held.
 //!
 //! ```text
-//!   clients ──► History: begin, end and outcome of each call ──► judge ──► the first promise that was broken
+//!   clients ──► History: start, end and outcome of each call ──► check_guarantees ──► the first violation
 //! ```
 //!
-//! `raftq drill` checks a user's cluster, and the fault-injection test in `src/raft/tests/nemesis/` checks an
+//! `raftq drill` checks a user's cluster, and the fault-injection test in `src/raft/src/tests/nemesis/` checks an
 //! in-process cluster.
 
 mod guarantees;

@@ -3,12 +3,8 @@
 //! A plain TCP connect relies on a healthy machine and a healthy name server. This module differs in three ways:
 //! - It rejects self-connections. If a node is down and its port is in the ephemeral range, an outgoing connection to
 //!   the node can be assigned that same port, which would prevent the node from listening on it.
-//! - It does not wait long for an unresponsive name server ([`names`]).
+//! - It does not wait long for an unresponsive name server (`dns`).
 //! - If a host has several addresses, each address gets a share of the timeout.
-//!
-//! The module also contains two simple HTTP connections. Only the load generator uses them, but releases have exported
-//! them under names such as `raftq::client::Lane`. [`RawConnection`] sends one request at a time, and
-//! [`PipelinedConnection`] pipelines many.
 
 mod authority;
 pub mod connection;

@@ -6,8 +6,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives SIGTERM and SIGINT. After `listen`, these signals no longer terminate the process.
 ///
-/// `worker::stop_signal` does not use this type, because it also handles SIGUSR2 and continues if it cannot install any
-/// handler.
+/// The runner's `watch_stop_signals` does not use this type, because it also handles SIGUSR2 and continues if it cannot
+/// install any handler.
 pub struct TerminationSignals {
     terminate: Signal,
     interrupt: Signal,

@@ -101,7 +101,7 @@ impl OutputStore {
     /// Whether a second copy of `run` fits if only output that is older than the copy is evicted.
     pub fn has_space_for(&self, run: AttemptId, copy: DiskUsage, now_ms: u64) -> bool {
         let bytes = copy.disk_bytes.max(copy.length);
-        // Each piece requests slightly more than its length from `make_room`.
+        // Each piece requests slightly more than its length from `evict_for_write`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
         let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
         let mut room = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
@@ -152,7 +152,7 @@ impl OutputStore {
     }
 
     fn size_limit(&self) -> u64 {
-        // The size in bytes. The total that `disk_room` reports shrinks when inodes become scarce.
+        // The size in bytes. The total that `usable_disk_space` reports shrinks when inodes become scarce.
         let disk = || self.root().ancestors().find_map(|path| disk_space(path).ok()).filter(|disk| disk.total > 0);
         self.limits.all_bytes.unwrap_or_else(|| disk().map_or(u64::MAX, |disk| disk.total / 10))
     }

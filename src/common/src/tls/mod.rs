@@ -1,15 +1,16 @@
 //! Certificates and TLS (docs/security.md).
 //!
 //! ```text
-//!   raftq certs ──► issue ──► directory ──► files of a node ──► files::Credentials
-//!                                                                    │ checked
-//!   configuration ──► node::Settings ──► node::Ports ◄───────────────┤
-//!                                         │      ▲                   │
-//!                    connections ◄────────┘      └── reload ◄────────┘ new files
+//!   raftq certs ──► ca ──► cert_dir ──► files of a node ──► Credentials
+//!                                                                │ validated
+//!   configuration ──► TlsSettings ──► TlsPorts ◄─────────────────┤
+//!                                      │    ▲                    │
+//!                 connections ◄────────┘    └──── reload ◄───────┘ new files
 //! ```
 //!
 //! A cluster has two private CAs, one for the peer port and one for the API port, so the peer port never accepts a
-//! certificate that a client can obtain. A peer certificate contains the node's ID ([`names`]) instead of an address.
+//! certificate that a client can obtain. A peer certificate contains the node's ID (`peer_names`) instead of an
+//! address.
 //!
 //! The [`PortTlsMode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it
 //! uses TLS, so a cluster can migrate from `off` to `require` one node at a time.

@@ -26,7 +26,7 @@ impl State {
         self.apply_pieces(rows, index, entry, ApplyUnits::default())
     }
 
-    /// Like `apply`, but can skip units of the entry that caused a panic ([`faults`]).
+    /// Like `apply`, but can skip units of the entry that caused a panic (`step::panic_isolation`).
     pub fn apply_pieces(
         &mut self,
         rows: &dyn RowReader,

@@ -1,5 +1,5 @@
 //! Schedules, which submit jobs periodically. The leader decides when a slot is due (see
-//! [`raftq_types::change_schedule`]), and this module decides the slot's outcome when the entry is applied.
+//! [`raftq_types::schedule`]), and this module decides the slot's outcome when the entry is applied.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Read-only queries on the state.
 //!
 //! Counts are index lengths, and lists traverse indexes in bounded chunks. Finished jobs are stored as rows, which the
-//! caller reads directly ([`crate::rows::Rows`]).
+//! caller reads directly ([`crate::rows::RowReader`]).
 
 use std::{
     cmp::Reverse,

@@ -111,7 +111,7 @@ pub enum Row {
     WorkerAndMore(Box<WorkerRecord>, Option<Box<str>>, WorkerDetails),
     /// A resource group's learned usage and the largest requests of its jobs. Requires feature level 7.
     LearnedOf(Box<LearnedUsage>, Needs),
-    /// See [`crate::state::feasibility_scan::Looks`]. Requires feature level 7. Lower levels store a mark.
+    /// See [`crate::state::feasibility_scan::FeasibilityScan`]. Requires feature level 7. Lower levels store a mark.
     Looks(bool, Vec<DepartedWorker>),
     /// Like [`Row::Limit`], for a group that jobs create implicitly. Requires feature level 8.
     LimitOfJobs(u32),

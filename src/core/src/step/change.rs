@@ -3,12 +3,13 @@
 //!
 //! ```text
 //!   admit     a new job              ─┐
-//!   revive    a finished job          ├─► enter: now live ───┐
+//!   revive    a finished job          ├─► insert_live ───────┐
 //!   reshape   what jobs share        ─┘                      ├─► announce, or retire if finished
 //!   change    anything else, in place ───────────────────────┘
 //!   grant     the same, for a claim: the first claim needs no separate row
-//!   renew     in place, without a new version or an effect
 //! ```
+//!
+//! `change_silently` changes a job in place, without a new version or an effect.
 //!
 //! Most changes are made in place, which is cheaper than removing the job from the map and reinserting it.
 

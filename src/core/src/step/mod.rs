@@ -1,4 +1,5 @@
-//! The context for applying one log entry ([`Step`]), and the primitives through which commands change the state.
+//! The context for applying one log entry ([`ApplyContext`]), and the primitives through which commands change the
+//! state.
 //!
 //! Commands use [`ApplyContext::change`], [`ApplyContext::admit`], [`ApplyContext::revive`] and a few other methods.
 //! These methods maintain the indexes, rows, counters and effects, so that a command contains only its rule.

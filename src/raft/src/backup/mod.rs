@@ -1,5 +1,6 @@
 //! Creates and verifies backups. A backup is a snapshot file stored outside its node, in the format of
-//! [`crate::snapshot::file`].
+//! [`crate::snapshot::file`]. `restore` starts a new cluster from a backup, and `recover` starts one from the state of
+//! a surviving node.
 //!
 //! [`verify_backup`] reads a backup to its end without a store. It checks the frames, the checksums, every row, and the
 //! invariants of the state that the rows make. It keeps only what a node holds in memory, so it needs as much memory as

@@ -1,7 +1,7 @@
 //! Restores a backup: pristine initial members form a new cluster that starts from the backup's state.
 //!
 //! ```text
-//!   backup ─► examined ─► scratch store ─► queue::State::restore ─► founding snapshot ─► invite ─► install ─► elect
+//!   backup ─► examined ─► scratch store ─► State::restore ────────► founding snapshot ─► invite ─► install ─► elect
 //!             to its end   its rows         leases end, counters     new cluster, new    the others   │        the others get
 //!                                           jump, perhaps paused     members, one index  join         │        it by snapshot
 //!                                                                                                     ▼

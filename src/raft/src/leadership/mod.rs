@@ -1,4 +1,5 @@
-//! Features that depend on the current leader: linearizable reads, and elections that do not wait for a timeout.
+//! Features that depend on the current leader: linearizable reads, elections that do not wait for a timeout, leadership
+//! transfer, the permit to run commands, and agreement on the wall clock.
 
 pub mod command_permit;
 pub mod fast_failover;

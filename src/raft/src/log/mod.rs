@@ -1,4 +1,4 @@
-//! The Raft log on disk. Start with `store`, which openraft calls. `writer` is the log's thread, and `tail` is its
+//! The Raft log on disk. Start with `store`, which openraft calls. `writer` is the log's thread, and `cache` is its
 //! in-memory part.
 
 pub mod cache;

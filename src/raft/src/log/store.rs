@@ -1,7 +1,7 @@
 //! Implements openraft's log storage interface.
 //!
 //! ```text
-//!  openraft core ── append ──► Tail (readable at once) ──► channel ──► writer thread ── one batch, one sync ──► disk
+//!  openraft core ── append ──► LogCache (readable now) ──► channel ──► writer thread ── one batch, one sync ──► disk
 //!        ▲                                                                 │ then
 //!        └───────────────────────── "these are durable" ◄──────────────────┘
 //! ```

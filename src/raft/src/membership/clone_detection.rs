@@ -18,7 +18,7 @@
 //! learn this, because two of them could otherwise serve clients and run the same jobs as the new cluster.
 //!
 //! Members with shorter election timeouts elect a new leader earlier than this node would, so a leader bases its lease
-//! on the shortest timeout ([`Known::leader_lease_ms`](crate::membership::peer_identities::Known::leader_lease_ms)).
+//! on the shortest timeout (`PeerIdentityState::leader_lease_ms`).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -1,4 +1,8 @@
-//! Cluster membership, backup, restore and periodic node maintenance.
+//! Cluster membership. Start with `change`, which bootstraps the cluster and adds, promotes, removes and replaces
+//! members.
+//!
+//! The other modules protect the cluster: `identity_check` and `clone_detection` verify who the peers are, `quorum` and
+//! `safe_shutdown` preserve a majority, and `insecure_guard` prevents accidental exposure to the network.
 
 pub mod change;
 pub mod clone_detection;

@@ -1,4 +1,4 @@
-//! [`Node`] is the interface between replication and the other modules. [`Node::open`] builds the components, and the
+//! [`Node`] is the interface between replication and the server. [`Node::open`] builds the components, and the
 //! methods delegate to them. This file therefore lists every available operation, and [`NodeCore`] stays internal.
 
 mod admin;

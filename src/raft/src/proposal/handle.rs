@@ -2,7 +2,7 @@
 //! [`crate::proposal::batcher`] consumes the queue.
 //!
 //! ```text
-//!  callers ──► bounded queue ──► proposer: takes a permit, then all that waits, stamps both clocks ──► Raft
+//!  callers ──► bounded queue ──► batcher:  takes a permit, then all that waits, stamps both clocks ──► Raft
 //!     ▲                                                                                                 │
 //!     └───────────── one answer each, or why there is none ◄────────── apply ◄── committed ◄────────────┘
 //! ```

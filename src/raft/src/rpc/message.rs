@@ -249,7 +249,7 @@ pub struct FileExistsRequest {
 }
 
 /// Requests a range of a command's output from a member. The response is an optional
-/// [`raftq_common::output_store::Piece`].
+/// [`raftq_common::output_store::OutputChunk`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct OutputRequest {
     pub run: AttemptId,

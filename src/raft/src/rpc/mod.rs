@@ -1,4 +1,4 @@
-//! Requests between nodes. `message` defines their content, `wire` frames them, and `connections` sends them.
+//! Requests between nodes. `message` defines their content, `framing` frames them, and `pool` sends them.
 
 pub mod framing;
 pub mod idle_timeout;

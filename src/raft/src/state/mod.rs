@@ -1,5 +1,6 @@
 //! This node's replica of the queue. `apply` changes the state, `replica` shares it with readers, and `rows` is its
-//! form on disk. Members compare their rows by the hashes in `slice`, and `spec_cache` holds the specs of recent jobs.
+//! form on disk. Members compare their rows by the hashes in `range_hash`, and `spec_cache` holds the specs of recent
+//! jobs.
 
 pub mod apply;
 pub mod lock;

@@ -6,7 +6,7 @@
 //! progress.
 //!
 //! All members must skip the same pieces, or their states diverge. They do so if they run the same version, which the
-//! log records ([`crate::types::Body::Version`]). If their versions differ, the node stops at the entry, because
+//! log records ([`crate::types::EntryBody::Version`]). If their versions differ, the node stops at the entry, because
 //! another version may have applied it and responded to a client. An operator can override this for a single entry.
 //!
 //! A later version may no longer panic on the entry, but must not apply the skipped piece either. The state is

@@ -2,7 +2,7 @@
 //! both include.
 //!
 //! ```text
-//!      apply ──write lock──► Current { queue::State, store, Applied } ◄──read lock + pinned rows── readers
+//!      apply ──write lock──► CurrentState { state, store, applied } ◄──read lock + pinned rows── readers
 //!        │  one batch: rows, position, membership, hash
 //!        ▼
 //!   state store

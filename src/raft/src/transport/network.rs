@@ -1,4 +1,4 @@
-//! openraft's requests to other nodes, sent over [`peer`](crate::rpc).
+//! openraft's requests to other nodes, sent over [`crate::rpc`].
 
 use std::{
     sync::{Arc, OnceLock},

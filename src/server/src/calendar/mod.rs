@@ -1,5 +1,5 @@
-//! Computes slots, the wall-clock times at which a schedule's jobs are due. [`Present`] parses human-readable times
-//! such as `yesterday`.
+//! Computes slots, the wall-clock times at which a schedule's jobs are due. [`ReferenceTime`] parses human-readable
+//! times such as `yesterday`.
 //!
 //! - [`definition`] validates user input and produces the stored form.
 //! - [`expression`] finds the local times that match an expression.

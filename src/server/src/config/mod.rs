@@ -1,4 +1,4 @@
-//! The configuration of a node. [`typed`] holds the raw values, and [`Config`] holds the validated result.
+//! The configuration of a node. `raw` holds the raw values, and [`Config`] holds the validated result.
 //!
 //! Each node has one TOML file (docs/configuration.md). Drop-in files override that file ([`drop_ins`]), `RAFTQ_*`
 //! variables override both, and flags take the highest precedence. Each source is parsed into [`Overrides`]. Parsing

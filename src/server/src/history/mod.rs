@@ -1,6 +1,6 @@
 //! The queue's history as observed by this node over the last hour, day, week and year.
 //!
-//! A task samples the replicated counters every few seconds. The history is not replicated, but a file ([`kept`])
+//! A task samples the replicated counters every few seconds. The history is not replicated, but a file (`persist`)
 //! preserves it across restarts. The node records nothing while it can't confirm that it is up to date, because the
 //! missed activity would later appear as a spike. These gaps are filled from other nodes when the history is requested.
 

@@ -7,9 +7,9 @@
 //!             │
 //!             ├──► tick               advances time in the log
 //!             ├──► schedule           submits scheduled jobs
-//!             ├──► notices            submits failure notification jobs
+//!             ├──► failure_hooks      submits failure notification jobs
 //!             ├──► pool               runs the jobs of its queues
-//!             ├──► old_tokens         removes expired and revoked tokens
+//!             ├──► token_gc           removes expired and revoked tokens
 //!             ├──► initial_settings   proposes the settings of a new cluster
 //!             ├──► register           maintains the pools in the worker registry
 //!             └──► supervisor         receives the deadline for its commands

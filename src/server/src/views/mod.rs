@@ -1,10 +1,10 @@
-//! Read-only queries, which turn a view of the queue into API types (docs/http.md).
+//! Read-only queries, which turn a view of the queue into API types (docs/http.md). `cluster` reports the status of the
+//! members.
 //!
 //! ```text
-//!   View ─► read ─► sight, veil: what this reader may see ─► select ─► list, failures
-//!    │                                                  └──► why, schedules
-//!    ├──► State ─► verdict, queues, workers, demand, stats
-//!    └──► metrics                 history: what this node has observed, for up to a year
+//!   StateView ─► jobs::read ─► read_scope, redaction: what this reader can see ─► jobs::{select, list, failures}
+//!    │                                                                       └──► jobs::why, queues::schedules
+//!    └──► State ─► health, queues, queues::workers, queues::demand, queues::stats
 //! ```
 //!
 //! This module is independent of the transport and never changes the queue. Most responses are therefore functions of

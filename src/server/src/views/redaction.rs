@@ -22,7 +22,7 @@ pub struct Redaction {
 }
 
 impl Redaction {
-    /// Reads what these fields need, as [`read::complete`] does, and hides what this user may not see.
+    /// Reads the rows that these fields need, and redacts the data that this user cannot see.
     pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field]) {
         read::load_fields(rows, parts, fields);
         self.redact_blockers(rows, parts);

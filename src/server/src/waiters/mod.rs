@@ -7,7 +7,7 @@
 //! A wakeup is only a hint, and a woken request reads the state again. If batches were missed, all waiters are woken.
 //!
 //! ```text
-//!   applied batches ─► run ─► News, delivered first so that no request continues with a revoked permission
+//!   applied batches ─► run ─► ApplyHook, called first so that no request continues with a revoked permission
 //!                       └───► claims, jobs, events
 //! ```
 

@@ -134,7 +134,7 @@ pub enum Command {
     Schedule(ScheduleChange),
     /// The next chunk of a bulk command.
     Chunk {
-        /// A command that responds with [`crate::applied::Answer::Jobs`].
+        /// A command that responds with [`crate::applied::CommandResponse::Jobs`].
         command: Box<Command>,
         ids: Vec<JobId>,
         /// The version of each job when the filter selected it, or 0 if the job did not exist. Jobs that have changed

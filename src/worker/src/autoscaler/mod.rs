@@ -11,7 +11,7 @@
 //! between rounds, so this process can be killed at any time, and the next round corrects a lost or duplicated batch
 //! system command.
 //!
-//! Several of these processes can run concurrently. Only the holder of a lock job's lease is active ([`duty`]).
+//! Several of these processes can run concurrently. Only the holder of a lock job's lease is active (`leader_lock`).
 //!
 //! Each worker runs one job at a time and exits when idle, so workers need no supervision.
 

@@ -48,7 +48,7 @@ pub fn release() -> LeaseAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishCall {
     pub action: LeaseAction,
-    /// Specs of jobs that a successful command left ([`Report::jobs`]), as the command wrote them.
+    /// Specs of jobs that a successful command left (`AttemptReport::jobs`), as the command wrote them.
     pub children: Vec<String>,
 }
 

@@ -3,8 +3,8 @@
 //! pool and remote workers (`raftq worker`) share this code, so each bug is fixed in one place.
 //!
 //! ```text
-//!              Grant                    RunEvent
-//!   queue ───────────► LeaseTable ◄─────────────── LeaseRuns ──► Runner ──► commands
+//!              LeaseGrant               TaskEvent
+//!   queue ───────────► LeaseTable ◄─────────────── LeasedTasks ──► Runner ──► commands
 //!         ◄─────────── (pure)      ───────────────►
 //!          LeaseCall                 stop, interrupt
 //! ```

@@ -1,4 +1,4 @@
-//! Captures a bounded part of a command's output. A [`Capture`] holds the head and tail of one stream, and
+//! Captures a bounded part of a command's output. A [`StreamCapture`] holds the head and tail of one stream, and
 //! [`DirectiveParser`] extracts the lines that are addressed to raftq.
 
 use std::{char::REPLACEMENT_CHARACTER, collections::VecDeque};
@@ -123,7 +123,7 @@ fn to_text(bytes: &[u8]) -> String {
 }
 
 /// Returns how many stream bytes the text of a [`CapturedOutput`] represents. These are the last of its
-/// [`CapturedOutput::total_bytes`] bytes.
+/// [`CapturedOutput::total`] bytes.
 pub fn source_byte_count(text: &str) -> usize {
     text.chars().map(|char| if char == REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() }).sum()
 }

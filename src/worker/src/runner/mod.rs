@@ -1,5 +1,4 @@
-//! The public interface of the worker module. A runner accepts tasks, runs them through the supervisor, and returns
-//! reports.
+//! The [`Runner`], which accepts tasks, runs them through the supervisor, and returns reports.
 
 mod attempt;
 pub mod exec_args;
@@ -76,7 +75,8 @@ pub struct Task {
     pub cluster: ClusterAccess,
     /// The checkpoint of the previous attempt.
     pub checkpoint: Option<Vec<u8>>,
-    /// The results of the earlier ops, as [`super::leases::actions::results`] writes them. `None` for the first op.
+    /// The results of the earlier ops, as [`super::leases::actions::encode_earlier_results`] writes them. `None` for
+    /// the first op.
     pub results: Option<String>,
     pub keep_output: bool,
     /// The job's memory request. A command that exceeds it is killed only if the machine runs low on memory.

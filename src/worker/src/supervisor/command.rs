@@ -214,7 +214,7 @@ impl RunningCommand {
         }
     }
 
-    /// When `check_time` or the next signal is due.
+    /// When `check_deadlines` or the next signal is due.
     pub fn next_deadline(&self, node_deadline: NodeDeadline, next_kill: Boottime) -> Boottime {
         let lapses = node_deadline.expires_at(self.until);
         if !self.is_listened_to {

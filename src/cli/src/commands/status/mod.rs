@@ -1,7 +1,7 @@
 //! `raftq status`: summarizes the cluster's health on one screen.
 //!
-//! The screen starts with the problems that the node reports, most severe first ([`fetch_health`]), followed by details
-//! ([`render`]). With `--watch`, the screen refreshes every two seconds.
+//! The screen starts with the problems that the node reports, most severe first (`health`), followed by details
+//! (`view`). With `--watch`, the screen refreshes every two seconds.
 
 mod health;
 mod view;

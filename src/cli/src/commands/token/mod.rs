@@ -1,4 +1,4 @@
-//! `raftq token`, `raftq auth` and `raftq login`: authentication and permissions (docs/security.md).
+//! `raftq token` and `raftq login`: API tokens and their permissions (docs/security.md).
 
 mod revoke;
 

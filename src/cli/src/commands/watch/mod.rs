@@ -2,8 +2,8 @@
 //!
 //! Log lines are replicated and have serial numbers. For live output, the leader returns only the tail and the total
 //! length in bytes. This module counts the printed bytes and reads anything before the tail from the nodes' output
-//! files ([`streams`]). If no node has those bytes, it prints how many are missing. Log lines that a command writes to
-//! its output arrive both ways and are printed only as log lines (`printed.rs`).
+//! files (`requests::output_reader`). If no node has those bytes, it prints how many are missing. Log lines that a
+//! command writes to its output arrive both ways and are printed only as log lines (`printer.rs`).
 //!
 //! Attempts are identified by lease, because the next attempt reuses the number of an interrupted attempt.
 

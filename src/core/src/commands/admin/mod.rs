@@ -1,4 +1,4 @@
-//! Commands that change cluster-wide settings.
+//! Commands that change cluster-wide settings and tokens, and the restore of a backup.
 
 pub mod access;
 pub mod drain;

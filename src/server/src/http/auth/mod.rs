@@ -1,9 +1,9 @@
 //! Authentication and authorization.
 //!
 //! ```text
-//!   headers ─► credentials ─► door: whose token, and is it valid? ─► the route's need ─► handler
-//!                                                                                          │ reads: sight
-//!                                                             writes: Command::As ─► log ─► judged in apply
+//!   headers ─► credentials ─► authenticator: is the token valid? ─► the route's permission ─► handler
+//!                                                                                                │ reads: ReadScope
+//!                                                             writes: Command::As ─► log ─► authorized in apply
 //! ```
 //!
 //! `Authenticator` rejects requests early and cheaply. For writes, the state machine makes the final decision, so that

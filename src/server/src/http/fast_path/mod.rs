@@ -1,7 +1,7 @@
 //! Serves the most frequent calls, from the socket to their handlers, with as little work as possible.
 //!
 //! ```text
-//!   bytes ─► head ─► call ─► handler ─► bytes        as long as each request is plain: see [`head`]
+//!   bytes ─► parse ─► call ─► handler ─► bytes       as long as each request is plain: see `parse`
 //!              └── hyper, for the rest of the connection, with the bytes that it has not seen
 //! ```
 //!

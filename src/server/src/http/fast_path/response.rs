@@ -74,7 +74,8 @@ fn write_response(
     if !head.headers.contains_key(headers::INDEX) {
         write_index(out, http, None);
     }
-    // The body is available immediately, both for local failures and for responses that `Call::send_to_leader` relays.
+    // The body is available immediately, both for local failures and for responses that `ApiRequest::send_to_leader`
+    // relays.
     let body = body.collect().now_or_never().and_then(Result::ok).unwrap_or_default();
     write_body(out, &body.to_bytes());
     head.status
@@ -91,7 +92,7 @@ fn write_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
         out.extend_from_slice(chunk.as_bytes());
     }
     out.extend_from_slice(&date(now));
-    // Matches the middleware's `forbid_copies`.
+    // Matches the middleware's `disable_caching`.
     out.extend_from_slice(b"\r\ncache-control: no-store\r\n");
     if ends {
         out.extend_from_slice(b"connection: close\r\n");

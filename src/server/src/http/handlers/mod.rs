@@ -1,4 +1,4 @@
-//! One file for each family of routes.
+//! One module for each family of routes.
 
 pub mod admin;
 pub mod jobs;

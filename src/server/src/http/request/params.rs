@@ -68,7 +68,7 @@ pub fn reject_any(path_and_query: &str) -> Result<(), ApiError> {
     Err(ApiError::invalid(name, NO_PARAMETERS_MESSAGE))
 }
 
-/// The middleware form of `refuse_any`.
+/// The middleware form of `reject_any`.
 pub async fn reject_any_middleware(request: Request, next: Next) -> Response {
     let path = request.uri().path_and_query().map_or("", |path| path.as_str());
     match reject_any(path) {

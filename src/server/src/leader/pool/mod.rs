@@ -3,7 +3,7 @@
 //! ```text
 //!   state ──effects──► PoolSession ──Leases{items, claim}──► log      one request at a time;
 //!                         │ ▲                                         finishes, log lines and the next claim
-//!                    Task │ │ RunEvent                                gather meanwhile
+//!                    Task │ │ TaskEvent                               gather meanwhile
 //!                         ▼ │
 //!                      LeaseHolder ─► commands
 //! ```
@@ -14,7 +14,7 @@
 //! (docs/jobs.md, Lost workers).
 //!
 //! While commands are short, the pool also prefetches jobs, so that no slot waits for the log between two commands
-//! (`session/waiting.rs`).
+//! (`session/prefetched.rs`).
 //!
 //! When the leader term is over, the pool stops every command, with at most [`LEADERSHIP_LOSS_GRACE`] between SIGTERM
 //! and SIGKILL. Once the process trees have exited, the pool reports late outcomes and interruptions to the new leader.

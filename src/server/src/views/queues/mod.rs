@@ -1,4 +1,5 @@
-//! The queues with their jobs, and the pool that serves some of them.
+//! Views of the queues and of the pool that serves some of them. The submodules describe workers, demand, schedules
+//! and statistics.
 
 pub mod demand;
 pub mod schedules;

@@ -1,4 +1,4 @@
-//! Routes for probes, statistics and events.
+//! Routes for probes, health, statistics, failures and events.
 
 pub mod events;
 pub mod failures;

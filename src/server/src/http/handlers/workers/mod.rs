@@ -1,4 +1,5 @@
-//! The registry of workers: GET /v1/workers, PUT and DELETE /v1/workers/{id}
+//! Routes for workers. The submodules serve claims, lease calls and demand. This file serves the worker registry:
+//! GET /v1/workers, and PUT and DELETE /v1/workers/{id}.
 
 pub mod claim;
 pub mod demand;

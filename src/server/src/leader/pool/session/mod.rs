@@ -35,8 +35,8 @@ use crate::leader::queue_handle::{ProposalOutcome, QueueHandle};
 /// batching increases the throughput of short commands by a quarter.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
 /// The minimum interval while jobs are prefetched. It applies to pools of any size, because no slot waits for the
-/// response. The prefetched jobs must last until the next response ([`Ahead::target_count`]). With 8 ms, two slots ran
-/// a sixth fewer short commands.
+/// response. The prefetched jobs must last until the next response ([`Prefetch::target_count`]). With 8 ms, two slots
+/// ran a sixth fewer short commands.
 const PREFETCH_REQUEST_INTERVAL: Duration = Duration::from_millis(32);
 /// The pool is busy if it runs more than this many commands per core. Pacing requests then leaves no core idle.
 const BUSY_PER_CORE: u64 = 2;
