@@ -28,7 +28,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn the_core_does_what_the_model_does(log in generate::log(1..60)) {
+    fn apply_random_logs_matches_model(log in generate::log(1..60)) {
         let mut pair = Pair::at(FeatureLevel::NEWEST);
         for (number, seed) in log.iter().enumerate() {
             pair.step(seed).map_err(|what| TestCaseError::fail(format!("entry {number}: {what}")))?;

@@ -75,7 +75,7 @@ const SEEDS: u64 = 120;
 const TIMES: u32 = 2;
 
 #[test]
-fn the_generator_reaches_every_verb_and_refusal() {
+fn generate_logs_covers_every_command_and_rejection() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
         let mut pair = Pair::at(FeatureLevel::NEWEST);

@@ -30,7 +30,7 @@ fn tick(log: &mut Log) -> usize {
 }
 
 #[test]
-fn delays_that_end_together_end_in_chunks() {
+fn tick_with_many_due_delays_expires_in_chunks() {
     let mut log = Log::new();
     crowd(&mut log, StartTime::Delay(5));
     log.cluster_ms += 5;
@@ -38,7 +38,7 @@ fn delays_that_end_together_end_in_chunks() {
 }
 
 #[test]
-fn times_to_run_that_come_together_are_kept_in_chunks() {
+fn tick_with_many_due_run_at_times_queues_in_chunks() {
     let mut log = Log::new();
     crowd(&mut log, StartTime::RunAt(WallMs(1_700_000_000_000 + 2_000)));
     log.cluster_ms += 1_000;
@@ -46,7 +46,7 @@ fn times_to_run_that_come_together_are_kept_in_chunks() {
 }
 
 #[test]
-fn jobs_that_grow_old_together_are_archived_and_deleted_in_chunks() {
+fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     use raftq_types::command::PolicyChange;
     let mut log = Log::new();
     crowd(&mut log, StartTime::Now);
@@ -75,7 +75,7 @@ fn jobs_that_grow_old_together_are_archived_and_deleted_in_chunks() {
 
 /// The remaining dependents are stored, and every entry continues to wake them, regardless of its requests.
 #[test]
-fn dependents_beyond_a_chunk_hear_after_restarts_too() {
+fn wake_dependents_beyond_one_chunk_continues_after_restart() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     let mut dependent = after(JobRef::Id(JobId(1)));

@@ -41,7 +41,7 @@ enum After {
 }
 
 #[test]
-fn replicas_agree_whatever_their_batches_and_restarts() {
+fn apply_with_any_batching_and_restarts_is_deterministic() {
     for seed in SEEDS {
         let (level, log) = (simulation::level(seed), real_log(seed));
         let once = replay(level, &log, || After::Nothing);

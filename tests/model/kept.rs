@@ -63,7 +63,7 @@ fn is_ok(answer: &CommandResponse) -> bool {
 
 /// Regression: outputs were counted first and used the space that the result needed, so the job became too large.
 #[test]
-fn result_for_which_there_is_room_comes_before_outputs() {
+fn finish_near_size_limit_stores_result_before_outputs() {
     let mut log = with_job(1);
     let room = job(&log).room();
     assert!(is_ok(&run(&mut log, success_with(room - 100, OUTPUT))));
@@ -73,7 +73,7 @@ fn result_for_which_there_is_room_comes_before_outputs() {
 
 /// Regression: the finish was rejected for a result that would not have been stored, so the job could not finish.
 #[test]
-fn finish_of_a_canceled_job_is_not_refused_for_its_result() {
+fn finish_canceled_job_with_oversized_result_is_accepted() {
     let mut log = with_job(1);
     let room = job(&log).room();
     log.run(Command::Claim(claim(true)));
@@ -84,7 +84,7 @@ fn finish_of_a_canceled_job_is_not_refused_for_its_result() {
 
 /// Log lines are evicted for new outputs, but not for outputs that are themselves evicted.
 #[test]
-fn attempt_that_leaves_makes_room_before_lines_do() {
+fn evict_attempt_frees_space_before_log_lines() {
     let mut log = with_job(2);
     (0..10).for_each(|_| assert!(is_ok(&run(&mut log, interrupted(OUTPUT)))));
     log.run(Command::Claim(claim(true)));
@@ -97,7 +97,7 @@ fn attempt_that_leaves_makes_room_before_lines_do() {
 
 /// Regression: evicting an attempt freed space for its omitted outputs, although they had used no space.
 #[test]
-fn outputs_left_out_make_no_room_when_their_attempts_leave() {
+fn evict_attempt_with_omitted_outputs_frees_no_space() {
     let mut log = with_job(2);
     let room = job(&log).room();
     run(&mut log, success_with(room - 10, 0));
@@ -107,7 +107,7 @@ fn outputs_left_out_make_no_room_when_their_attempts_leave() {
 
 /// Regression: when a reason without an attempt replaced an attempt, the space of its outputs was never freed.
 #[test]
-fn reason_without_an_attempt_takes_the_place_and_the_room_of_one() {
+fn record_reason_without_attempt_frees_evicted_attempt_space() {
     let mut log = with_job(1);
     (0..10).for_each(|_| assert!(is_ok(&run(&mut log, interrupted(OUTPUT)))));
     let full = job(&log).room();
@@ -133,7 +133,7 @@ fn edit(log: &mut Log, spec: Spec) -> CommandResponse {
 
 /// Regression: the edit ignored the data that the job already stored.
 #[test]
-fn edit_that_leaves_no_room_for_what_is_kept_is_refused() {
+fn edit_exceeding_size_limit_with_stored_data_is_rejected() {
     let mut log = with_job(2);
     let room = job(&log).room();
     run(&mut log, success_with(room - 1_000, 0));
@@ -152,7 +152,7 @@ fn spec_of(log: &Log) -> Spec {
 
 /// Regression: the log lines were retained, so the job became too large.
 #[test]
-fn edit_drops_lines_for_a_larger_spec() {
+fn edit_with_larger_spec_evicts_log_lines() {
     let mut log = with_job(2);
     let room = job(&log).room();
     run(&mut log, success_with(room - 20_000, 0));
@@ -165,7 +165,7 @@ fn edit_drops_lines_for_a_larger_spec() {
 
 /// Regression: groups that a second submission added did not count toward the size.
 #[test]
-fn groups_that_a_twin_adds_have_their_weight() {
+fn submit_duplicate_counts_added_groups_toward_size_limit() {
     let mut log = with_job(2);
     let room = job(&log).room();
     let twin = |group: &str| Spec { unique: Some("one".into()), groups: [group.into()].into(), ..spec() };

@@ -15,7 +15,7 @@ use crate::log::{Log, after, cancel, claim, request, spec, success};
 
 /// Regression: until its batch was stored, a deleted job was still visible and could be deleted, kicked or depended on.
 #[test]
-fn delete_twice_in_one_entry_second_finds_nothing() {
+fn delete_twice_in_one_entry_returns_not_found() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));
@@ -40,7 +40,7 @@ fn cancel_kill_third_time_changes_nothing() {
 /// Regression: only the first use of a key counted, so a request that a client retried for long enough was applied
 /// twice (P7).
 #[test]
-fn key_repeated_for_longer_than_its_window_keeps_its_answer() {
+fn retry_for_longer_than_key_window_returns_original_response() {
     let mut log = Log::new();
     let key = Some(IdempotencyKey { name: "client".into(), number: 0, digest: 1 });
     let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec()))], atomic: false };
@@ -70,7 +70,7 @@ fn start_under_a_new_leader_does_not_shorten_the_grace() {
 
 /// Regression: the claim subtracted the jobs' own resource requests instead of their group's learned values.
 #[test]
-fn claim_of_several_takes_learned_needs_from_what_is_free() {
+fn claim_several_jobs_subtracts_learned_needs() {
     let mut log = Log::new();
     let grouped = || {
         let policy = RunPolicy { resource_group: Some("g".into()), ..RunPolicy::for_ops(1) };
@@ -88,7 +88,7 @@ fn claim_of_several_takes_learned_needs_from_what_is_free() {
 }
 
 #[test]
-fn finish_whose_jobs_must_all_be_taken_is_refused_while_the_queue_is_closed() {
+fn finish_with_atomic_children_while_queue_closed_is_rejected() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(Command::Claim(claim(true)));
@@ -104,7 +104,7 @@ fn finish_whose_jobs_must_all_be_taken_is_refused_while_the_queue_is_closed() {
 
 /// Regression: every replica panicked, because a job with the unique key of a rejected job was assumed to have an ID.
 #[test]
-fn submit_waiting_for_the_twin_of_a_refused_member_is_refused() {
+fn submit_depending_on_duplicate_of_rejected_job_is_rejected() {
     let mut log = Log::new();
     let unique = |spec| Spec { unique: Some("u".into()), ..spec };
     let wrong = Spec { queue: "-".into(), ..spec() };
@@ -115,7 +115,7 @@ fn submit_waiting_for_the_twin_of_a_refused_member_is_refused() {
 
 /// Regression: the old dependencies remained in the job's row and reappeared after a restart (P9).
 #[test]
-fn kick_after_what_it_waited_for_is_gone_forgets_it_for_good() {
+fn kick_after_dependency_deleted_drops_dependency_permanently() {
     let mut log = Log::at(FeatureLevel(6));
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));
@@ -128,7 +128,7 @@ fn kick_after_what_it_waited_for_is_gone_forgets_it_for_good() {
 
 /// Regression: the job ran although its dependency had never succeeded.
 #[test]
-fn kick_after_what_it_waited_for_is_gone_is_refused() {
+fn kick_after_dependency_deleted_is_rejected() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));
@@ -144,7 +144,7 @@ fn kick_after_what_it_waited_for_is_gone_is_refused() {
 
 /// Regression: a job's second outcome replaced its first outcome, which another op had accepted.
 #[test]
-fn outcome_accepted_before_a_kick_stands_when_the_job_ends_again() {
+fn finish_again_after_kick_preserves_accepted_outcome() {
     let mut log = Log::at(FeatureLevel(6));
     log.submit(vec![spec()]);
     let canceled = FinalStatuses { canceled: true, ..FinalStatuses::default() };
@@ -164,7 +164,7 @@ fn outcome_accepted_before_a_kick_stands_when_the_job_ends_again() {
 
 /// Regression: the job waited for itself forever (P12).
 #[test]
-fn submit_waiting_for_its_own_twin_is_refused() {
+fn submit_depending_on_own_duplicate_is_rejected() {
     let mut log = Log::new();
     let unique = |spec| Spec { unique: Some("u".into()), ..spec };
     let first = unique(after(JobRef::Named("second".into())));
@@ -178,7 +178,7 @@ fn submit_waiting_for_its_own_twin_is_refused() {
 /// Regression: only claims on the run's own queue were woken. Claims on other queues kept waiting although jobs now
 /// fit.
 #[test]
-fn claims_of_every_queue_hear_what_a_group_has_learned() {
+fn learn_group_needs_wakes_claims_on_every_queue() {
     let mut log = Log::new();
     let policy = RunPolicy { resource_group: Some("rg".into()), ..RunPolicy::for_ops(1) };
     let needs = Some(Needs { ram_mb: 5_000, ..Needs::default() });
@@ -190,7 +190,7 @@ fn claims_of_every_queue_hear_what_a_group_has_learned() {
 
 /// Regression: the job was assumed to be live, and every replica panicked.
 #[test]
-fn submit_of_a_twin_of_a_member_that_ends_as_it_comes_adds_its_groups() {
+fn submit_duplicate_of_immediately_finished_job_adds_groups() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));

@@ -18,7 +18,7 @@ const SEEDS: u64 = 20;
 pub const ENTRIES: usize = 400;
 
 #[test]
-fn long_lives_agree_with_the_model() {
+fn apply_long_logs_matches_model() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds = match number("RAFTQ_SEED") {
         Some(seed) => seed..seed + 1,

@@ -116,7 +116,7 @@ fn circles(size: usize) -> Vec<Spec> {
 }
 
 #[test]
-fn answer_to_jobs_that_wait_in_circles_is_bounded() {
+fn submit_dependency_cycles_returns_bounded_response() {
     for size in [2, 10, MOST] {
         assert_eq!(Core::new().submit(circles(size)), MOST);
     }
@@ -125,7 +125,7 @@ fn answer_to_jobs_that_wait_in_circles_is_bounded() {
 const TOKEN: &str = "abcdefgh";
 
 #[test]
-fn answer_to_jobs_out_of_the_reach_of_a_token_is_bounded() {
+fn submit_outside_token_scope_returns_bounded_response() {
     let mut core = Core::new();
     let token = NewToken {
         name: "ci".into(),
@@ -171,12 +171,12 @@ fn finish(core: &mut Core, keeps: bool) {
 }
 
 #[test]
-fn result_with_many_refused_jobs_is_bounded() {
+fn finish_with_many_rejected_children_stores_bounded_result() {
     finish(&mut talkative(), false);
 }
 
 #[test]
-fn jobs_of_a_talkative_parent_are_kept_and_submitted() {
+fn finish_with_maximum_reasons_defers_and_submits_children() {
     let mut core = talkative();
     finish(&mut core, true);
     core.run(request(Command::Drain { drained: false, reason: None }));

@@ -34,7 +34,7 @@ const OLDEST: u32 = 4;
 const EDITS: FeatureLevel = FeatureLevel(6);
 
 #[test]
-fn the_core_survives_tokens_of_every_kind() {
+fn apply_with_random_tokens_preserves_invariants() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
         let levels = OLDEST..=FeatureLevel::NEWEST.0;

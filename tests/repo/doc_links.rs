@@ -31,7 +31,7 @@ fn named_in(path: &str, code: &str) -> Vec<Part> {
 }
 
 #[test]
-fn parts_that_messages_name_exist() {
+fn sections_referenced_by_messages_exist() {
     let named = named();
     assert!(!named.is_empty(), "cannot find references to docs/ in the sources");
     let pages: BTreeSet<&String> = named.iter().map(|(page, _)| page).collect();
@@ -42,7 +42,7 @@ fn parts_that_messages_name_exist() {
 
 /// In an emergency, an operator sees an error message first, so a message must lead to each runbook.
 #[test]
-fn each_emergency_is_named_by_a_message() {
+fn each_runbook_is_referenced_by_a_message() {
     let page = read("docs/operations.md");
     let (_, below) = page.split_once("\n## In an emergency\n").expect("the part is there");
     let (emergencies, _) = below.split_once("\n### Something else\n").expect("it ends the list");

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::source::{read, sources};
 
 #[test]
-fn routes_are_those_of_the_contract() {
+fn documented_routes_match_openapi() {
     let contract: Value = serde_json::from_str(&read("src/api/openapi.json")).expect("JSON");
     let paths = contract["paths"].as_object().expect("paths").iter();
     let known = paths.flat_map(|(path, methods)| {
@@ -24,7 +24,7 @@ fn routes_are_those_of_the_contract() {
 }
 
 #[test]
-fn error_codes_are_those_of_the_api() {
+fn documented_error_codes_match_the_api() {
     let listed = table("docs/http.md", "Errors").into_iter().map(|row| (row[0].clone(), row[1].clone()));
     let known = raftq_api::CODES.map(|(code, status)| (code.to_owned(), status.to_string()));
     compare("docs/http.md, Errors", known, listed);
@@ -32,7 +32,7 @@ fn error_codes_are_those_of_the_api() {
 
 /// An error code that is missing from `CODES` would be sent with status 500.
 #[test]
-fn codes_in_use_are_known() {
+fn error_codes_in_source_are_registered() {
     let known: BTreeSet<_> = raftq_api::CODES.iter().map(|(code, _)| *code).collect();
     let mut used = strings_after("src/server/src/http", "ApiError::new(");
     used.extend(strings_after("src/server/src/http/error.rs", "Self::new("));
@@ -44,7 +44,7 @@ fn codes_in_use_are_known() {
 }
 
 #[test]
-fn reasons_of_failure_are_those_that_runs_end_with() {
+fn documented_failure_reasons_match_the_code() {
     let rows = table("docs/workers.md", "Reasons");
     let of_queue = [DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE].map(str::to_owned);
     let known = FailureReason::all().map(|reason| reason.to_string()).chain(of_queue);
@@ -108,7 +108,7 @@ const DOCUMENTED_LIMITS: &[(&str, u64)] = &[
 ];
 
 #[test]
-fn limits_are_those_that_the_queue_keeps_to() {
+fn documented_limits_match_the_code() {
     let rows = table("docs/http.md", "Limits");
     let others =
         [("`wait_ms`", raftq_api::WAIT_MS_MAX), ("`lease_ms`", LEASE_MS_MAX), ("`lease_ms`, at least", LEASE_MS_MIN)];
@@ -121,7 +121,7 @@ fn limits_are_those_that_the_queue_keeps_to() {
 
 /// Chunk sizes and the JSON form of the checkpoint limit are internal, so they need no documentation.
 #[test]
-fn each_limit_is_told() {
+fn each_limit_is_documented() {
     let constants = read("src/types/src/limits.rs");
     let tests = read("tests/repo/doc_tables.rs");
     let (_, documented) = tests.split_once("const DOCUMENTED_LIMITS").expect("the list is there");
@@ -133,7 +133,7 @@ fn each_limit_is_told() {
 }
 
 #[test]
-fn metrics_are_those_that_a_node_tells() {
+fn documented_metrics_match_the_code() {
     let known = ["text.family(", "text.single("].into_iter().flat_map(|call| strings_after("src", call));
     let known = known.map(|texts| (texts[0].clone(), texts[1].clone()));
     let listed = table("docs/operations.md", "Metrics").into_iter().filter(|row| row.len() == 4);
@@ -142,7 +142,7 @@ fn metrics_are_those_that_a_node_tells() {
 
 /// Every alert must link to a runbook section.
 #[test]
-fn alerts_lead_to_parts_of_pages() {
+fn alerts_link_to_existing_sections() {
     let alerts = read("docs/monitoring/alerts.yml");
     let named = alerts.lines().filter_map(|line| line.trim().strip_prefix("help: \"")?.strip_suffix('"'));
     let named: Vec<_> = named.filter_map(|name| name.split_once('#')).collect();
@@ -158,7 +158,7 @@ fn alerts_lead_to_parts_of_pages() {
 
 /// Every alert needs a rule test in which it fires. Other tests in that file verify that healthy clusters raise no alert.
 #[test]
-fn each_alert_is_played() {
+fn each_alert_has_a_rule_test() {
     let (alerts, played) = (read("docs/monitoring/alerts.yml"), read("docs/monitoring/alerts-test.yml"));
     let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let unplayed: Vec<_> = names.filter(|name| !played.contains(&format!("alertname=\"{name}\""))).collect();
@@ -166,7 +166,7 @@ fn each_alert_is_played() {
 }
 
 #[test]
-fn configuration_keys_are_those_of_the_file() {
+fn documented_configuration_keys_match_the_parser() {
     let rows = table("docs/configuration.md", "Keys");
     let sections = ["member", "pool", "raft", "log", "tls", "commands", "output"];
     let inner = sections.iter().flat_map(|section| {
@@ -193,7 +193,7 @@ fn configuration_keys_are_those_of_the_file() {
 }
 
 #[test]
-fn timers_are_those_of_the_profiles() {
+fn documented_timers_match_the_profiles() {
     for row in table("docs/configuration.md", "Timers") {
         let text = format!("id = 1\ndata_dir = \"d\"\napi = \"a:1\"\npeer = \"a:2\"\n[raft]\nprofile = \"{}\"", row[0]);
         let config = load(&text).expect("valid");
@@ -205,7 +205,7 @@ fn timers_are_those_of_the_profiles() {
 }
 
 #[test]
-fn tests_that_attack_the_promises_exist() {
+fn tests_named_in_guarantees_exist() {
     let files = [sources("tests"), sources("src")].concat();
     let names = read("docs/guarantees.md");
     let names =

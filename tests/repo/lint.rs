@@ -70,7 +70,7 @@ fn no_file_is_too_long() {
 }
 
 #[test]
-fn nothing_is_left_undone() {
+fn sources_contain_no_unfinished_work_markers() {
     // The markers are split so that this file does not match.
     let markers = [["TO", "DO"], ["FIX", "ME"], ["XX", "X"], ["todo", "!("], ["unimplemented", "!("], ["dbg", "!("]];
     check(&all_sources(), |file| {

@@ -36,7 +36,7 @@ const FIRST_MISTAKES: [&str; 2] = [
 const NAMED: [&str; 7] = ["properties", "paths", "schemas", "headers", "parameters", "responses", "content"];
 
 #[test]
-fn released_http_contract_holds() {
+fn openapi_is_compatible_with_each_release() {
     let today = document(&root().join("src/api/openapi.json"));
     let mut broken = Vec::new();
     for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
@@ -48,7 +48,7 @@ fn released_http_contract_holds() {
 }
 
 #[test]
-fn what_a_client_would_notice_is_found() {
+fn compare_openapi_reports_only_breaking_changes() {
     let released = r#"{"paths": {"/a": {"post": {"operationId": "a", "requestBody": {"required": ["a"],
         "type": "object", "properties": {"a": {"type": "integer", "maximum": 9}, "b": {"enum": ["x", "y"]}}}}}}}"#;
     let broken = |from: &str, to: &str| differences("", &parse(released), &parse(&released.replace(from, to)));

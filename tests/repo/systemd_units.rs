@@ -16,7 +16,7 @@ fn settings(unit: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn packaged_worker_can_be_started_as_root_and_the_node_keeps_its_sandbox() {
+fn systemd_units_sandbox_the_node_but_not_the_worker() {
     let (worker, node) = (settings("raftq-worker.service"), settings("raftq.service"));
     assert_eq!([&worker["User"], &node["User"]], ["raftq-worker", "raftq"]);
 

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusal_becomes_code_sentence_and_details() {
+    fn rejection_converts_to_code_message_and_details() {
         let refusal = Refusal::StaleLease { status: Status::Running, owner: Some("w2".into()) };
         assert_eq!(
             serde_json::to_string(&ErrorEnvelope { error: ErrorBody::from(&refusal) }).unwrap(),

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_codes_are_those_of_the_contract() {
+    fn exit_codes_match_documentation() {
         let servers = || "a:1".to_string();
         let cause = || "refused".to_string();
         for (failure, code) in [
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_have_bodies_like_the_apis_errors() {
+    fn error_bodies_match_api_format() {
         let drained = ClientError::Refused(ErrorBody::new("drained", "closed").with("by", "ops"));
         let unknown = ClientError::OutcomeUnknown { key: "k/0".into(), cause: "silence".into() };
         for (failure, code, details) in [

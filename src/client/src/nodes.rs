@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn authority_forms_are_read_and_nonsense_is_refused() {
+    fn authority_parsing_accepts_only_valid_forms() {
         for (text, expect) in [
             ("127.0.0.1:7401", Some("127.0.0.1:7401")),
             (" http://node1:7401/ ", Some("node1:7401")),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_move_on_only_once_per_failure() {
+    fn failure_advances_to_next_node_only_once() {
         let nodes = NodeSelector::new(&["a:1,b:2".into(), "c:3".into(), "a:1".into()]).expect("valid list");
         let first = nodes.current();
         nodes.avoid(&first, false);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn members_take_the_place_of_those_learned_before() {
+    fn new_members_replace_previously_discovered_members() {
         let parse = |text: &str| Authority::parse(text).expect("valid");
         let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
         let known = |nodes: &NodeSelector| nodes.known().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_unserved_from_the_first_failure_until_one_serves() {
+    fn outage_lasts_from_first_failure_until_success() {
         let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
         assert_eq!(nodes.unserved_since(), None);
         nodes.avoid(&nodes.current(), false);

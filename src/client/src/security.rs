@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tls_is_spoken_with_all_servers_or_with_none() {
+    fn mixed_tls_and_plaintext_servers_are_rejected() {
         let place = Certificates::new(&[], now());
         let ca = &*place.path("ca/api-ca.pem");
         let asked = |servers: &str, ca: Option<&Path>| SecurityConfig::new(&[servers.to_owned()], ca);

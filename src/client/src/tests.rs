@@ -179,7 +179,7 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
 
 /// Simulates a load balancer in front of nodes whose own addresses are on a private network.
 #[tokio::test]
-async fn node_passes_on_what_is_for_a_leader_out_of_reach() {
+async fn unreachable_leader_causes_forwarding() {
     let leader = nobody().await;
     let answer = |n: u32| ScriptedReply::Respond(200, json!({ "n": n }));
     let redirect = || ScriptedReply::Redirect(leader.clone());
@@ -196,7 +196,7 @@ async fn node_passes_on_what_is_for_a_leader_out_of_reach() {
 }
 
 #[tokio::test]
-async fn leader_in_the_details_is_followed() {
+async fn leader_in_error_details_is_followed() {
     let leader = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     let details = json!({ "leader": { "id": 2, "api": leader.address } });
     let busy = json!({ "error": { "code": "no_leader", "message": "not me", "details": details } });
@@ -206,7 +206,7 @@ async fn leader_in_the_details_is_followed() {
 }
 
 #[tokio::test]
-async fn no_leader_is_asked_again_until_there_is_one() {
+async fn no_leader_is_retried_until_election() {
     let node = MockNode::start([
         ScriptedReply::Respond(503, refusal("no_leader")),
         ScriptedReply::Respond(503, refusal("no_leader")),
@@ -220,7 +220,7 @@ async fn no_leader_is_asked_again_until_there_is_one() {
 }
 
 #[tokio::test]
-async fn busy_node_is_asked_again_and_at_last_believed() {
+async fn busy_is_retried_until_deadline() {
     let calm =
         MockNode::start([ScriptedReply::Respond(429, refusal("busy")), ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&calm]).call(write(LATER)).await.expect("answered");
@@ -230,7 +230,7 @@ async fn busy_node_is_asked_again_and_at_last_believed() {
 }
 
 #[tokio::test]
-async fn dropped_connection_repeats_the_same_key_at_the_next_node() {
+async fn dropped_connection_retries_same_key_on_next_node() {
     let first = MockNode::start([ScriptedReply::Drop]).await;
     let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&first, &second]).call(write(LATER)).await.expect("answered");
@@ -238,7 +238,7 @@ async fn dropped_connection_repeats_the_same_key_at_the_next_node() {
 }
 
 #[tokio::test]
-async fn silent_node_is_left_for_the_next() {
+async fn unresponsive_node_fails_over_to_next() {
     let first = MockNode::start([ScriptedReply::Hang]).await;
     let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     let options = Options { attempt: SOON, ..patient_options(&[&first, &second]) };
@@ -247,7 +247,7 @@ async fn silent_node_is_left_for_the_next() {
 }
 
 #[tokio::test]
-async fn frozen_leader_is_left_when_another_node_names_a_new_one() {
+async fn frozen_leader_is_abandoned_when_new_leader_is_reported() {
     let leader = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     let frozen = MockNode::start([ScriptedReply::Hang]).await;
     let witness =
@@ -259,7 +259,7 @@ async fn frozen_leader_is_left_when_another_node_names_a_new_one() {
 }
 
 #[tokio::test]
-async fn unknown_outcome_is_repeated_and_settled() {
+async fn unknown_outcome_is_retried_until_resolved() {
     let node = MockNode::start([
         ScriptedReply::Respond(504, refusal("outcome_unknown")),
         ScriptedReply::Respond(500, refusal("internal")),
@@ -302,7 +302,7 @@ fn patient_options(nodes: &[&MockNode]) -> Options {
 }
 
 #[tokio::test]
-async fn write_that_was_sent_and_never_answered_is_unknown() {
+async fn write_without_response_has_unknown_outcome() {
     let node = MockNode::start((0..100).map(|_| ScriptedReply::Drop)).await;
     let error = client(&[&node]).call(write(SOON)).await.expect_err("no answer");
     let ClientError::OutcomeUnknown { key, .. } = &error else { panic!("{error:?}") };
@@ -310,7 +310,7 @@ async fn write_that_was_sent_and_never_answered_is_unknown() {
 }
 
 #[tokio::test]
-async fn unknown_stays_unknown_when_the_last_word_is_no_leader() {
+async fn unknown_outcome_persists_after_no_leader() {
     let script =
         std::iter::once(ScriptedReply::Drop).chain((0..100).map(|_| ScriptedReply::Respond(503, refusal("no_leader"))));
     let node = MockNode::start(script).await;
@@ -319,7 +319,7 @@ async fn unknown_stays_unknown_when_the_last_word_is_no_leader() {
 }
 
 #[tokio::test]
-async fn refusal_by_a_node_does_not_settle_a_write_that_was_sent_before() {
+async fn node_rejection_does_not_resolve_earlier_write() {
     for (status, code, is_settled) in [
         (507, "no_space", false),
         (401, "unauthorized", false),
@@ -348,14 +348,14 @@ async fn refusal_by_a_node_does_not_settle_a_write_that_was_sent_before() {
 }
 
 #[tokio::test]
-async fn answer_of_a_stranger_does_not_settle_a_write_that_was_sent_before() {
+async fn non_raftq_response_does_not_resolve_earlier_write() {
     let node = MockNode::start([ScriptedReply::Drop, ScriptedReply::Respond(404, json!("not found"))]).await;
     let error = client(&[&node]).call(write(LATER)).await.expect_err("no raftq");
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn write_whose_answer_a_load_balancer_lost_is_repeated() {
+async fn write_is_retried_after_bad_gateway() {
     let node =
         MockNode::start([ScriptedReply::Respond(502, json!("bad gateway")), ScriptedReply::Respond(200, json!({}))])
             .await;
@@ -365,7 +365,7 @@ async fn write_whose_answer_a_load_balancer_lost_is_repeated() {
 }
 
 #[tokio::test]
-async fn end_of_a_token_is_believed_only_if_all_nodes_say_it() {
+async fn token_expiry_is_reported_only_if_all_nodes_agree() {
     let ended = || {
         let error = json!({ "code": "unauthorized", "message": "it ended", "details": { "reason": "expired" } });
         ScriptedReply::Respond(401, json!({ "error": error }))
@@ -379,7 +379,7 @@ async fn end_of_a_token_is_believed_only_if_all_nodes_say_it() {
 }
 
 #[tokio::test]
-async fn path_that_an_old_node_does_not_know_is_asked_of_the_others() {
+async fn path_unknown_to_old_node_is_retried_on_others() {
     let unknown = || ScriptedReply::Respond(404, refusal("not_found"));
     let put = || Call::put_bytes("/v1/jobs/17/output/stdout", "text".into(), Instant::now() + LATER).of_new_versions();
     let (old, new) =
@@ -392,7 +392,7 @@ async fn path_that_an_old_node_does_not_know_is_asked_of_the_others() {
 }
 
 #[tokio::test]
-async fn client_apart_makes_the_first_leave_no_node() {
+async fn detached_client_failover_does_not_affect_original() {
     let answer = || ScriptedReply::Respond(200, json!({}));
     let (first, second) = (MockNode::start([ScriptedReply::Hang, answer()]).await, MockNode::start([answer()]).await);
     let client = client(&[&first, &second]);
@@ -405,14 +405,14 @@ async fn client_apart_makes_the_first_leave_no_node() {
 }
 
 #[tokio::test]
-async fn write_that_nobody_led_is_known_not_to_be_done() {
+async fn write_without_leader_fails_with_no_leader() {
     let node = MockNode::start((0..100).map(|_| ScriptedReply::Respond(503, refusal("no_leader")))).await;
     let error = client(&[&node]).call(write(SOON)).await.expect_err("no leader");
     assert!(matches!(error, ClientError::NoLeader { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn why_nobody_leads_is_said_by_a_node_that_knows() {
+async fn no_leader_error_includes_reported_problem() {
     let unformed =
         json!({ "error": { "code": "no_leader", "message": "-", "details": { "problem": "no cluster yet" } } });
     let script = std::iter::once(unformed).chain((0..100).map(|_| refusal("no_leader")));
@@ -422,7 +422,7 @@ async fn why_nobody_leads_is_said_by_a_node_that_knows() {
 }
 
 #[tokio::test]
-async fn minority_says_no_leader_although_others_are_down() {
+async fn minority_reports_no_leader_although_others_are_down() {
     let alone = MockNode::start((0..100).map(|_| ScriptedReply::Respond(503, refusal("no_leader")))).await;
     let client = client_of(vec![nobody().await, alone.address.clone(), nobody().await]);
     let error = client.call(write(SOON)).await.expect_err("no leader");
@@ -430,14 +430,14 @@ async fn minority_says_no_leader_although_others_are_down() {
 }
 
 #[tokio::test]
-async fn read_that_is_never_answered_times_out() {
+async fn read_without_response_times_out() {
     let node = MockNode::start((0..100).map(|_| ScriptedReply::Respond(504, refusal("timeout")))).await;
     let error = client(&[&node]).call(read(SOON)).await.expect_err("no answer");
     assert!(matches!(error, ClientError::Timeout { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn nobody_there_is_said_soon_and_names_the_servers() {
+async fn unreachable_servers_fail_fast_and_are_listed() {
     let servers = vec![nobody().await, nobody().await];
     let client = client_of(servers.clone());
     // The deadline cannot expire during the test, so only failing fast ends the call.
@@ -454,7 +454,7 @@ async fn dead_node_in_the_list_is_skipped() {
 }
 
 #[tokio::test]
-async fn refusal_comes_back_at_once_with_its_code() {
+async fn rejection_returns_code_without_retry() {
     let node = MockNode::start([ScriptedReply::Respond(503, refusal("drained"))]).await;
     let error = client(&[&node]).call(write(LATER)).await.expect_err("refused");
     assert_eq!((error.code(), error.to_string().as_str()), (Some("drained"), "as scripted"));
@@ -462,14 +462,14 @@ async fn refusal_comes_back_at_once_with_its_code() {
 }
 
 #[tokio::test]
-async fn strangers_are_recognized() {
+async fn non_raftq_response_is_protocol_error() {
     let node = MockNode::start([ScriptedReply::Respond(404, json!("not found"))]).await;
     let error = client(&[&node]).call(read(LATER)).await.expect_err("no raftq");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn two_nodes_that_name_each_other_do_not_spin() {
+async fn redirect_loop_backs_off() {
     let first = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = first.local_addr().expect("bound").to_string();
     let second = MockNode::start((0..1000).map(|_| ScriptedReply::Redirect(address.clone()))).await;

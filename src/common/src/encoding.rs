@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_skipped_and_utf16_is_read() {
+    fn bom_is_skipped_and_utf16_is_decoded() {
         for (bytes, text) in [
             (&b"{}"[..], &b"{}"[..]),
             (b"\xef\xbb\xbf{}", b"{}"),
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_a_code_page_is_named() {
+    fn utf8_error_identifies_latin1_byte() {
         assert_eq!(utf8_error_message("caf\u{e9}".as_bytes()), None);
         let told = utf8_error_message(b"caf\xe9").unwrap_or_default();
         assert!(told.starts_with("byte 0xe9 (`\u{e9}` in Latin-1) is no UTF-8"), "{told}");

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_is_read_back_and_a_typing_error_is_found() {
+    fn token_round_trips_and_typo_is_detected() {
         let secret = Secret::draw();
         assert_eq!(secret.reveal().len(), CHARS);
         assert_eq!(Secret::parse(&format!(" {}\n", secret.reveal())), Ok(secret.clone()));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_named_for_what_they_are() {
+    fn non_token_text_is_identified() {
         let whole = Secret::draw();
         assert_eq!(Secret::parse("ghp_123"), Err(NoSecret::Other));
         assert_eq!(Secret::parse(&whole.reveal()[..60]), Err(NoSecret::Length(60)));
@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "(raftq_)?([a-z2-7_]{66,70}|\\PC{0,90})") {
+        fn arbitrary_text_parses_or_is_rejected(text in "(raftq_)?([a-z2-7_]{66,70}|\\PC{0,90})") {
             if let Ok(secret) = Secret::parse(&text) {
                 prop_assert_eq!(secret.reveal(), text.trim());
                 prop_assert_eq!((secret.id().len(), secret.reveal().len()), (ID_CHARS, CHARS));
@@ -147,7 +147,7 @@ mod tests {
 
         /// CRC-32 detects any change confined to four consecutive characters.
         #[test]
-        fn changed_token_is_refused(at in PREFIX.len()..CHARS - 4, other in "[a-z2-7_]{4}") {
+        fn changed_token_is_rejected(at in PREFIX.len()..CHARS - 4, other in "[a-z2-7_]{4}") {
             let secret = Secret::draw();
             let mut text = secret.reveal().to_owned();
             text.replace_range(at..at + 4, &other);

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn part_that_panics_stops_the_node_and_one_that_ends_does_not() {
+    async fn task_panic_stops_node_but_normal_exit_does_not() {
         let stop = FatalErrorSlot::new();
         stop.clone().supervise("a part", async {}).await;
         assert!(!stop.is_set());

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_without_answers_is_silent_long_enough_for_an_election() {
+    fn isolated_leader_pauses_long_enough_for_election() {
         let (timers, ms) =
             (Timers { heartbeat_ms: 10, election_min_ms: 50, election_max_ms: 100 }, Duration::from_millis);
         assert_eq!(timers.remaining_silence(ms(999)), None, "the lease has expired, but the pause can still be brief");

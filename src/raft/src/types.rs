@@ -211,7 +211,7 @@ mod tests {
     const STORED: &str = "0100fb2c01fd0068e5cf8b0100000702090103616e6e000001";
 
     #[test]
-    fn body_of_stored_old_bytes_still_reads() {
+    fn legacy_body_decodes() {
         let hex: String = Payload::new(entry()).bytes().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, STORED);
         let bytes: Vec<u8> =
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn body_after_the_way_through_a_log_record_is_the_same() {
+    fn body_round_trips_through_log_record() {
         let record = LogEntry {
             log_id: LogId { leader_id: LeaderId { term: 7, node_id: 2 }, index: 5 },
             payload: openraft::EntryPayload::Normal(Payload::new(entry())),

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_those_that_were_placed() {
+    fn ids_match_inserted_ids() {
         let all = [0, 1, 63, 64, 127, 6400, 6463].map(JobId);
         let mut spans = PersistentIdSet::default();
         all.iter().for_each(|id| spans.add(*id));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_since_one_are_in_order_and_counted() {
+    fn ids_since_given_id_are_ordered_and_counted() {
         let all = [0, 1, 63, 64, 127, 6400, 6463].map(JobId);
         let mut ids = JobIdSet::default();
         all.iter().chain(&all).for_each(|id| ids.insert(*id));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn by_urgency_goes_by_priority_and_then_by_id() {
+    fn priority_order_sorts_by_priority_then_id() {
         let order =
             [(-5, 300), (0, 1), (0, 64), (0, 65), (7, 0), (7, 2)].map(|(priority, id)| (Priority(priority), JobId(id)));
         let mut jobs = PriorityJobSet::default();
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_are_spans_since_the_last_call_the_emptied_ones_too() {
+    fn take_changed_includes_emptied_spans() {
         let mut spans = PersistentIdSet::default();
         [1, 2, 64].map(JobId).into_iter().for_each(|id| spans.add(id));
         assert_eq!(spans.take_changed().collect::<Vec<_>>(), [(0, 0b110), (1, 1)]);

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn ram_raised_is_twice_the_peak_and_a_gigabyte_at_least_and_never_lower() {
+    fn raised_ram_is_at_least_double_peak_one_gigabyte_and_current() {
         assert_eq!(raised_ram_mb(0, 300), 1_300);
         assert_eq!(raised_ram_mb(0, 4_050), 8_100);
         assert_eq!(raised_ram_mb(0, 8_192), 16_400);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_text_is_cut_at_a_character() {
+    fn long_text_is_truncated_at_character_boundary() {
         for (text, max, kept) in [
             ("", 0, ""),
             ("abcd", 4, "abcd"),

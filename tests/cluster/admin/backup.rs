@@ -109,7 +109,7 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
 }
 
 #[test]
-fn restore_is_refused_while_a_founder_is_missing_or_has_a_cluster() {
+fn restore_with_unreachable_or_initialized_member_is_rejected() {
     let old = Cluster::of_one();
     let file = old.directory().join("queue.raftq");
     succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
@@ -132,7 +132,7 @@ fn restore_is_refused_while_a_founder_is_missing_or_has_a_cluster() {
 }
 
 #[test]
-fn backup_of_a_minority_is_possible_where_local_is_asked_for() {
+fn backup_from_minority_requires_local_flag() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     world.submit(&world.task(1));
@@ -150,7 +150,7 @@ fn backup_of_a_minority_is_possible_where_local_is_asked_for() {
 }
 
 #[test]
-fn node_killed_while_it_restores_is_pristine_or_done() {
+fn crash_during_restore_leaves_node_uninitialized_or_restored() {
     let old = Cluster::of_one();
     let world = World::new(&old, "q");
     for _ in 0..4 {
@@ -188,7 +188,7 @@ fn killed_when(file: &Path, far_enough: impl Fn(&Node) -> bool) {
 }
 
 #[test]
-fn upload_that_breaks_off_changes_nothing() {
+fn restore_with_interrupted_upload_changes_nothing() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     node.start_with(&[]);
@@ -207,7 +207,7 @@ fn upload_that_breaks_off_changes_nothing() {
 }
 
 #[test]
-fn backup_counts_once_it_is_whole_and_copied() {
+fn backup_is_recorded_only_after_copy_succeeds() {
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
     let told = || {

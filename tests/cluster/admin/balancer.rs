@@ -26,7 +26,7 @@ fn behind_a_balancer() -> Cluster {
 }
 
 #[test]
-fn whatever_a_client_asks_works_through_a_node_that_follows() {
+fn client_commands_through_follower_succeed() {
     let cluster = behind_a_balancer();
     let follower = cluster.followers()[0].api.clone();
     let run = |arguments: &[&str]| {

@@ -48,7 +48,7 @@ fn move_to(cluster: &mut Cluster, machines: [Ipv4Addr; 3]) -> Option<()> {
 }
 
 #[test]
-fn members_that_have_exchanged_their_addresses_find_each_other_once_names_tell_it() {
+fn members_with_swapped_addresses_reconnect_after_dns_update() {
     let Some((mut cluster, old)) = named() else { return };
     cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(old)));
     cluster.start_all();
@@ -81,7 +81,7 @@ fn members_that_have_exchanged_their_addresses_find_each_other_once_names_tell_i
 
 /// Installers commonly map the machine's hostname to a loopback address in /etc/hosts.
 #[test]
-fn node_whose_name_means_its_own_machine_only_says_what_to_correct() {
+fn start_with_hostname_on_loopback_logs_hint() {
     let Some((cluster, machines)) = named() else { return };
     let node = &cluster.nodes[0];
     node.knows_hosts(NAMES.into_iter().zip(machines));

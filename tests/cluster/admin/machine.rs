@@ -26,7 +26,7 @@ use crate::{
 
 /// One node logs to a full disk. The other nodes log to pipes whose readers close after the first few bytes.
 #[test]
-fn nodes_whose_log_cannot_be_written_lead_and_run_commands() {
+fn node_with_unwritable_log_leads_and_runs_commands() {
     let cluster = Cluster::builder().lay_out();
     let (full, piped) = cluster.nodes.split_first().expect("three nodes");
     symlink("/dev/full", full.log_path()).expect("linked");
@@ -55,7 +55,7 @@ fn nodes_whose_log_cannot_be_written_lead_and_run_commands() {
 }
 
 #[test]
-fn worker_whose_remarks_cannot_be_written_ends_in_order() {
+fn worker_with_unwritable_log_exits_cleanly() {
     let cluster = Cluster::of_one();
     symlink("/dev/full", cluster.directory().join("worker.log")).expect("linked");
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote"]);
@@ -66,7 +66,7 @@ fn worker_whose_remarks_cannot_be_written_ends_in_order() {
 
 /// Environments of jobs may contain secrets.
 #[test]
-fn data_is_for_the_nodes_own_user_and_what_commands_write_is_as_ever() {
+fn data_directory_is_private_and_commands_inherit_umask() {
     let cluster = Cluster::of_one();
     let node = &cluster.nodes[0];
     let umask = || {
@@ -105,7 +105,7 @@ fn with_few_files() -> Cluster {
 
 /// Faulty clients leak idle connections, and a node exits if it cannot open its next log file.
 #[test]
-fn idle_connections_leave_a_node_its_files() {
+fn idle_connections_do_not_exhaust_file_descriptors() {
     /// More connections than a listener accepts.
     const IDLE: usize = 150;
     let cluster = with_few_files();
@@ -123,7 +123,7 @@ fn idle_connections_leave_a_node_its_files() {
 /// Each forwarded request needs a connection to the leader. Without a limit, the node would run out of file
 /// descriptors.
 #[test]
-fn node_with_few_files_forwards_only_so_many_requests_at_once() {
+fn forward_with_low_file_limit_caps_concurrent_requests() {
     /// One eighth of the 256 file descriptors is available for forwarding.
     const FORWARDED_MAX: usize = 32;
     let cluster = with_few_files();

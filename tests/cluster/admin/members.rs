@@ -49,7 +49,7 @@ fn grown() -> Cluster {
 }
 
 #[test]
-fn node_without_a_file_is_a_queue_that_grows() {
+fn start_without_config_file_serves_and_accepts_members() {
     // These nodes are never started. The cluster only provides free addresses, a directory and configured clients.
     let cluster = Cluster::builder().nodes(2).lay_out();
     let home = cluster.directory().join("home");
@@ -76,7 +76,7 @@ fn node_without_a_file_is_a_queue_that_grows() {
 
 /// The log and the state were deleted from the data directory, but other files remain.
 #[test]
-fn new_cluster_shows_no_charts_and_no_backup_of_the_one_before() {
+fn bootstrap_in_old_directory_discards_history_and_backup_time() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     let point = json!({
@@ -97,7 +97,7 @@ fn new_cluster_shows_no_charts_and_no_backup_of_the_one_before() {
 
 /// No other node could rerun the commands during the stall. That changes when a second voter joins.
 #[test]
-fn commands_of_a_node_that_is_alone_outlive_its_stalls() {
+fn stall_of_sole_voter_does_not_stop_commands() {
     let mut cluster = Cluster::of_one();
     let begun = cluster.directory().join("begun");
     let line = format!("echo $$ >> {}; while :; do sleep 0.1; done", begun.display());
@@ -117,7 +117,7 @@ fn commands_of_a_node_that_is_alone_outlive_its_stalls() {
 }
 
 #[test]
-fn removal_that_would_leave_no_majority_is_refused_at_once() {
+fn remove_member_needed_for_majority_is_rejected() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let (down, other) = (cluster.followers()[0].id, cluster.followers()[1].id);
@@ -143,7 +143,7 @@ fn removal_that_would_leave_no_majority_is_refused_at_once() {
 }
 
 #[test]
-fn worker_goes_on_when_every_node_is_replaced_within_seconds() {
+fn worker_after_replacement_of_all_nodes_keeps_running() {
     let mut cluster = Cluster::start();
     let given = cluster.node(1).api.clone();
     let _worker = Process::start(&cluster, "worker", &["--server", &given, "worker", "--queue", "remote"]);
@@ -167,7 +167,7 @@ fn worker_goes_on_when_every_node_is_replaced_within_seconds() {
 }
 
 #[test]
-fn lone_founder_whose_disk_was_replaced_forms_no_second_cluster() {
+fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
     let cluster = grown();
     let id = cluster.status(cluster.node(2))["cluster"].clone();
     let founder = cluster.node(1);
@@ -192,7 +192,7 @@ fn lone_founder_whose_disk_was_replaced_forms_no_second_cluster() {
 }
 
 #[test]
-fn list_of_nodes_of_two_clusters_is_noticed() {
+fn server_list_with_two_clusters_prints_warning() {
     let (one, other) = (Cluster::of_one(), Cluster::of_one());
     let servers = format!("{},{}", one.node(1).api, other.node(1).api);
     for command in [&["queues"][..], &["cluster", "status"]] {
@@ -206,7 +206,7 @@ fn list_of_nodes_of_two_clusters_is_noticed() {
 }
 
 #[test]
-fn stop_of_all_nodes_waits_for_running_jobs_and_costs_none_a_loss() {
+fn stop_all_nodes_lets_running_jobs_finish() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&json!({"sleep": 4, "rerun_on_loss": false}));
@@ -225,7 +225,7 @@ fn stop_of_all_nodes_waits_for_running_jobs_and_costs_none_a_loss() {
 }
 
 #[test]
-fn follower_that_is_not_needed_leaves_at_once_while_jobs_run() {
+fn stop_follower_not_needed_for_majority_does_not_wait_for_jobs() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let end = cluster.directory().join("end");
@@ -246,7 +246,7 @@ fn follower_that_is_not_needed_leaves_at_once_while_jobs_run() {
 }
 
 #[test]
-fn status_says_who_leads_a_majority_and_who_is_missing_why() {
+fn cluster_status_reports_current_leader_and_unreachable_members() {
     let mut cluster = Cluster::builder().wired().start();
     let old = cluster.leader().id;
     let others: Vec<u64> = cluster.followers().iter().map(|node| node.id).collect();
@@ -277,7 +277,7 @@ fn status_says_who_leads_a_majority_and_who_is_missing_why() {
 }
 
 #[test]
-fn without_a_leader_backup_names_the_local_one_and_status_says_why() {
+fn backup_without_leader_suggests_local_flag() {
     let cluster = Cluster::start();
     let alone = cluster.leader().id;
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(Node::kill);
@@ -292,7 +292,7 @@ fn without_a_leader_backup_names_the_local_one_and_status_says_why() {
 }
 
 #[test]
-fn member_that_moved_is_added_again_at_its_new_address() {
+fn add_moved_member_updates_its_address() {
     let mut cluster = Cluster::start();
     let (moved, other) = (cluster.followers()[0].id, cluster.followers()[1].id);
     cluster.node(moved).kill();
@@ -310,7 +310,7 @@ fn member_that_moved_is_added_again_at_its_new_address() {
 }
 
 #[test]
-fn members_that_answer_are_compared_and_the_missing_one_is_named() {
+fn verify_with_member_down_compares_the_rest_and_reports_it() {
     let cluster = Cluster::start();
     World::new(&cluster, "q").submit(&json!({"body": "on"}));
     let down = cluster.followers()[0];
@@ -321,7 +321,7 @@ fn members_that_answer_are_compared_and_the_missing_one_is_named() {
 }
 
 #[test]
-fn follower_that_lacks_what_the_leader_has_is_not_ready() {
+fn lagging_follower_is_not_ready() {
     let Some(cluster) = Cluster::failing() else { return };
     let late = cluster.followers()[0];
     // The follower acknowledges no entries, so the leader keeps resending the first 64 and never sends the rest.
@@ -337,7 +337,7 @@ fn follower_that_lacks_what_the_leader_has_is_not_ready() {
 }
 
 #[test]
-fn removed_leader_lets_its_jobs_end() {
+fn remove_leader_lets_running_jobs_finish() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&json!({"sleep": 3, "rerun_on_loss": false}));
@@ -351,7 +351,7 @@ fn removed_leader_lets_its_jobs_end() {
 }
 
 #[test]
-fn unfinished_change_of_voters_ends_by_itself() {
+fn interrupted_membership_change_completes_automatically() {
     // The leader crashes just after a membership change starts. The next leader completes any change that is in the
     // log.
     let cluster = Cluster::start();

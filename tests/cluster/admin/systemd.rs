@@ -63,7 +63,7 @@ fn node_is_ready_before_there_is_a_leader() {
 }
 
 #[test]
-fn worker_says_when_it_takes_jobs_and_when_no_node_answers() {
+fn worker_notifies_systemd_of_readiness_and_outages() {
     let cluster = Cluster::of_one();
     let manager = Manager::listen(&cluster);
     let worker = manager.start(&cluster, &["worker", "--queue", "etl"]);
@@ -85,7 +85,7 @@ fn worker_says_when_it_takes_jobs_and_when_no_node_answers() {
 
 /// `script` runs the node in a terminal, as in interactive use.
 #[test]
-fn hangup_reads_the_configuration_again_unless_the_terminal_is_closed() {
+fn sighup_reloads_config_unless_terminal_is_closed() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let (node, pid) = (&cluster.nodes[0], cluster.directory().join("pid"));
     let (program, config) = (env!("CARGO_BIN_EXE_raftq"), node.config_path());

@@ -16,12 +16,12 @@ use crate::harness::{Call, Cluster, Node, World, eventually};
 const SOON: Duration = Duration::from_secs(20);
 
 #[test]
-fn config_with_an_unknown_key_is_refused_by_name() {
+fn start_with_unknown_config_key_reports_the_key() {
     refuses_to_start(|node| append(node, "\n[raft]\n", "colour = \"red\"\n"), &["colour"]);
 }
 
 #[test]
-fn config_without_its_own_member_is_refused() {
+fn start_without_own_member_in_config_fails() {
     let without = |node: &Node| {
         let text = fs::read_to_string(node.config_path()).expect("readable");
         fs::write(node.config_path(), text.replacen("id = 1\n", "id = 9\n", 1)).expect("writable");
@@ -30,7 +30,7 @@ fn config_without_its_own_member_is_refused() {
 }
 
 #[test]
-fn missing_member_is_named_and_no_cluster_is_formed_without_it() {
+fn bootstrap_with_missing_member_fails_and_reports_it() {
     let cluster = Cluster::builder().lay_out();
     let (first, missing) = (cluster.node(1), cluster.node(3));
     first.start();
@@ -48,7 +48,7 @@ fn missing_member_is_named_and_no_cluster_is_formed_without_it() {
 }
 
 #[test]
-fn cluster_that_nobody_formed_is_named_as_the_reason() {
+fn request_to_uninitialized_cluster_suggests_init() {
     let cluster = Cluster::builder().lay_out();
     for node in &cluster.nodes {
         node.start_with(&[]);
@@ -65,7 +65,7 @@ fn cluster_that_nobody_formed_is_named_as_the_reason() {
 }
 
 #[test]
-fn port_in_use_is_told() {
+fn start_with_port_in_use_reports_the_address() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     let _taken = TcpListener::bind(&node.api).expect("the port was free");
@@ -75,7 +75,7 @@ fn port_in_use_is_told() {
 }
 
 #[test]
-fn data_directory_of_another_node_is_refused() {
+fn start_with_data_of_another_node_fails() {
     let cluster = Cluster::start();
     cluster.kill_all();
     let (first, second) = (cluster.node(1), cluster.node(2));
@@ -91,7 +91,7 @@ fn data_directory_of_another_node_is_refused() {
 }
 
 #[test]
-fn data_directory_of_another_cluster_is_refused_and_changes_nothing() {
+fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
     let (cluster, other) = (Cluster::start(), Cluster::start());
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -119,7 +119,7 @@ fn data_directory_of_another_cluster_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn one_foreign_node_stops_no_node_and_is_told_by_those_without_a_leader() {
+fn foreign_node_stops_no_member_and_is_reported_without_leader() {
     let (cluster, other) = (Cluster::start(), Cluster::of_one());
     let (first, second, third) = (cluster.node(1), cluster.node(2), cluster.node(3));
     // A node of another cluster responds at the address of a stopped member. A second member is also down.
@@ -163,7 +163,7 @@ fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
 }
 
 #[test]
-fn store_of_a_newer_format_is_refused_and_nothing_is_changed() {
+fn start_with_newer_store_format_fails_and_changes_nothing() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -184,7 +184,7 @@ fn store_of_a_newer_format_is_refused_and_nothing_is_changed() {
 }
 
 #[test]
-fn wrong_requests_are_told_apart_and_change_nothing() {
+fn invalid_requests_get_specific_errors_and_change_nothing() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -241,7 +241,7 @@ fn wrong_requests_are_told_apart_and_change_nothing() {
 }
 
 #[test]
-fn command_line_tells_usage_from_absence() {
+fn usage_error_and_unreachable_server_have_distinct_exit_codes() {
     let unknown = raftq(&["frobnicate"]);
     assert_eq!(unknown.status.code(), Some(2), "{}", said(&unknown));
     assert_says(&said(&unknown), &["frobnicate"]);
@@ -257,7 +257,7 @@ fn command_line_tells_usage_from_absence() {
 }
 
 #[test]
-fn errors_are_json_where_json_is_asked_for() {
+fn errors_with_json_flag_are_json() {
     let cluster = Cluster::of_one();
     let (servers, nothing) = (cluster.servers().join(","), format!("127.0.0.1:{}", unused_port()));
     let peer = cluster.node(1).peer.clone();

@@ -167,7 +167,7 @@ const DIALOGUE: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn commands_are_answered_as_beanstalkd_does() {
+fn commands_get_beanstalkd_responses() {
     let server = Server::start();
     let mut client = server.connect();
     for (command, expect) in DIALOGUE {
@@ -184,7 +184,7 @@ fn commands_are_answered_as_beanstalkd_does() {
 }
 
 #[test]
-fn commands_that_are_sent_ahead_are_answered_in_order() {
+fn pipelined_commands_get_responses_in_order() {
     let server = Server::start();
     let mut client = server.connect();
     client.send(b"use a\r\nput 0 0 9 1\r\nx\r\nlist-tube-used\r\nquit\r\n");
@@ -195,7 +195,7 @@ fn commands_that_are_sent_ahead_are_answered_in_order() {
 
 /// The job list is ordered by ID and has 1,000 jobs per page, so the earliest job is on the second page.
 #[test]
-fn first_of_many_delayed_and_buried_jobs_is_the_one_that_beanstalkd_takes() {
+fn peek_and_kick_with_many_delayed_jobs_select_the_earliest() {
     let server = Server::start();
     let put_some = || {
         let mut client = server.connect();
@@ -212,7 +212,7 @@ fn first_of_many_delayed_and_buried_jobs_is_the_one_that_beanstalkd_takes() {
 }
 
 #[test]
-fn body_comes_back_byte_for_byte() {
+fn binary_body_round_trips() {
     let server = Server::start();
     let mut client = server.connect();
     let every_byte: Vec<u8> = (0..=255).collect();
@@ -227,7 +227,7 @@ fn body_comes_back_byte_for_byte() {
 }
 
 #[test]
-fn held_jobs_come_back_when_their_connection_ends() {
+fn disconnect_releases_reserved_jobs() {
     let server = Server::start();
     let (mut leaving, mut next) = (server.connect(), server.connect());
     for id in 1..=3 {
@@ -242,7 +242,7 @@ fn held_jobs_come_back_when_their_connection_ends() {
 }
 
 #[test]
-fn reservation_warns_before_its_end_and_then_ends() {
+fn reservation_sends_deadline_soon_and_then_expires() {
     let server = Server::start();
     let (mut holder, mut other) = (server.connect(), server.connect());
     let begun = Instant::now();
@@ -257,7 +257,7 @@ fn reservation_warns_before_its_end_and_then_ends() {
 }
 
 #[test]
-fn waiting_client_that_leaves_takes_no_job() {
+fn disconnect_while_waiting_reserves_no_job() {
     let server = Server::start();
     let (mut leaving, mut client) = (server.connect(), server.connect());
     leaving.send(b"reserve\r\n");
@@ -271,7 +271,7 @@ fn waiting_client_that_leaves_takes_no_job() {
 
 /// The cluster retains only recent idempotency keys. A waiting client must still be served after its key is evicted.
 #[test]
-fn client_that_waits_for_long_is_served() {
+fn reserve_after_idempotency_key_eviction_gets_job() {
     let server = Server::start();
     let (mut waiting, mut busy) = (server.connect(), server.connect());
     assert_eq!(waiting.ask("watch rare"), "WATCHING 2");
@@ -286,7 +286,7 @@ fn client_that_waits_for_long_is_served() {
 }
 
 #[test]
-fn jobs_outlive_the_process_and_a_signal_refuses_new_ones() {
+fn jobs_survive_restart_and_sigusr1_starts_drain() {
     let mut server = Server::start();
     let mut client = server.connect();
     assert_eq!(client.ask("put 0 0 3600 1\r\nx"), "INSERTED 1");
@@ -307,7 +307,7 @@ fn jobs_outlive_the_process_and_a_signal_refuses_new_ones() {
 /// Producers and workers keep running while the leader is killed. Every acknowledged job is processed at least once,
 /// and no job remains.
 #[test]
-fn jobs_survive_the_death_of_the_leader_under_load() {
+fn jobs_survive_failover_under_load() {
     const JOBS: usize = 400;
     const CLIENTS: usize = 8;
     let cluster = Cluster::start();
@@ -339,7 +339,7 @@ fn jobs_survive_the_death_of_the_leader_under_load() {
 
 /// beanstalkd clients have no tokens, so they get the permissions of the server's token.
 #[test]
-fn token_of_the_program_counts_for_its_clients() {
+fn server_token_applies_to_its_clients() {
     let cluster = Cluster::of_one();
     let ops = administrator_by(&cluster, cluster.node(1));
     let ops = [("RAFTQ_TOKEN_FILE", ops.to_str().expect("text"))];

@@ -18,7 +18,7 @@ fn live_jobs(cluster: &Cluster) -> Value {
 }
 
 #[test]
-fn bench_of_a_total_ends_with_it_and_keeps_the_jobs() {
+fn bench_with_total_and_keep_stops_at_total_and_retains_jobs() {
     let cluster = Cluster::of_one();
     let report = bench(&cluster, &["submit", "--total", "60", "--batch", "10", "--in-flight", "2", "--keep"]);
     assert_eq!(report["runs"][0]["missing"], json!(0), "{report}");
@@ -29,7 +29,7 @@ fn bench_of_a_total_ends_with_it_and_keeps_the_jobs() {
 }
 
 #[test]
-fn bench_runs_beside_requests_that_wait_and_over_many_connections() {
+fn bench_with_waiting_requests_and_many_connections_loses_no_job() {
     let cluster = Cluster::of_one();
     let crowd = ["--waiting-claims", "20", "--waiting-jobs", "10", "--connections", "12", "--in-flight", "4"];
     let report = bench(&cluster, &[&["life", "--total", "40"], &crowd[..]].concat());
@@ -49,7 +49,7 @@ fn bench_reads_pages_and_statistics() {
 }
 
 #[test]
-fn bench_shares_connections_where_there_are_fewer_than_requests() {
+fn bench_with_fewer_connections_than_requests_shares_them() {
     let cluster = Cluster::of_one();
     for load in [&["life", "--take-next"][..], &["life"], &["submit"]] {
         let report = bench(&cluster, &[load, &["--total", "60", "--connections", "2", "--in-flight", "7"]].concat());
@@ -61,7 +61,7 @@ fn bench_shares_connections_where_there_are_fewer_than_requests() {
 }
 
 #[test]
-fn bench_asks_as_other_http_clients_do() {
+fn bench_with_http_client_options_loses_no_job() {
     let cluster = Cluster::of_one();
     for manners in [&["--random-keys"][..], &["--reconnect"], &["--http2"], &["--http2", "--connections", "1"]] {
         let load = ["life", "--total", "30", "--in-flight", "5", "--usual-headers", "--keep"];
@@ -73,7 +73,7 @@ fn bench_asks_as_other_http_clients_do() {
 }
 
 #[test]
-fn bench_refuses_to_do_without_connections_and_reads_of_a_total() {
+fn bench_with_zero_connections_or_read_total_is_rejected() {
     let cluster = Cluster::of_one();
     for wrong in [&["submit", "--in-flight", "4", "--connections", "0"][..], &["read", "--total", "5"]] {
         let (code, said) = Process::output(&cluster, &[&["bench"], wrong].concat());
@@ -82,7 +82,7 @@ fn bench_refuses_to_do_without_connections_and_reads_of_a_total() {
 }
 
 #[test]
-fn bench_of_commands_that_fail_ends_when_the_last_is_buried() {
+fn bench_exec_with_failing_commands_exits_after_last_failure() {
     let cluster = Cluster::of_one();
     let arguments =
         ["--json", "bench", "exec", "--jobs", "5", "--patience", "20s", "--pool-size", "3", "--", "/bin/false"];
@@ -97,7 +97,7 @@ fn bench_of_commands_that_fail_ends_when_the_last_is_buried() {
 }
 
 #[test]
-fn bench_of_commands_that_is_interrupted_puts_the_pools_size_back() {
+fn interrupt_bench_exec_restores_pool_size() {
     let cluster = Cluster::of_one();
     let (client, time_limit) = (cluster.client(), std::time::Duration::from_secs(20));
     let size = || client.get("/v1/pool").ok()["size"].clone();

@@ -45,7 +45,7 @@ fn assert_says(ran: &Ran, words: &str) {
 }
 
 #[test]
-fn interrupted_wait_says_that_the_job_goes_on() {
+fn interrupt_wait_reports_that_job_is_still_active() {
     let cluster = small();
     let world = World::new(&cluster, "q");
     for (name, arguments) in [
@@ -78,7 +78,7 @@ fn interrupted_wait_says_that_the_job_goes_on() {
 }
 
 #[test]
-fn command_that_did_not_start_is_explained_to_who_waits() {
+fn wait_for_command_that_cannot_start_prints_the_cause() {
     let cluster = small();
     std::fs::write(cluster.directory().join("dos.sh"), "#!/bin/sh\r\ntrue\r\n").expect("writable");
     let executable = Command::new("chmod").arg("+x").arg(cluster.directory().join("dos.sh")).status();
@@ -98,7 +98,7 @@ fn command_that_did_not_start_is_explained_to_who_waits() {
 }
 
 #[test]
-fn wait_takes_the_live_jobs_of_a_selection() {
+fn wait_with_selection_covers_matching_jobs() {
     let cluster = small();
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments].concat()).out.trim().to_owned();
     submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
@@ -127,7 +127,7 @@ fn wait_takes_the_live_jobs_of_a_selection() {
 }
 
 #[test]
-fn files_of_a_failed_command_are_named() {
+fn failed_command_with_output_file_reports_its_path() {
     let cluster = small();
     let ran = raftq(&cluster, &["submit", "--wait", "--stderr", "e-%j.txt", "--", "ls", "/no such place"]);
     let file = cluster.directory().join("e-1.txt");
@@ -145,7 +145,7 @@ fn files_of_a_failed_command_are_named() {
 }
 
 #[test]
-fn names_in_a_submission_that_mean_nothing_are_told() {
+fn submit_with_ineffective_limit_or_dependency_prints_warning() {
     let cluster = small();
     raftq(&cluster, &["limit", "db", "2"]);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments, &["--", "false"]].concat());
@@ -164,7 +164,7 @@ fn names_in_a_submission_that_mean_nothing_are_told() {
 }
 
 #[test]
-fn idle_worker_says_what_it_leaves_behind() {
+fn idle_worker_on_exit_reports_delayed_jobs() {
     let cluster = small();
     raftq(&cluster, &["submit", "-q", "burst", "-r", "2", "--", "false"]);
     let ran = raftq(&cluster, &["worker", "-q", "burst", "--exit-when-idle"]);
@@ -173,7 +173,7 @@ fn idle_worker_says_what_it_leaves_behind() {
 }
 
 #[test]
-fn why_names_the_buried_blocker() {
+fn why_reports_buried_dependency() {
     let cluster = small();
     let world = World::new(&cluster, "q");
     let blocker = world.submit(&world.task(1));
@@ -185,7 +185,7 @@ fn why_names_the_buried_blocker() {
 }
 
 #[test]
-fn kick_names_what_it_passes_over() {
+fn kick_reports_skipped_jobs() {
     let cluster = small();
     let world = World::new(&cluster, "q");
     let ids = [(); 3].map(|()| world.submit(&world.task_with(1, json!({"groups": ["night"]}))));
@@ -203,7 +203,7 @@ fn kick_names_what_it_passes_over() {
 }
 
 #[test]
-fn names_that_nobody_has_used_are_remarked_on() {
+fn unknown_group_or_queue_prints_warning() {
     let cluster = small();
     // Older feature levels do not support dependencies on groups.
     await_newest_level(&cluster);
@@ -218,7 +218,7 @@ fn names_that_nobody_has_used_are_remarked_on() {
 }
 
 #[test]
-fn omitted_output_is_told_beside_it() {
+fn follow_truncated_output_prints_hint() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     cluster.node(1).runs_after("export RAFTQ_OUTPUT_STREAM_MB=2");
     cluster.start_all();
@@ -229,7 +229,7 @@ fn omitted_output_is_told_beside_it() {
 }
 
 #[test]
-fn command_is_a_field_of_a_listing_and_not_of_a_filter() {
+fn command_field_works_in_output_but_not_in_filter() {
     let cluster = small();
     raftq(&cluster, &["submit", "--wait", "--shell", "sort /dev/null | uniq"]);
     let ran = raftq(&cluster, &["list", "-o", "id,command"]);
@@ -241,7 +241,7 @@ fn command_is_a_field_of_a_listing_and_not_of_a_filter() {
 }
 
 #[test]
-fn timeout_of_a_command_is_told_from_that_of_its_job() {
+fn submit_with_timeout_without_wait_suggests_time_limit() {
     let cluster = small();
     let ran = raftq(&cluster, &["submit", "--timeout", "5m", "--", "true"]);
     assert_eq!((ran.exit, ran.out.as_str()), (Some(0), "1\n"));

@@ -39,7 +39,7 @@ pub fn typed(cluster: &Cluster, line: &str) -> Said {
 }
 
 #[test]
-fn waiting_ends_as_the_command_ended() {
+fn submit_with_wait_returns_exit_code_of_command() {
     let cluster = Cluster::of_one();
     for (command, code) in [
         ("--shell 'exit 3'", 3),
@@ -57,7 +57,7 @@ fn waiting_ends_as_the_command_ended() {
 
 /// `script` runs the command in a terminal, as in interactive use.
 #[test]
-fn empty_listing_tells_people_of_archived_jobs() {
+fn empty_list_on_terminal_mentions_archived_jobs() {
     let cluster = Cluster::of_one();
     assert_eq!(typed(&cluster, "raftq submit --wait --name nightly -- true").code, 0);
     let told = "older jobs match: add --archived to see them";
@@ -78,7 +78,7 @@ fn empty_listing_tells_people_of_archived_jobs() {
 }
 
 #[test]
-fn remark_begins_on_a_line_of_its_own_where_people_read_it() {
+fn note_on_terminal_starts_on_new_line() {
     let cluster = Cluster::of_one();
     let follow = r#"raftq submit --follow --shell "printf abc""#;
     let on_terminal = typed(&cluster, &format!("script -qec '{follow}' /dev/null")).stdout;
@@ -88,7 +88,7 @@ fn remark_begins_on_a_line_of_its_own_where_people_read_it() {
 }
 
 #[test]
-fn status_says_that_a_queue_has_no_free_slot() {
+fn status_reports_queue_without_free_slot() {
     let cluster = Cluster::of_one();
     let client = cluster.client();
     let entry = json!({"slots": 1, "ttl_ms": 60_000, "metadata": {"queues": ["mail"]}});
@@ -105,7 +105,7 @@ fn status_says_that_a_queue_has_no_free_slot() {
 }
 
 #[test]
-fn shell_completes_the_ids_and_names_that_the_cluster_has() {
+fn shell_completion_offers_job_ids_and_queue_names() {
     let cluster = Cluster::of_one();
     assert_eq!(typed(&cluster, "raftq submit -q nightly-load --delay 1h -- ./extract").code, 0);
     let completed = |words: &str| {
@@ -137,7 +137,7 @@ fn unread(cluster: &Cluster, arguments: &str) -> Option<i32> {
 
 /// Job 1 has failed, and there is no job 99.
 #[test]
-fn output_that_nobody_reads_is_no_fault() {
+fn closed_output_preserves_exit_code() {
     let cluster = Cluster::of_one();
     assert_eq!(typed(&cluster, "raftq submit --wait --shell 'echo a; echo b >&2; exit 3'").code, 3);
     for (arguments, code) in [
@@ -171,7 +171,7 @@ fn output_that_nobody_reads_is_no_fault() {
 
 /// A bulk command applies to all jobs, even if its output is closed early.
 #[test]
-fn closed_output_stops_nothing_half_way() {
+fn closed_output_does_not_interrupt_bulk_command() {
     let cluster = Cluster::of_one();
     typed(&cluster, "for i in $(seq 300); do echo '{\"queue\": \"q\", \"kind\": \"x\"}'; done > jobs.jsonl");
     assert_eq!(typed(&cluster, "raftq submit --batch 10 --file jobs.jsonl | head -1").code, 0);
@@ -180,13 +180,13 @@ fn closed_output_stops_nothing_half_way() {
 }
 
 #[test]
-fn followed_output_is_complete_or_says_what_is_missing() {
+fn follow_prints_all_output_or_marks_omissions() {
     let cluster = Cluster::of_one();
     check_commands(&cluster, "default");
 }
 
 #[test]
-fn followed_output_of_a_remote_worker_is_as_good() {
+fn follow_on_remote_worker_prints_all_output_or_marks_omissions() {
     let cluster = Cluster::of_one();
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     check_commands(&cluster, "remote");
@@ -251,7 +251,7 @@ fn after_unclear(what: &str, part: &str, written: &[u8], mut position: usize) ->
 }
 
 #[test]
-fn jobs_that_are_not_there_are_no_rows() {
+fn list_unknown_job_prints_error_and_no_row() {
     let cluster = Cluster::of_one();
     typed(&cluster, "raftq submit -q idle --kind x --args 1");
     let said = typed(&cluster, "raftq list -o id,status 1 1000");
@@ -260,7 +260,7 @@ fn jobs_that_are_not_there_are_no_rows() {
 }
 
 #[test]
-fn priority_is_told_in_words() {
+fn priority_command_confirms_job_and_value() {
     let cluster = Cluster::of_one();
     typed(&cluster, "for i in 1 2 3 4 5 6; do raftq submit -q idle --kind x --args 1; done");
     let swapped = typed(&cluster, "raftq priority 6 5");
@@ -283,7 +283,7 @@ fn priority_is_told_in_words() {
 }
 
 #[test]
-fn refusals_are_told_once_and_say_what_to_type() {
+fn errors_are_printed_once_with_hint() {
     let cluster = Cluster::of_one();
     let said = typed(&cluster, "raftq worker -q 'a b'");
     assert_eq!((said.code, said.stderr.lines().count()), (2, 1), "{}", said.stderr);
@@ -293,7 +293,7 @@ fn refusals_are_told_once_and_say_what_to_type() {
 }
 
 #[test]
-fn events_that_one_node_has_lost_come_from_another() {
+fn events_missing_on_one_node_are_read_from_another() {
     let cluster = Cluster::start();
     typed(&cluster, "raftq submit -q idle --kind x --args 1");
     let first = &cluster.nodes[0];

@@ -114,7 +114,7 @@ fn ids(world: &World) -> Vec<Value> {
 }
 
 #[test]
-fn jobs_are_taken_from_whatever_is_typed() {
+fn submit_handles_files_pipes_and_flags() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let directory = tempfile::tempdir().expect("a directory");
@@ -133,7 +133,7 @@ fn jobs_are_taken_from_whatever_is_typed() {
 }
 
 #[test]
-fn jobs_say_where_they_were_submitted() {
+fn submit_records_working_directory() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let directory = tempfile::tempdir().expect("a directory");

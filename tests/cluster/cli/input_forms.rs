@@ -15,7 +15,7 @@ fn printed(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn numbers_of_a_users_own_keep_their_digits_on_every_way() {
+fn user_json_numbers_preserve_all_digits() {
     let cluster = Cluster::builder().nodes(1).pool_size(1).start();
     let meta = format!(r#"{{"build":{DIGITS}}}"#);
     let id = printed(&cluster, &["submit", "-q", "hold", "--kind", "x", "--args", "{}", "--meta", &meta]);
@@ -34,7 +34,7 @@ fn numbers_of_a_users_own_keep_their_digits_on_every_way() {
 }
 
 #[test]
-fn set_takes_what_the_field_takes() {
+fn edit_with_set_converts_value_to_field_type() {
     let cluster = Cluster::of_one();
     let id = printed(&cluster, &["submit", "-q", "hold", "--", "true"]);
     let set =
@@ -46,7 +46,7 @@ fn set_takes_what_the_field_takes() {
 }
 
 #[test]
-fn moment_in_seconds_is_no_moment_long_ago() {
+fn run_at_in_seconds_is_converted_to_milliseconds() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let soon = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 3600;
@@ -60,7 +60,7 @@ fn moment_in_seconds_is_no_moment_long_ago() {
 }
 
 #[test]
-fn refusals_speak_of_what_was_typed() {
+fn errors_refer_to_flags_and_values_as_typed() {
     let cluster = Cluster::of_one();
     for (arguments, code, told) in [
         (&["submit", "--cores", "9999", "--", "true"][..], 2, "--cores: must be from 0 to 4096"),
@@ -80,7 +80,7 @@ fn refusals_speak_of_what_was_typed() {
 }
 
 #[test]
-fn wrong_item_costs_itself_and_not_the_call() {
+fn invalid_lease_item_does_not_fail_the_batch() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let ids = [world.submit(&world.task(1)), world.submit(&world.task(1))];
@@ -100,7 +100,7 @@ fn wrong_item_costs_itself_and_not_the_call() {
 }
 
 #[test]
-fn configuration_is_read_as_an_editor_saved_it() {
+fn start_with_utf16_config_succeeds() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     let text = fs::read_to_string(node.config_path()).expect("readable");

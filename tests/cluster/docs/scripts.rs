@@ -22,7 +22,7 @@ const CLEAN_UP: Duration = Duration::from_secs(15);
 
 /// The test needs root and network namespaces, and cannot run concurrently with another drill.
 #[test]
-fn cut_drill_counts_a_cut_and_leaves_no_network_behind() {
+fn partition_drill_measures_outage_and_removes_namespaces() {
     if let Some(reason) = no_drill_because() {
         return eprintln!("skipped: {reason}");
     }

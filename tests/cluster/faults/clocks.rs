@@ -34,7 +34,7 @@ fn last_slot(world: &World, more: u64) -> u64 {
 }
 
 #[test]
-fn schedule_goes_on_when_all_clocks_were_a_day_ahead_for_a_while() {
+fn schedule_after_clocks_were_a_day_ahead_continues() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     wait_for_level_2(&cluster);
@@ -49,7 +49,7 @@ fn schedule_goes_on_when_all_clocks_were_a_day_ahead_for_a_while() {
 }
 
 #[test]
-fn slots_that_clocks_ahead_took_are_not_taken_again() {
+fn schedule_after_clock_correction_repeats_no_run() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     wait_for_level_2(&cluster);
@@ -67,7 +67,7 @@ fn slots_that_clocks_ahead_took_are_not_taken_again() {
 }
 
 #[test]
-fn job_with_a_time_to_run_is_held_by_a_leader_whose_clock_is_ahead() {
+fn timed_job_with_leader_clock_ahead_stays_delayed() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     wait_for_level_2(&cluster);
@@ -104,7 +104,7 @@ fn job_with_a_time_to_run_is_held_by_a_leader_whose_clock_is_ahead() {
 }
 
 #[test]
-fn expression_is_shown_as_it_was_typed_and_read_as_in_a_crontab() {
+fn add_schedule_with_cron_expression_preserves_and_validates_it() {
     let cluster = Cluster::of_one();
     let add = ["schedule", "add", "s", "--replace", "--sleep", "1", "--cron"];
     for (cron, zone) in [("30 4 */2 * mon", "UTC"), ("@midnight", "Europe/Berlin"), ("0 0,12 30 4 *", "Africa/Cairo")] {

@@ -48,7 +48,7 @@ fn files(directory: &Path, beginning_or_end: &str) -> BTreeSet<PathBuf> {
 }
 
 #[test]
-fn damaged_state_ends_its_node_for_good_and_loses_no_file() {
+fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     let cluster = restored();
     let node = cluster.node(1);
     assert!(node.terminate(SOON).success());

@@ -21,7 +21,7 @@ const SOON: Duration = Duration::from_secs(20);
 
 /// P1: an acknowledged write survives kill -9 of every node.
 #[test]
-fn promise_01_acknowledged_writes_survive_the_death_of_all_nodes() {
+fn promise_01_acknowledged_writes_survive_crash_of_all_nodes() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let oracle = Oracle::new("q");
     for round in 1..=3 {
@@ -38,7 +38,7 @@ fn promise_01_acknowledged_writes_survive_the_death_of_all_nodes() {
 
 /// P2: job IDs are unique, increasing and never reused, across failovers and restarts.
 #[test]
-fn promise_02_ids_rise_across_failovers() {
+fn promise_02_ids_increase_across_failovers() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let mut ids = Vec::new();
@@ -57,7 +57,7 @@ fn promise_02_ids_rise_across_failovers() {
 
 /// P3: an op has at most one valid lease, lease numbers increase, and a stale lease has no effect.
 #[test]
-fn promise_03_racing_claimers_never_share_an_op() {
+fn promise_03_concurrent_claims_never_share_an_op() {
     const JOBS: usize = 400;
     let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
@@ -130,7 +130,7 @@ fn promise_04_canceled_jobs_never_start() {
 
 /// P5: once drain is acknowledged, no later submission is accepted until undrain, on any node, through any failover.
 #[test]
-fn promise_05_drain_holds_through_failovers() {
+fn promise_05_drain_persists_across_failovers() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let client = cluster.client();
     client.put("/v1/drain", &json!({"drained": true})).ok();
@@ -152,7 +152,7 @@ fn promise_05_drain_holds_through_failovers() {
 
 /// P6: reads are linearizable on every node, and local reads report their log index.
 #[test]
-fn promise_06_every_node_reads_what_was_acknowledged() {
+fn promise_06_read_on_any_node_returns_acknowledged_writes() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -173,7 +173,7 @@ fn promise_06_every_node_reads_what_was_acknowledged() {
 /// P7: a write that is retried with the same idempotency key is applied once and returns the original response, even
 /// after a failover.
 #[test]
-fn promise_07_repeated_key_has_one_effect() {
+fn promise_07_retry_with_same_key_is_applied_once() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let submit = Call::post("/v1/jobs", &world.task(1)).header("idempotency-key", "mine/0");
@@ -228,7 +228,7 @@ fn promise_09_replicas_agree() {
 
 /// P10: leases and delays never expire early, even after a failover or a stall.
 #[test]
-fn promise_10_nothing_fires_early() {
+fn promise_10_leases_and_delays_never_expire_early() {
     const GRANTED: Duration = Duration::from_secs(4);
     let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
@@ -257,7 +257,7 @@ fn promise_10_nothing_fires_early() {
 
 /// P11: a minority rejects requests with a typed error when their deadline expires.
 #[test]
-fn promise_11_minority_answers_everything_in_time() {
+fn promise_11_request_to_minority_fails_with_typed_error() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -288,7 +288,7 @@ fn promise_11_minority_answers_everything_in_time() {
 
 /// P12: the next leader reruns the jobs of a crashed leader.
 #[test]
-fn promise_12_jobs_of_a_dead_leader_run_again() {
+fn promise_12_jobs_of_crashed_leader_are_rerun() {
     let cluster = Cluster::builder().pool_size(4).start();
     let world = World::new(&cluster, "q");
     let runs = cluster.directory().join("runs");

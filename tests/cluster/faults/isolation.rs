@@ -43,7 +43,7 @@ fn probe(node: &Node, path: &str) -> Option<u16> {
 }
 
 #[test]
-fn entry_that_takes_three_seconds_delays_neither_heartbeats_nor_the_liveness_probe() {
+fn apply_slow_entry_delays_neither_heartbeats_nor_liveness_probe() {
     for threads in [1, 4] {
         let cluster = Cluster::builder().runtime_threads(threads).lay_out();
         cluster.nodes.iter().for_each(|node| node.runs_after("export RAFTQ_TEST_VERSION=1+slow"));
@@ -70,7 +70,7 @@ fn entry_that_takes_three_seconds_delays_neither_heartbeats_nor_the_liveness_pro
 
 /// The stall outlasts the pool timeout, and the time after which a leader with the only slow disk would step down.
 #[test]
-fn stalled_disks_of_a_majority_delay_writes_and_nothing_else() {
+fn disk_stall_on_majority_delays_only_writes() {
     let Some(cluster) = Cluster::failing() else { return };
     let command = LongCommand::start(&cluster);
     let client = cluster.client_of(cluster.leader());
@@ -88,7 +88,7 @@ fn stalled_disks_of_a_majority_delay_writes_and_nothing_else() {
 }
 
 #[test]
-fn commands_outlive_the_leader_lease_until_a_successor_could_restart_them() {
+fn leader_lease_expiry_stops_commands_only_after_pool_timeout() {
     let cluster = Cluster::start();
     let (leader, followers) = (cluster.leader(), cluster.followers());
     cluster.client().put("/v1/policy", &json!({ "pool_timeout_ms": 12_000 })).ok();

@@ -16,7 +16,7 @@ use crate::harness::{Call, Client, Cluster, Node, Oracle, Process, World, eventu
 const SOON: Duration = Duration::from_secs(20);
 
 #[test]
-fn scenario_46_everything_is_as_before_after_all_nodes_stopped() {
+fn scenario_46_restart_after_crash_of_all_nodes_preserves_state() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let success = world.submit(&world.task(2));
@@ -56,7 +56,7 @@ fn scenario_46_everything_is_as_before_after_all_nodes_stopped() {
 }
 
 #[test]
-fn scenario_46_orderly_stop_keeps_as_much() {
+fn scenario_46_restart_after_graceful_shutdown_preserves_jobs() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); 50]);
@@ -69,7 +69,7 @@ fn scenario_46_orderly_stop_keeps_as_much() {
 }
 
 #[test]
-fn handover_by_command_waits_for_what_runs_unless_told_not_to() {
+fn transfer_leadership_waits_for_jobs_unless_now_is_set() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     for now in [&[][..], &["--now"]] {
@@ -163,7 +163,7 @@ fn scenario_48_wiped_node_never_votes_and_is_replaced_under_a_new_id() {
 }
 
 #[test]
-fn node_that_is_to_vote_is_waited_for_until_it_has_caught_up() {
+fn promote_lagging_learner_waits_for_catch_up() {
     const FRESH: u64 = 4;
     let mut cluster = Cluster::start();
     let old = cluster.followers()[0].id;
@@ -185,7 +185,7 @@ fn node_that_is_to_vote_is_waited_for_until_it_has_caught_up() {
 }
 
 #[test]
-fn scenario_48_half_wiped_node_refuses_to_start() {
+fn scenario_48_start_with_one_store_missing_fails() {
     for store in ["log", "state"] {
         let cluster = Cluster::start();
         let wipe = |data_dir: &Path| fs::remove_dir_all(data_dir.join(store)).expect("the store is there");
@@ -195,7 +195,7 @@ fn scenario_48_half_wiped_node_refuses_to_start() {
 }
 
 #[test]
-fn scenario_49_minority_refuses_within_the_deadline_and_reads_locally() {
+fn scenario_49_minority_rejects_requests_but_serves_local_reads() {
     alone_refuses(|cluster| cluster.leader().id);
     alone_refuses(|cluster| cluster.followers()[0].id);
 }

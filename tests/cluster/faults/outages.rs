@@ -12,7 +12,7 @@ use crate::{
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
-fn leader_cut_off_from_both_peers_refuses_in_time_and_its_commands_are_dead_before_they_run_again() {
+fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     let cluster = Cluster::builder().wired().start();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory();
@@ -50,7 +50,7 @@ fn leader_cut_off_from_both_peers_refuses_in_time_and_its_commands_are_dead_befo
 }
 
 #[test]
-fn wire_cut_between_the_leader_and_one_follower_deposes_nobody() {
+fn partition_between_leader_and_one_follower_causes_no_election() {
     let cluster = Cluster::builder().wired().start();
     let world = World::new(&cluster, "q");
     let leader = cluster.leader();
@@ -69,7 +69,7 @@ fn wire_cut_between_the_leader_and_one_follower_deposes_nobody() {
 }
 
 #[test]
-fn leader_whose_disk_hangs_gives_the_lead_away_and_follows_again() {
+fn leader_with_hung_disk_steps_down_and_rejoins() {
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -92,7 +92,7 @@ fn leader_whose_disk_hangs_gives_the_lead_away_and_follows_again() {
 }
 
 #[test]
-fn node_whose_disk_is_full_stops_and_says_so_and_comes_back() {
+fn node_with_full_disk_exits_with_error_and_recovers() {
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -110,7 +110,7 @@ fn node_whose_disk_is_full_stops_and_says_so_and_comes_back() {
 }
 
 #[test]
-fn little_space_on_a_majority_refuses_new_work_then_ends_too_and_passes() {
+fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     const LOW: Fault = Fault::LittleSpace(256 << 20);
     const FULL: Fault = Fault::LittleSpace(64 << 20);
     let Some(cluster) = Cluster::failing() else { return };

@@ -13,7 +13,7 @@ use crate::{
 const VERSION: &str = "1+panics";
 
 #[test]
-fn request_that_all_nodes_fail_on_is_refused_and_ends_no_node() {
+fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     let cluster = Cluster::builder().lay_out();
     cluster.nodes.iter().for_each(|node| node.runs_after(&format!("export RAFTQ_TEST_VERSION={VERSION}")));
     cluster.start_all();

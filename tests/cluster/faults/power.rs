@@ -57,7 +57,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
 }
 
 #[test]
-fn node_whose_power_fails_during_its_first_start_starts_again() {
+fn restart_after_power_failure_during_first_start_succeeds() {
     let mut cluster = Cluster::builder().nodes(1).lay_out();
     if !cluster.can_fail() {
         return;

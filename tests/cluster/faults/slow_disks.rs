@@ -20,7 +20,7 @@ fn term(cluster: &Cluster, node: &Node) -> u64 {
 }
 
 #[test]
-fn disk_that_is_always_slow_deposes_nobody() {
+fn slow_disk_on_one_node_causes_no_election() {
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
@@ -39,7 +39,7 @@ fn disk_that_is_always_slow_deposes_nobody() {
 }
 
 #[test]
-fn sync_that_takes_long_holds_up_no_answer() {
+fn blocked_sync_on_one_node_delays_no_response() {
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);

@@ -161,7 +161,7 @@ fn torn(synced: &[u8], last: &[u8], chance: &mut StdRng) -> Vec<u8> {
 }
 
 #[test]
-fn power_failure_leaves_what_was_synced_and_perhaps_more() {
+fn power_failure_preserves_synced_data() {
     let (old, new) = ([1; 3 * 4096], [2; 3 * 4096]);
     let mut chance = StdRng::seed_from_u64(1);
     let mut left =

@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[test]
-fn scenarios_29_to_33_and_38_of_cancel_priority_and_archive() {
+fn scenarios_29_to_33_and_38_cancel_priority_and_archive() {
     scenarios(&[
         ("scenario-29", scenario_29_queued_job_is_canceled_for_good),
         ("scenario-30", scenario_30_reserved_op_is_canceled_at_once_and_never_starts),
@@ -60,7 +60,7 @@ fn scenario_31_running_op_is_canceled_only_on_request(world: &World) {
 }
 
 #[test]
-fn scenario_31_kill_ends_the_whole_process_tree() {
+fn scenario_31_kill_terminates_entire_process_tree() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let pids = cluster.directory().join("pids");
@@ -129,7 +129,7 @@ fn scenario_38_only_final_jobs_are_archived_and_once(world: &World) {
 
 /// The core tests check the exact boundary. This test uses real clocks and ages the jobs with a clock jump.
 #[test]
-fn scenario_39_autoarchive_of_a_minute_takes_only_what_is_older() {
+fn scenario_39_archive_after_clock_jump_selects_only_older_jobs() {
     const APART_MS: u64 = 8000;
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
@@ -162,7 +162,7 @@ fn scenario_39_autoarchive_of_a_minute_takes_only_what_is_older() {
 }
 
 #[test]
-fn scenario_39_autoarchive_takes_what_ended_long_enough_ago() {
+fn scenario_39_archive_by_age_selects_only_older_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let old = world.submit(&world.task(1));

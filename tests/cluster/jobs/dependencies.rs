@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::{World, scenarios};
 
 #[test]
-fn scenarios_34_to_37_of_dependencies() {
+fn scenarios_34_to_37_dependencies() {
     scenarios(&[
         ("scenario-34", scenario_34_blocked_job_names_what_it_waits_for),
         ("scenario-35", scenario_35_relative_dependencies_are_stored_absolute),

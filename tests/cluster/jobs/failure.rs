@@ -56,7 +56,7 @@ fn scenario_22_release_uses_no_retry() {
 }
 
 #[test]
-fn scenario_23_exit_codes_that_will_not_change_bury_at_once() {
+fn scenario_23_permanent_exit_codes_bury_without_retry() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     for (command, code, reason) in [
@@ -91,7 +91,7 @@ fn scenario_24_missing_directory_buries_without_an_attempt() {
 
 /// The worker that does not have the program fails jobs immediately, so it would otherwise claim nearly all of them.
 #[test]
-fn jobs_that_one_machine_cannot_run_run_on_another() {
+fn job_with_missing_program_runs_on_another_worker() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let world = World::new(&cluster, "remote");
@@ -138,7 +138,7 @@ fn scenario_25_job_that_loses_its_workers_is_buried_after_the_limit() {
 }
 
 #[test]
-fn scenario_25_command_that_kills_the_leader_each_time_is_buried_and_the_rest_goes_on() {
+fn scenario_25_command_that_kills_leader_is_buried_and_others_finish() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let runs = cluster.directory().join("runs");
@@ -195,7 +195,7 @@ fn scenario_27_long_output_keeps_head_and_tail() {
 }
 
 #[test]
-fn scenario_28_job_that_must_not_rerun_starts_once_though_its_leader_dies() {
+fn scenario_28_job_without_rerun_starts_once_despite_leader_crash() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let starts = cluster.directory().join("starts");
@@ -224,7 +224,7 @@ pub fn last_attempt(job: &Value) -> Value {
 
 /// The command exits immediately after it writes the checkpoint and the progress.
 #[test]
-fn checkpoint_and_progress_of_the_last_moment_are_kept() {
+fn checkpoint_and_progress_just_before_exit_are_stored() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let line =

@@ -15,7 +15,7 @@ fn raftq(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn command_gets_what_failed_and_why() {
+fn failure_hook_receives_job_and_cause() {
     let cluster = Cluster::of_one();
     let heard = cluster.directory().canonicalize().expect("it is there").join("heard");
     let command = format!("cat > {0}.new; mv {0}.new {0}", heard.display());
@@ -47,7 +47,7 @@ fn command_gets_what_failed_and_why() {
 }
 
 #[test]
-fn each_failure_is_told_once_through_the_death_of_leaders() {
+fn failure_hook_runs_once_per_failure_across_failovers() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "told");
     eventually("the cluster knows such commands", SOON, || {

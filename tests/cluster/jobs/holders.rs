@@ -60,7 +60,7 @@ fn release_and_bury_set_the_priority_and_are_counted() {
 }
 
 #[test]
-fn claim_by_id_takes_what_is_held_back_if_it_says_so() {
+fn claim_by_id_with_any_state_takes_unready_jobs() {
     scenario(|world| {
         await_newest_level(world.cluster);
         let ids = [
@@ -84,7 +84,7 @@ fn claim_by_id_takes_what_is_held_back_if_it_says_so() {
 }
 
 #[test]
-fn pause_for_a_time_ends_by_itself() {
+fn timed_pause_expires_automatically() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     await_newest_level(&cluster);

@@ -9,7 +9,7 @@ use crate::harness::{Cluster, Fault, Process, World, eventually, scenario, stays
 const EVERY_VERB: [&str; 5] = ["start", "touch", "finish", "release", "bury"];
 
 #[test]
-fn scenario_16_made_up_lease_is_refused_and_changes_nothing() {
+fn scenario_16_unknown_lease_is_rejected_and_changes_nothing() {
     scenario(|world| {
         let id = world.submit(&world.task(1));
         for verb in EVERY_VERB {
@@ -34,7 +34,7 @@ fn scenario_16_made_up_lease_is_refused_and_changes_nothing() {
 
 /// The items of a request are applied in order, and each item sees the effects of the previous items.
 #[test]
-fn many_calls_in_one_request_are_answered_each_for_itself() {
+fn lease_batch_returns_result_for_each_item() {
     scenario(|world| {
         let ids = world.submit_each(&vec![world.task(1); 4]);
         let held = world.claim_with(json!({"max": 4}));
@@ -78,7 +78,7 @@ fn many_calls_in_one_request_are_answered_each_for_itself() {
 }
 
 #[test]
-fn attempts_of_a_worker_that_does_not_say_where_it_is_name_no_place() {
+fn attempt_of_worker_without_host_has_no_location() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task_with(1, json!({"retries": 1})));
@@ -91,7 +91,7 @@ fn attempts_of_a_worker_that_does_not_say_where_it_is_name_no_place() {
 }
 
 #[test]
-fn scenario_17_silent_holder_loses_the_job_to_the_next() {
+fn scenario_17_expired_lease_passes_job_to_next_worker() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     for second in ["other", "tester"] {
@@ -112,7 +112,7 @@ fn scenario_17_silent_holder_loses_the_job_to_the_next() {
 }
 
 #[test]
-fn scenario_18_leases_last_through_a_leader_change() {
+fn scenario_18_leases_survive_failover() {
     const LEASES: usize = 1000;
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
@@ -132,7 +132,7 @@ fn scenario_18_leases_last_through_a_leader_change() {
 }
 
 #[test]
-fn scenario_18_leader_whose_wall_clock_jumps_ends_no_lease() {
+fn scenario_18_leader_clock_jump_expires_no_lease() {
     const LEASES: usize = 1000;
     const YEAR_S: u64 = 365 * 24 * 3600;
     let Some(cluster) = Cluster::failing() else { return };
@@ -182,7 +182,7 @@ fn scenario_19_worker_that_was_stopped_past_its_lease_kills_its_command() {
 }
 
 #[test]
-fn scenario_20_frozen_leader_acknowledges_nothing_and_its_commands_are_dead_before_the_next_run() {
+fn scenario_20_commands_of_frozen_leader_are_killed_before_rerun() {
     let cluster = Cluster::builder().pool_size(2).start();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory().display();

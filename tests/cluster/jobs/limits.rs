@@ -18,7 +18,7 @@ fn scenario_41_live_job_limit() {
 }
 
 #[test]
-fn scenario_42_limit_groups_hold_through_a_leader_change() {
+fn scenario_42_limit_groups_are_enforced_across_failover() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task_with(1, json!({"limits": ["a:3", "b:2"]})); 5]);
@@ -37,7 +37,7 @@ fn scenario_42_limit_groups_hold_through_a_leader_change() {
 }
 
 #[test]
-fn scenario_45_needs_are_learned_by_resource_group() {
+fn scenario_45_resource_requests_are_learned_per_group() {
     scenario(|world| {
         let (one, ten) = (format!("{}-g1", world.queue), format!("{}-g10", world.queue));
         for peak in 0..20_u64 {

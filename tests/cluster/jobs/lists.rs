@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[test]
-fn list_that_is_given_again_runs_what_has_not_succeeded() {
+fn resubmit_list_runs_only_unsuccessful_jobs() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let file = |name: &str| cluster.directory().join(name);

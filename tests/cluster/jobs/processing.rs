@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[test]
-fn scenarios_9_and_11_to_13_of_ops() {
+fn scenarios_9_and_11_to_13_ops() {
     scenarios(&[
         ("scenario-9", scenario_09_status_follows_from_the_ops),
         ("scenario-11", scenario_11_failed_op_ends_the_later_ones_unstarted),
@@ -58,7 +58,7 @@ fn scenario_09_status_follows_from_the_ops(world: &World) {
 }
 
 #[test]
-fn attempt_names_the_process_of_its_command() {
+fn attempt_records_pid_of_command() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let file = cluster.directory().join("pid");
@@ -177,7 +177,7 @@ fn scenario_14_remaining_ops_run_after_a_leader_change() {
 
 /// The pool and a remote worker pass the same results to commands, including the result of an op that submitted jobs.
 #[test]
-fn command_reads_the_results_of_the_ops_before_it() {
+fn command_receives_results_of_previous_ops() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
@@ -239,7 +239,7 @@ fn leaves_jobs(cluster: &Cluster, lines: &[&str]) -> Value {
 }
 
 #[test]
-fn jobs_that_a_command_leaves_during_a_maintenance_are_submitted_after_it() {
+fn child_jobs_during_drain_are_submitted_afterward() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "children");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote"]);
@@ -291,7 +291,7 @@ fn log_serials(world: &World, id: u64, after: u64) -> Vec<u64> {
 }
 
 #[test]
-fn watch_shows_what_every_op_and_attempt_wrote() {
+fn watch_prints_output_of_every_op_and_attempt() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let id = world.submit(&json!({"retries": 1, "backoff": {"base_ms": 1}, "ops": [
@@ -325,7 +325,7 @@ fn watch_shows_what_every_op_and_attempt_wrote() {
 }
 
 #[test]
-fn events_end_at_their_time_out() {
+fn events_with_timeout_exits_with_code_6() {
     let cluster = Cluster::of_one();
     let (code, _) = Process::output(&cluster, &["events", "--kind", "nothing_of_the_kind", "--timeout", "1s"]);
     assert_eq!(code, Some(6));

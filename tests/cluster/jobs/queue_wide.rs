@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[test]
-fn scenario_40_drained_cluster_takes_no_submission_and_ends_what_it_has() {
+fn scenario_40_drain_rejects_submissions_and_lets_jobs_finish() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); 4]);
@@ -53,7 +53,7 @@ fn scenario_40_drained_cluster_takes_no_submission_and_ends_what_it_has() {
 }
 
 #[test]
-fn drain_and_pause_wait_for_what_is_there_as_long_as_they_may() {
+fn drain_and_pause_wait_for_jobs_until_timeout() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let drain = |timeout| Process::output(&cluster, &["drain", "on", "--wait", "--timeout", timeout]).0;
@@ -72,7 +72,7 @@ fn drain_and_pause_wait_for_what_is_there_as_long_as_they_may() {
 }
 
 #[test]
-fn waits_say_of_jobs_that_nobody_runs() {
+fn quiesce_and_drain_report_unserved_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "default");
     let id = world.submit(&world.task(1));
@@ -87,7 +87,7 @@ fn waits_say_of_jobs_that_nobody_runs() {
 }
 
 #[test]
-fn scenario_43_pool_runs_what_it_is_sized_for() {
+fn scenario_43_pool_respects_size_and_active_flag() {
     let cluster = Cluster::builder().nodes(1).pool_size(3).start();
     let world = World::new(&cluster, "q");
     let sleeps = |count: usize| vec![json!({"sleep": 0.01}); count];
@@ -115,7 +115,7 @@ fn scenario_43_pool_runs_what_it_is_sized_for() {
 }
 
 #[test]
-fn scenario_44_waiting_for_a_change_of_a_job() {
+fn scenario_44_wait_returns_when_job_changes() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -149,7 +149,7 @@ fn scenario_44_waiting_for_a_change_of_a_job() {
 }
 
 #[test]
-fn scenario_44_many_waits_outlast_a_leader_change_and_all_hear_of_it() {
+fn scenario_44_many_waits_survive_failover_and_see_the_change() {
     const WAITS: usize = 400;
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");

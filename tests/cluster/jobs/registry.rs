@@ -16,7 +16,7 @@ fn known(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn worker_is_forgotten_from_the_command_line() {
+fn forget_worker_removes_it_from_registry() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let entry = json!({"kind": "runner", "ttl_ms": 3_600_000});
@@ -33,7 +33,7 @@ fn worker_is_forgotten_from_the_command_line() {
 }
 
 #[test]
-fn pool_that_is_forgotten_while_it_leads_enters_itself_again() {
+fn forget_pool_of_leader_registers_it_again() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let pool = format!("pool-{}", cluster.leader().id);
@@ -44,7 +44,7 @@ fn pool_that_is_forgotten_while_it_leads_enters_itself_again() {
 }
 
 #[test]
-fn queue_is_forgotten_from_the_command_line_and_its_totals_stay_in_the_sum() {
+fn forget_queue_preserves_overall_totals() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&json!({"queue": "old", "kind": "task"}));
@@ -57,7 +57,7 @@ fn queue_is_forgotten_from_the_command_line_and_its_totals_stay_in_the_sum() {
 }
 
 #[test]
-fn pool_of_a_removed_member_leaves_the_registry() {
+fn remove_member_unregisters_its_pool() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let first = cluster.kill_leader();

@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn commands_that_do_different_things_are_different_jobs_of_a_list() {
+fn submit_once_distinguishes_jobs_by_env_files_and_directory() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let lines = [
@@ -30,7 +30,7 @@ fn commands_that_do_different_things_are_different_jobs_of_a_list() {
 }
 
 #[test]
-fn list_given_again_runs_with_its_new_limits() {
+fn resubmit_list_applies_new_limits() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = "submit --once --commands list --wait";
@@ -53,7 +53,7 @@ fn list_given_again_runs_with_its_new_limits() {
 
 /// Simulates a crontab entry whose previous job has failed.
 #[test]
-fn failed_job_does_not_keep_its_unique_key_from_the_next() {
+fn submit_with_unique_key_of_failed_job_reruns_it() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let nightly = "raftq submit --unique nightly --wait --shell 'echo ran >> nights; test -e mended' 2>&1";
@@ -70,7 +70,7 @@ fn failed_job_does_not_keep_its_unique_key_from_the_next() {
 }
 
 #[test]
-fn archived_job_that_succeeded_runs_again_as_a_new_one() {
+fn rerun_archived_job_creates_new_job() {
     let cluster = Cluster::of_one();
     let line = "raftq submit --wait --shell 'echo ran >> runs' > /dev/null && raftq archive 1 > /dev/null && \
                 new=$(raftq rerun 1) && raftq wait $new > /dev/null && echo $new && cat runs";
@@ -80,7 +80,7 @@ fn archived_job_that_succeeded_runs_again_as_a_new_one() {
 }
 
 #[test]
-fn jobs_that_are_rerun_together_keep_their_order() {
+fn rerun_several_jobs_preserves_dependencies() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let lines = [
@@ -108,7 +108,7 @@ fn jobs_that_are_rerun_together_keep_their_order() {
 }
 
 #[test]
-fn rerun_waits_for_no_old_job_and_says_how_far_it_came() {
+fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     typed(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts -- true; touch ok");
@@ -122,7 +122,7 @@ fn rerun_waits_for_no_old_job_and_says_how_far_it_came() {
 }
 
 #[test]
-fn kick_of_a_group_says_that_its_failed_jobs_are_archived() {
+fn kick_group_with_archived_failures_prints_hint() {
     let cluster = Cluster::of_one();
     typed(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
     for (group, is_said) in [("night", true), ("day", false)] {
@@ -133,7 +133,7 @@ fn kick_of_a_group_says_that_its_failed_jobs_are_archived() {
 
 /// For example, a page that changes while it is being indexed must be indexed exactly once more.
 #[test]
-fn unique_key_until_the_start_drops_nothing_that_comes_while_the_job_runs() {
+fn submit_with_until_start_key_while_running_queues_one_job() {
     let cluster = Cluster::of_one();
     let submit =
         "raftq submit --unique page --until-start --shell 'until test -e go; do sleep 0.1; done; echo ran >> runs'";
@@ -146,7 +146,7 @@ fn unique_key_until_the_start_drops_nothing_that_comes_while_the_job_runs() {
 }
 
 #[test]
-fn listing_in_a_pipe_is_whole() {
+fn list_to_pipe_prints_all_jobs() {
     let cluster = Cluster::of_one();
     typed(&cluster, "seq 2500 | sed 's/.*/true/' | raftq submit -q hold -n part --commands - > ids");
     for (line, count) in [
@@ -168,7 +168,7 @@ fn listing_in_a_pipe_is_whole() {
 
 /// The list was previously submitted with a different group.
 #[test]
-fn group_of_a_list_has_all_its_jobs_whenever_they_succeeded() {
+fn resubmit_list_with_new_group_includes_successful_jobs() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     assert_eq!(typed(&cluster, "printf 'true\ntest -e mended\n' > list").code, 0);
@@ -179,7 +179,7 @@ fn group_of_a_list_has_all_its_jobs_whenever_they_succeeded() {
 }
 
 #[test]
-fn clean_up_runs_after_a_failure() {
+fn cleanup_job_runs_after_dependency_fails() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let line = "id=$(raftq submit --shell 'sleep 0.3; false'); raftq submit --wait -d $id:error -- touch early; \
@@ -188,7 +188,7 @@ fn clean_up_runs_after_a_failure() {
 }
 
 #[test]
-fn list_given_again_runs_nothing_that_may_have_run_and_must_not_twice() {
+fn resubmit_list_does_not_rerun_lost_job_without_rerun_on_loss() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let submit = "raftq submit --once --no-rerun-on-loss -q far --shell 'echo paid >> paid; sleep 600'";
@@ -202,7 +202,7 @@ fn list_given_again_runs_nothing_that_may_have_run_and_must_not_twice() {
 }
 
 #[test]
-fn jobs_behind_a_mended_line_wait_for_the_new_job() {
+fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     mend_a_line(&cluster);
@@ -217,14 +217,14 @@ fn jobs_behind_a_mended_line_wait_for_the_new_job() {
 }
 
 #[test]
-fn line_is_mended_also_before_the_log_does_it_in_one_step() {
+fn resubmit_fixed_line_at_level_9_replaces_dependents() {
     let cluster = at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"]));
     mend_a_line(&cluster);
     assert_eq!(typed(&cluster, "raftq kick 2").code, 0, "members of an older version would kick it");
 }
 
 #[test]
-fn node_of_an_older_version_takes_a_list_in_several_requests() {
+fn submit_list_in_batches_to_older_node_succeeds() {
     let Some(released) = released_program("a4ce49b") else { return };
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
@@ -275,7 +275,7 @@ fn mend_a_line(cluster: &Cluster) {
 
 /// A kick processes 1,000 jobs per batch.
 #[test]
-fn what_was_put_aside_stays_there_however_much_it_is() {
+fn kick_large_group_skips_jobs_on_hold() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let aside = "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq bury -g big >&2";
@@ -287,7 +287,7 @@ fn what_was_put_aside_stays_there_however_much_it_is() {
 }
 
 #[test]
-fn job_that_failed_behind_one_that_succeeded_stays_the_same_job() {
+fn resubmit_failed_job_with_successful_dependency_reuses_its_id() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list =
@@ -298,7 +298,7 @@ fn job_that_failed_behind_one_that_succeeded_stays_the_same_job() {
 }
 
 #[test]
-fn list_given_again_leaves_out_what_a_loss_has_ended() {
+fn resubmit_list_skips_job_that_failed_by_loss() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let submit =
@@ -310,7 +310,7 @@ fn list_given_again_leaves_out_what_a_loss_has_ended() {
 }
 
 #[test]
-fn merge_waits_for_the_new_parts_of_its_group() {
+fn resubmit_merge_waits_for_new_parts_of_group() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let part = r#"{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}"#;
@@ -322,7 +322,7 @@ fn merge_waits_for_the_new_parts_of_its_group() {
 }
 
 #[test]
-fn list_that_is_unchanged_or_will_be_refused_cancels_nothing() {
+fn resubmit_unchanged_or_invalid_list_cancels_nothing() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = |first: &str, flags: &str| {
@@ -341,7 +341,7 @@ fn list_that_is_unchanged_or_will_be_refused_cancels_nothing() {
 }
 
 #[test]
-fn failed_job_that_others_wait_for_is_kept_and_says_what_it_does_not_wait_for() {
+fn resubmit_failed_job_with_dependents_warns_of_ignored_depends() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     typed(&cluster, "raftq submit --unique k --wait -- false; raftq submit -d 1 -- true; raftq submit -q far -- true");
@@ -351,7 +351,7 @@ fn failed_job_that_others_wait_for_is_kept_and_says_what_it_does_not_wait_for() 
 }
 
 #[test]
-fn job_waits_for_a_mended_line_of_an_earlier_request() {
+fn resubmit_waits_for_fixed_line_in_earlier_batch() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = |first: &str| {
@@ -363,7 +363,7 @@ fn job_waits_for_a_mended_line_of_an_earlier_request() {
 }
 
 #[test]
-fn failed_job_that_is_submitted_again_waits_as_it_is_told_now() {
+fn resubmit_failed_job_uses_new_dependencies() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let nights =
@@ -376,7 +376,7 @@ fn failed_job_that_is_submitted_again_waits_as_it_is_told_now() {
 }
 
 #[test]
-fn kick_of_a_chain_does_not_start_tomorrows_job() {
+fn kick_chain_preserves_delay_of_dependent_job() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let chain = "raftq submit -g g --on-failure error -- test -e ok; raftq submit -g g --delay 1d -d 1:success -- true";
@@ -388,7 +388,7 @@ fn kick_of_a_chain_does_not_start_tomorrows_job() {
 }
 
 #[test]
-fn failed_job_that_is_put_aside_stays_there_while_the_others_run_again() {
+fn resubmit_and_kick_skip_failed_job_on_hold() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = "printf 'test -e ok # %s\\n' 1 2 | raftq submit --once -g g --commands - >&2";
@@ -399,7 +399,7 @@ fn failed_job_that_is_put_aside_stays_there_while_the_others_run_again() {
 }
 
 #[test]
-fn needs_that_a_failure_has_raised_come_down_when_they_are_said_again() {
+fn edit_resource_request_resets_automatic_increase() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     typed(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
@@ -410,7 +410,7 @@ fn needs_that_a_failure_has_raised_come_down_when_they_are_said_again() {
 }
 
 #[test]
-fn needs_that_are_said_again_come_down_whatever_else_the_edit_changes() {
+fn edit_resource_request_with_other_fields_resets_increase() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     typed(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
@@ -428,7 +428,7 @@ const PART_AND_MERGE: &str = r#"printf '%s\n' \
     | raftq submit --once --batch 1 --file -"#;
 
 #[test]
-fn merge_waits_for_the_new_parts_of_earlier_requests() {
+fn resubmit_merge_waits_for_new_parts_in_earlier_batches() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = PART_AND_MERGE;
@@ -437,7 +437,7 @@ fn merge_waits_for_the_new_parts_of_earlier_requests() {
 }
 
 #[test]
-fn list_that_finds_no_room_changes_nothing_and_jobs_that_are_replaced_need_none() {
+fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = |first: &str, retries: u32, flags: &str| {
@@ -464,7 +464,7 @@ fn list_that_finds_no_room_changes_nothing_and_jobs_that_are_replaced_need_none(
 }
 
 #[test]
-fn job_for_tomorrow_waits_for_the_mended_line() {
+fn resubmit_delayed_job_waits_for_fixed_line() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = |first: &str| {
@@ -476,7 +476,7 @@ fn job_for_tomorrow_waits_for_the_mended_line() {
 }
 
 #[test]
-fn job_whose_line_no_longer_waits_does_not_end_with_one_that_is_replaced() {
+fn resubmit_with_removed_dependency_survives_its_replacement() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = |first: &str, last: &str| {
@@ -509,7 +509,7 @@ fn give_again(behind: [&[&str]; 2], flags: &str, between: &str) -> (Cluster, Str
 }
 
 #[test]
-fn job_does_not_wait_for_a_failed_one_that_its_line_no_longer_names() {
+fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
     let success = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
     let group = r#""shell": "echo b", "depends": [["group:g", []]]"#;
     let (free, error) = (r#""shell": "echo b""#, r#""shell": "echo b", "depends": [[-1, ["error"]]]"#);
@@ -521,20 +521,20 @@ fn job_does_not_wait_for_a_failed_one_that_its_line_no_longer_names() {
 }
 
 #[test]
-fn line_that_is_put_into_a_chain_is_waited_for_by_the_next_request() {
+fn resubmit_with_inserted_line_makes_next_batch_wait_for_it() {
     let [b, x, c] = ["b", "x", "c"].map(|name| format!(r#""shell": "echo {name}", "depends": [[-1, ["success"]]]"#));
     assert_eq!(give_again([&[&b, &c], &[&b, &x, &c]], "--batch 1", "true").1, "1\n2\n4\n5\n");
 }
 
 #[test]
-fn job_that_is_set_aside_says_that_it_does_not_wait_for_the_new_line() {
+fn resubmit_job_on_hold_warns_of_ignored_depends() {
     let b = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
     let (_, said) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
     assert!(said.starts_with("1\n3\n2\n") && said.contains("keeps its own depends"), "{said}");
 }
 
 #[test]
-fn job_that_waits_for_more_than_its_line_says_now_says_so() {
+fn resubmit_with_fewer_dependencies_prints_warning() {
     let far = r#""shell": "true", "queue": "far", "groups": ["h"]"#;
     let free = r#""shell": "echo b", "queue": "far""#;
     let [behind, group] = ["-1", r#""group:h""#].map(|on| format!(r#"{free}, "depends": [[{on}, []]]"#));
@@ -551,7 +551,7 @@ fn job_that_waits_for_more_than_its_line_says_now_says_so() {
 }
 
 #[test]
-fn list_names_the_failed_job_of_a_mended_line_that_holds_up_its_merge() {
+fn resubmit_reports_old_failed_job_that_blocks_merge() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = |part: &str| {

@@ -23,7 +23,7 @@ pub fn slots(world: &World, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn schedule_takes_each_slot_once_through_the_death_of_leaders() {
+fn schedule_submits_each_run_once_across_failovers() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let definition = json!({"every_ms": EVERY_MS, "spec": world.task(1)});
@@ -59,7 +59,7 @@ fn schedule_takes_each_slot_once_through_the_death_of_leaders() {
 }
 
 #[test]
-fn schedule_is_held_by_a_leader_whose_wall_clock_is_wrong() {
+fn schedule_with_wrong_leader_clock_is_suspended() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let wrong = cluster.followers()[0];
@@ -86,7 +86,7 @@ fn schedule_is_held_by_a_leader_whose_wall_clock_is_wrong() {
 }
 
 #[test]
-fn schedule_is_worked_from_the_command_line() {
+fn schedule_commands_manage_full_lifecycle() {
     let cluster = Cluster::start();
     let raftq = |line: &str| Process::output(&cluster, &line.split(' ').collect::<Vec<_>>());
     let (code, shown) = raftq("schedule add poll --every 1s --json -- true");

@@ -25,7 +25,7 @@ fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
 }
 
 #[test]
-fn scenarios_2_and_5_to_7_of_keys_and_order() {
+fn scenarios_2_and_5_to_7_keys_and_order() {
     scenarios(&[
         ("scenario-2", scenario_02_empty_batch_gives_empty_results),
         ("scenario-5", scenario_05_unique_keys_exist_once),
@@ -39,7 +39,7 @@ fn scenario_02_empty_batch_gives_empty_results(world: &World) {
 }
 
 #[test]
-fn scenario_03_bad_member_spares_the_batch_unless_atomic() {
+fn scenario_03_invalid_job_rejects_batch_only_if_atomic() {
     scenario(|world| {
         let batch = [world.task(1), world.task_with(1, json!({"lease_ms": 1})), world.task(1)];
         let results = world.submit_all(&batch);
@@ -56,7 +56,7 @@ fn scenario_03_bad_member_spares_the_batch_unless_atomic() {
 }
 
 #[test]
-fn scenario_04_ten_clients_through_a_leader_kill_lose_and_double_nothing() {
+fn scenario_04_submit_during_failover_loses_and_duplicates_nothing() {
     const CLIENTS: usize = 10;
     const JOBS: usize = 20;
     let cluster = Cluster::start();
@@ -103,7 +103,7 @@ fn scenario_05_unique_keys_exist_once(world: &World) {
 }
 
 #[test]
-fn scenario_05_unique_keys_added_at_once_from_three_nodes() {
+fn scenario_05_concurrent_unique_keys_create_each_job_once() {
     let cluster = Cluster::start();
     let specs: Vec<Value> =
         (0..500).map(|n| json!({"queue": "q", "unique": format!("key-{n}"), "ops": [{"kind": "task"}]})).collect();
@@ -148,7 +148,7 @@ fn scenario_07_equal_priorities_go_by_submission_and_keep_their_place(world: &Wo
 }
 
 #[test]
-fn scenario_08_waiting_claim_gets_the_job_that_comes() {
+fn scenario_08_waiting_claim_wakes_on_submission() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let follower = cluster.followers()[0];
@@ -183,7 +183,7 @@ fn assert_error(result: &Value, code: &str, field: &str) {
 }
 
 #[test]
-fn why_of_a_delayed_job_says_when_it_is_due() {
+fn why_for_delayed_job_prints_due_time() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let at_ms = 1_900_000_000_000u64;

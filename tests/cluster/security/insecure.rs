@@ -24,7 +24,7 @@ fn use_name(node: &Node) -> String {
 }
 
 #[test]
-fn cluster_that_others_reach_is_formed_only_by_its_word() {
+fn bootstrap_exposed_cluster_requires_insecure() {
     let (cluster, name) = cluster_with_a_name();
     let node = cluster.node(1);
     node.start();
@@ -51,7 +51,7 @@ fn cluster_that_others_reach_is_formed_only_by_its_word() {
 }
 
 #[test]
-fn word_in_the_file_lets_a_node_form_it() {
+fn bootstrap_with_insecure_in_config_succeeds() {
     let (cluster, _) = cluster_with_a_name();
     let path = cluster.node(1).config_path();
     let text = fs::read_to_string(&path).expect("written");

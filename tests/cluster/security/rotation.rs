@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[test]
-fn certificates_and_their_cas_are_replaced_without_a_failed_request() {
+fn rotate_certificates_and_cas_fails_no_request() {
     let cluster = start_secure();
     let mut operator = Operator::new(&cluster);
     let trusted = cluster.directory().join("trusted.pem");

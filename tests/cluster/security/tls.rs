@@ -40,7 +40,7 @@ pub fn start_secure() -> Cluster {
 }
 
 #[test]
-fn new_cluster_is_secure_from_its_first_job_on() {
+fn new_secure_cluster_requires_tls_and_tokens() {
     let cluster = Cluster::builder().lay_out();
     let mut operator = Operator::new(&cluster);
     let steps = steps(NEW_CLUSTER);
@@ -161,7 +161,7 @@ impl Crowd {
 
 /// Debian 12's nginx and clients with an old OpenSSL support only TLS 1.2.
 #[test]
-fn port_for_clients_speaks_tls_1_2_and_the_one_between_nodes_does_not() {
+fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
     let cluster = start_secure();
     let (node, ca) = (cluster.node(1), ca(&cluster));
     let ask = |address: &str, version: &str| {

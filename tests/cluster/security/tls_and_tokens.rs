@@ -42,7 +42,7 @@ impl Guarded {
 }
 
 #[test]
-fn load_generator_speaks_tls_and_shows_its_token() {
+fn bench_and_drill_work_with_tls_and_token() {
     let guarded = Guarded::start();
     let crowd = ["--total", "60", "--waiting-claims", "5", "--waiting-jobs", "5"];
     for load in [&["life", "--in-flight", "4"][..], &["submit", "--connections", "2", "--in-flight", "7"]] {

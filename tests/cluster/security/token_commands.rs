@@ -42,7 +42,7 @@ fn job(cluster: &Cluster, ops: &Path, id: &str) -> Value {
 }
 
 #[test]
-fn token_is_kept_for_whom_it_names_and_refusals_say_where_it_is_from() {
+fn login_stores_token_and_errors_report_its_source() {
     let (cluster, ops) = guarded();
     // The token's user differs from the local account.
     let ci = make(&cluster, "ci", with(&cluster, &ops, &["token", "create", "ci", "--role", "submit"]));
@@ -78,7 +78,7 @@ fn token_is_kept_for_whom_it_names_and_refusals_say_where_it_is_from() {
 }
 
 #[test]
-fn worker_goes_on_with_the_token_that_has_replaced_its_own() {
+fn worker_continues_with_renewed_token() {
     let (cluster, ops) = guarded();
     let file = make(&cluster, "w", with(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
     let old = fs::read_to_string(&file).expect("there")[6..14].to_owned();
@@ -99,7 +99,7 @@ fn worker_goes_on_with_the_token_that_has_replaced_its_own() {
 
 /// A worker reports a finished job in the same request that claims the next job.
 #[test]
-fn worker_that_may_claim_no_more_finishes_all_its_jobs() {
+fn worker_without_claim_permission_finishes_running_jobs() {
     let (cluster, ops) = guarded();
     for change in [&["renew", "--overlap", "0s"][..], &["edit", "--queue", "remote"]] {
         let file = make(&cluster, "w", with(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
@@ -126,7 +126,7 @@ fn worker_that_may_claim_no_more_finishes_all_its_jobs() {
 }
 
 #[test]
-fn revoked_user_leaves_no_job_behind_if_asked() {
+fn revoke_with_flags_releases_or_cancels_jobs() {
     let (cluster, ops) = guarded();
     let create = |name: &str, role: &str| {
         let made = with(&cluster, &ops, &["token", "create", name, "--role", role]);
@@ -153,7 +153,7 @@ fn revoked_user_leaves_no_job_behind_if_asked() {
 
 /// In an emergency, an operator revokes the token first and cleans up later.
 #[test]
-fn user_whose_token_is_revoked_already_loses_what_he_holds() {
+fn revoke_user_after_token_releases_leases() {
     let (cluster, ops) = guarded();
     let hands = make(&cluster, "hands", with(&cluster, &ops, &["token", "create", "hands", "--role", "work"]));
     let (_, held) = with(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
@@ -170,7 +170,7 @@ fn user_whose_token_is_revoked_already_loses_what_he_holds() {
 }
 
 #[test]
-fn new_cluster_begins_with_the_token_in_the_file_and_a_restored_one_may_leave_it_out() {
+fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     let (code, token) = Process::output(&cluster, &["token", "draw"]);
@@ -224,7 +224,7 @@ fn new_cluster_begins_with_the_token_in_the_file_and_a_restored_one_may_leave_it
 }
 
 #[test]
-fn one_command_ends_everything_of_a_user_and_another_changes_what_he_may() {
+fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let (cluster, ops) = guarded();
     let op = make(&cluster, "op", with(&cluster, &ops, &["token", "create", "op", "--role", "read"]));
     let id = fs::read_to_string(&op).expect("there")[6..14].to_owned();

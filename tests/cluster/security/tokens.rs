@@ -58,7 +58,7 @@ const CURL: &str = r#"
 curl -sSL --fail-with-body -H "authorization: Bearer $TOKEN" -H 'content-type: application/json' -d "$JOB" "$URL""#;
 
 #[test]
-fn any_program_writes_through_a_follower_and_its_secrets_stay_with_it() {
+fn write_through_follower_with_any_client_leaks_no_secret() {
     let cluster = talkative();
     let followers: Vec<String> = cluster.followers().iter().map(|node| node.api.clone()).collect();
     let node = cluster.followers()[0];
@@ -129,7 +129,7 @@ fn any_program_writes_through_a_follower_and_its_secrets_stay_with_it() {
 }
 
 #[test]
-fn node_that_is_cut_off_goes_on_with_the_tokens_that_it_knows() {
+fn partitioned_node_uses_last_known_tokens() {
     let cluster = Cluster::builder().wired().start();
     let (leader, alone) = (cluster.leader(), cluster.followers()[0]);
     let ops = administrator_by(&cluster, leader);

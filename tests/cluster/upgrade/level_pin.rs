@@ -16,7 +16,7 @@ const PAGE: &str = "docs/operations.md";
 const PINNED_LEVEL: u64 = 9;
 
 #[test]
-fn level_is_held_on_the_way_there_and_back_until_the_operator_lets_go() {
+fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     let Some(released) = released_program(LATEST_RELEASE) else { return };
     let cluster = Cluster::builder().lay_out();
     cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
@@ -35,7 +35,7 @@ fn level_is_held_on_the_way_there_and_back_until_the_operator_lets_go() {
     let hold = json!({"max": PINNED_LEVEL, "nodes": [2], "possible": newest});
     is_held(&cluster, &hold);
     let (_, told) = Process::output(&cluster, &["cluster", "status"]);
-    assert!(told.contains(&format!("at {} by node 2; level {newest} is possible", PINNED_LEVEL)), "{told}");
+    assert!(told.contains(&format!("at {PINNED_LEVEL} by node 2; level {newest} is possible")), "{told}");
     eventually("all is well, and nobody forgets the hold", SETTLE, || {
         let health = cluster.client().get("/v1/health").ok();
         let end = format!("Feature level {newest} is possible, and held back by node 2.");

@@ -106,7 +106,7 @@ fn alone() -> File {
 }
 
 #[test]
-fn data_directories_of_each_release_open_whole() {
+fn open_data_of_each_release_preserves_state() {
     let _lock = alone();
     for archive in releases() {
         let cluster = Cluster::builder().on_host(HOST).lay_out();
@@ -150,7 +150,7 @@ fn last_job(release: &Release) -> u64 {
 }
 
 #[test]
-fn backup_of_each_release_restores_whole() {
+fn restore_backup_of_each_release_preserves_state() {
     for archive in releases() {
         let cluster = Cluster::builder().lay_out();
         let release = Release::unpack(&archive, cluster.directory());

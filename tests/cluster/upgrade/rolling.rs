@@ -24,7 +24,7 @@ const ROUNDS: u64 = 8;
 const LEASE: Duration = Duration::from_secs(60);
 
 #[test]
-fn rolling_upgrade_from_the_last_release_keeps_all_replicas_the_same() {
+fn rolling_upgrade_from_latest_release_keeps_replicas_identical() {
     rolling_upgrade(LATEST_RELEASE);
 }
 

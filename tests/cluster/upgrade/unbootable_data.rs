@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Process, World};
 const HOST: &str = "127.0.0.142";
 
 #[test]
-fn nodes_that_a_release_could_not_start_again_go_on() {
+fn start_with_data_that_crashed_a_release_succeeds() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stopped");
     let archives: Vec<_> = fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable")).collect();
     assert!(!archives.is_empty());

@@ -23,7 +23,7 @@ fn result(job: &Value) -> &Value {
 }
 
 #[test]
-fn what_a_command_writes_arrives_and_never_fails_it() {
+fn binary_logs_and_checkpoints_are_delivered_without_failure() {
     everywhere(|world, queue| {
         let line = r#"if test -e $RAFTQ_CHECKPOINT_FILE; then wc -c < $RAFTQ_CHECKPOINT_FILE > $RAFTQ_RESULT_FILE; exit; fi
             long=$(printf '%4000s' | tr ' ' '\351')
@@ -40,7 +40,7 @@ fn what_a_command_writes_arrives_and_never_fails_it() {
 }
 
 #[test]
-fn output_goes_to_files_that_the_job_names() {
+fn redirect_output_writes_to_specified_files() {
     everywhere(|world, queue| {
         let directory = world.cluster.directory().canonicalize().expect("it is there").join(queue);
         std::fs::create_dir(&directory).expect("a new directory");
@@ -65,7 +65,7 @@ fn output_goes_to_files_that_the_job_names() {
 
 /// `jq` and `json.dump` write JSON over several lines.
 #[test]
-fn jobs_of_a_command_may_take_several_lines() {
+fn jobs_file_with_multiline_json_is_accepted() {
     everywhere(|world, queue| {
         let specs = "{\n  \"queue\": \"QUEUE\",\n  \"sleep\": 0\n}\n[{\"sleep\": 0},\n {\"sleep\": 0}]\n"
             .replace("QUEUE", queue);
@@ -76,7 +76,7 @@ fn jobs_of_a_command_may_take_several_lines() {
 }
 
 #[test]
-fn jobs_of_a_command_run_in_its_directory() {
+fn child_jobs_run_in_parent_directory() {
     everywhere(|world, queue| {
         let directory = world.cluster.directory().canonicalize().expect("it is there");
         let line = r#"echo '{"queue": "QUEUE", "name": "part", "shell": "printf \\\"$PWD\\\" > $RAFTQ_RESULT_FILE"}' > $RAFTQ_JOBS_FILE"#;

@@ -10,7 +10,7 @@ const SHELL: [(&str, &str); 2] = [("FROM_SHELL", "a b"), ("IN_BOTH", "shell")];
 const SHOW: &str = r#"printf '"%s,%s,%s"' "$FROM_SHELL" "$IN_BOTH" "$FROM_FLAG" > "$RAFTQ_RESULT_FILE""#;
 
 #[test]
-fn environment_of_the_submitter_reaches_commands_of_the_pool_and_of_remote_workers() {
+fn submit_with_env_inherit_reaches_pool_and_remote_commands() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
@@ -31,7 +31,7 @@ fn environment_of_the_submitter_reaches_commands_of_the_pool_and_of_remote_worke
 
 /// The request contains more environments than the cluster stores in one batch.
 #[test]
-fn each_job_of_a_large_request_may_have_its_own_environment() {
+fn submit_large_batch_preserves_each_environment() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let show = r#"printf '"%s"' "$BUILD_ID" > "$RAFTQ_RESULT_FILE""#;

@@ -76,7 +76,7 @@ fn corrupt_file_is_never_served_and_is_repaired() {
 }
 
 #[test]
-fn deleted_second_copy_is_created_again() {
+fn deleted_second_copy_is_recreated() {
     let cluster = Cluster::start();
     let expected = run_verbose_job(&cluster);
     fs::remove_dir_all(copied(&cluster).data_dir().join("output")).expect("removed");

@@ -29,7 +29,7 @@ pub fn assert_same(text: &str, expected: &str, what: &str) {
 }
 
 #[test]
-fn every_line_of_a_fast_command_is_printed_and_kept() {
+fn follow_fast_command_prints_and_stores_every_line() {
     let cluster = Cluster::start();
     let expected = numbers(200_000);
     let (code, followed) = Process::output(&cluster, &["submit", "--follow", "--shell", "seq 200000"]);
@@ -79,7 +79,7 @@ pub fn copied(cluster: &Cluster) -> &Node {
 }
 
 #[test]
-fn missing_output_names_the_member_that_may_have_it() {
+fn logs_with_missing_output_reports_unreachable_member() {
     let cluster = Cluster::start();
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
     let (holder, runner) = (copied(&cluster), cluster.leader());
@@ -96,7 +96,7 @@ fn missing_output_names_the_member_that_may_have_it() {
 }
 
 #[test]
-fn disk_that_fills_up_ends_the_keeping_and_no_command() {
+fn low_disk_space_drops_output_without_failing_commands() {
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
     let disk = statvfs(cluster.directory()).expect("the directory is there");
@@ -125,7 +125,7 @@ fn disk_that_fills_up_ends_the_keeping_and_no_command() {
 
 /// The first attempt is released and therefore not counted, so the next attempt has the same number.
 #[test]
-fn attempts_of_the_same_number_are_printed_one_after_the_other() {
+fn watch_attempts_with_same_number_prints_them_in_order() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "remote");
     let worker = Process::start(&cluster, "worker", &["worker", "-q", "remote", "--slots", "1"]);
@@ -151,7 +151,7 @@ fn attempts_of_the_same_number_are_printed_one_after_the_other() {
 }
 
 #[test]
-fn watch_says_until_when_a_failed_command_waits() {
+fn watch_during_backoff_prints_retry_time() {
     let cluster = Cluster::of_one();
     let spec = json!({ "shell": "echo tried; exit 1", "retries": 1, "backoff": { "base_ms": 3_600_000, "cap_ms": 3_600_000 } });
     let id = World::new(&cluster, "default").submit(&spec).to_string();
@@ -162,7 +162,7 @@ fn watch_says_until_when_a_failed_command_waits() {
 }
 
 #[test]
-fn output_of_a_worker_goes_on_through_a_change_of_leader() {
+fn worker_output_during_failover_is_complete() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "remote");
     let _worker = Process::start(&cluster, "worker", &["worker", "-q", "remote", "--slots", "1"]);
@@ -182,7 +182,7 @@ fn output_of_a_worker_goes_on_through_a_change_of_leader() {
 }
 
 #[test]
-fn output_that_fits_into_the_record_makes_no_file() {
+fn output_that_fits_in_job_record_creates_no_file() {
     let cluster = Cluster::of_one();
     for line in ["seq 100; seq 100 >&2", "seq 5000"] {
         assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", line]).0, Some(0));
@@ -195,7 +195,7 @@ fn output_that_fits_into_the_record_makes_no_file() {
 
 /// The new cluster reuses the job IDs of the old cluster.
 #[test]
-fn cluster_formed_anew_shows_no_output_of_the_old_one() {
+fn new_cluster_in_old_directory_shows_no_old_output() {
     let cluster = Cluster::of_one();
     let node = &cluster.nodes[0];
     let follow = |line: &str| Process::output(&cluster, &["submit", "--follow", "--shell", line]).1;
@@ -213,7 +213,7 @@ fn cluster_formed_anew_shows_no_output_of_the_old_one() {
 
 /// The worker is first partitioned from the node, and later the node is down.
 #[test]
-fn output_waits_at_a_worker_that_is_cut_off() {
+fn partitioned_worker_buffers_output() {
     const WORKER: u64 = 99;
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = &cluster.nodes[0];
@@ -253,7 +253,7 @@ fn output_waits_at_a_worker_that_is_cut_off() {
 /// Startup time must not depend on the amount of stored output. The test blocks the scan of the output directory
 /// forever, and the node must still become ready.
 #[test]
-fn node_with_much_output_starts_as_fast_as_without() {
+fn start_with_blocked_output_scan_becomes_ready() {
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
     let [library, blocked] = ["block_output_scan.so", "scan-blocked"].map(|name| cluster.directory().join(name));
@@ -281,7 +281,7 @@ fn node_with_much_output_starts_as_fast_as_without() {
 }
 
 #[test]
-fn logs_prints_the_part_that_is_asked_for() {
+fn logs_with_filters_prints_selected_part() {
     let cluster = Cluster::of_one();
     let fails_once = "seq 5000; echo try $RAFTQ_ATTEMPT >&2; [ $RAFTQ_ATTEMPT = 2 ]";
     let spec = json!({ "retries": 1, "backoff": { "base_ms": 1 }, "ops": [{ "shell": fails_once }, { "shell": "echo last" }] });
@@ -308,7 +308,7 @@ fn logs_prints_the_part_that_is_asked_for() {
 
 /// Copying 120 MB takes six seconds.
 #[test]
-fn removal_waits_until_outputs_are_copied_and_goes_on_when_it_is_repeated() {
+fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     let cluster = Cluster::start();
     let gone = cluster.followers()[0];
     for job in [1, 2] {
@@ -341,7 +341,7 @@ pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
 
 /// Nodes, workers and clients of both versions can read the output that the other version stores.
 #[test]
-fn outputs_are_whole_while_a_cluster_is_upgraded() {
+fn output_during_rolling_upgrade_is_complete() {
     let Some((cluster, released)) = released_cluster(LATEST_RELEASE) else { return };
     let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "-q", "old", "--slots", "1"]);
     let (expected, last) = (numbers(300_000), cluster.leader().id);
@@ -373,7 +373,7 @@ fn outputs_are_whole_while_a_cluster_is_upgraded() {
 }
 
 #[test]
-fn member_of_an_older_version_goes_with_a_word_about_its_output() {
+fn remove_member_of_older_version_warns_about_output() {
     let Some((cluster, _)) = released_cluster("a4ce49b") else { return };
     let old = cluster.leader().id;
     let others: Vec<&Node> = cluster.nodes.iter().filter(|node| node.id != old).collect();
@@ -388,7 +388,7 @@ fn member_of_an_older_version_goes_with_a_word_about_its_output() {
 }
 
 #[test]
-fn output_of_an_interrupted_attempt_is_shown_until_the_next_one_begins() {
+fn logs_of_interrupted_attempt_are_shown_until_next_attempt() {
     let cluster = Cluster::of_one();
     let line = "raftq submit -q far --shell 'seq 50000; touch written; sleep 600' >&2; raftq worker -q far & \
                 until test -e written; do sleep 0.1; done; kill $!; wait; raftq logs 1";
@@ -401,7 +401,7 @@ fn output_of_an_interrupted_attempt_is_shown_until_the_next_one_begins() {
 }
 
 #[test]
-fn short_output_of_a_long_run_outlives_its_worker() {
+fn short_output_of_long_job_survives_worker_crash() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "far");
     let worker = Process::start(&cluster, "worker", &["worker", "-q", "far", "--lease", "4s"]);

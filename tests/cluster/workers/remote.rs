@@ -15,7 +15,7 @@ fn command(world: &World, line: &str, more: Value) -> u64 {
 }
 
 #[test]
-fn worker_takes_several_jobs_with_one_claim_and_starts_them_with_one_call() {
+fn worker_claims_and_starts_several_jobs_in_one_entry() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let specs = vec![json!({"queue": "remote", "shell": "sleep 300"}); 3];
@@ -26,7 +26,7 @@ fn worker_takes_several_jobs_with_one_claim_and_starts_them_with_one_call() {
 }
 
 #[test]
-fn worker_finishes_and_takes_the_next_in_one_entry() {
+fn worker_finishes_and_claims_next_job_in_one_entry() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let (first, next) = (command(&world, "sleep 0.5", json!({})), command(&world, "sleep 300", json!({})));
@@ -37,7 +37,7 @@ fn worker_finishes_and_takes_the_next_in_one_entry() {
 }
 
 #[test]
-fn worker_names_the_process_of_each_command() {
+fn worker_reports_pid_of_each_command() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let file = cluster.directory().join("pid");
@@ -63,7 +63,7 @@ fn worker_names_the_process_of_each_command() {
 
 /// The worker reports several jobs in one request, even if one of the reports is rejected.
 #[test]
-fn worker_tells_of_several_jobs_at_once_a_lost_one_among_them() {
+fn worker_batches_reports_despite_one_expired_lease() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let (go, again) = (cluster.directory().join("go"), cluster.directory().join("again"));
@@ -104,7 +104,7 @@ fn log(world: &World, id: u64) -> Vec<String> {
 }
 
 #[test]
-fn worker_loses_no_running_job_to_a_leader_change() {
+fn failover_loses_no_job_of_remote_worker() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let (runs, go) = (cluster.directory().join("runs"), cluster.directory().join("go"));
@@ -122,7 +122,7 @@ fn worker_loses_no_running_job_to_a_leader_change() {
 }
 
 #[test]
-fn worker_gives_back_what_it_cannot_finish_before_its_end() {
+fn worker_at_max_time_releases_unfinished_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let long = command(&world, "sleep 300", json!({"retries": 2, "rerun_on_loss": true}));
@@ -145,7 +145,7 @@ fn worker_gives_back_what_it_cannot_finish_before_its_end() {
 }
 
 #[test]
-fn worker_never_packs_more_than_it_has() {
+fn worker_never_exceeds_its_resources() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let needs = |needs: Value| command(&world, "sleep 300", json!({"needs": needs}));
@@ -165,7 +165,7 @@ fn worker_never_packs_more_than_it_has() {
 }
 
 #[test]
-fn worker_that_is_to_end_when_idle_does_all_there_is_first() {
+fn worker_with_exit_when_idle_runs_all_jobs_first() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let ids: Vec<u64> = (0..5).map(|_| command(&world, "sleep 0.2", json!({}))).collect();
@@ -178,7 +178,7 @@ fn worker_that_is_to_end_when_idle_does_all_there_is_first() {
 }
 
 #[test]
-fn worker_that_is_to_end_when_idle_may_wait_for_more_jobs() {
+fn worker_with_idle_time_waits_for_more_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let arguments = ["worker", "--queue", "remote", "--slots", "1", "--exit-when-idle", "--idle-time", "3s"];
@@ -207,7 +207,7 @@ fn leave_a_minority(cluster: &Cluster) {
 }
 
 #[test]
-fn worker_without_a_leader_ends_soon_when_it_is_told_to() {
+fn stop_idle_worker_without_leader_exits_cleanly() {
     let cluster = Cluster::start();
     let arguments = ["worker", "--queue", "remote", "--slots", "1"];
     let workers = ["term", "interrupt"].map(|name| Process::start(&cluster, name, &arguments));
@@ -225,7 +225,7 @@ fn worker_without_a_leader_ends_soon_when_it_is_told_to() {
 }
 
 #[test]
-fn worker_without_a_leader_stops_its_commands_and_says_what_nobody_heard() {
+fn stop_worker_without_leader_kills_commands_and_reports_lost_results() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let file = cluster.directory().join("pid");
@@ -245,7 +245,7 @@ fn worker_without_a_leader_stops_its_commands_and_says_what_nobody_heard() {
 }
 
 #[test]
-fn worker_that_is_told_twice_to_end_kills_what_runs() {
+fn second_signal_to_worker_kills_commands() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     // The command ignores SIGTERM, so only SIGKILL stops it.
@@ -263,7 +263,7 @@ fn worker_that_is_told_twice_to_end_kills_what_runs() {
 }
 
 #[test]
-fn wait_for_a_job_that_nobody_runs_says_so_once() {
+fn wait_for_unserved_job_prints_reason_once() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let id = world.submit(&json!({"queue": "unserved", "shell": "true"}));
@@ -287,7 +287,7 @@ fn wait_for_a_job_that_nobody_runs_says_so_once() {
 /// A batch system sends a single signal when its own time limit expires. The worker must not treat that signal as a
 /// second signal just because it is already stopping.
 #[test]
-fn worker_that_ends_by_itself_is_told_for_the_first_time_by_a_signal() {
+fn first_signal_to_stopping_worker_preserves_grace_period() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory().to_owned();

@@ -81,7 +81,7 @@ fn check_ends(cluster: &Cluster, world: &World, ids: &[u64]) {
 }
 
 #[test]
-fn commands_that_get_the_signal_of_their_node_run_again() {
+fn sigterm_to_node_and_commands_reruns_jobs() {
     let cluster = Cluster::builder().pool_size(4).start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&specs(&cluster, "default"));
@@ -100,7 +100,7 @@ fn commands_that_get_the_signal_of_their_node_run_again() {
 }
 
 #[test]
-fn commands_that_get_the_signal_of_their_worker_run_again() {
+fn sigterm_to_worker_and_commands_reruns_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let mut specs = specs(&cluster, "remote");
@@ -148,7 +148,7 @@ fn stalls_of_a_busy_leader_bury_no_job() {
 }
 
 #[test]
-fn worker_keeps_its_commands_while_the_cluster_has_no_space() {
+fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     const FULL: Fault = Fault::LittleSpace(64 << 20);
     let Some(cluster) = Cluster::failing() else { return };
     let world = World::new(&cluster, "q");
@@ -173,7 +173,7 @@ fn worker_keeps_its_commands_while_the_cluster_has_no_space() {
 }
 
 #[test]
-fn commands_reach_the_cluster_when_the_node_that_their_worker_was_given_has_gone() {
+fn commands_reach_cluster_after_configured_node_crashes() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let given = cluster.followers()[0];
@@ -193,7 +193,7 @@ fn commands_reach_the_cluster_when_the_node_that_their_worker_was_given_has_gone
 }
 
 #[test]
-fn worker_that_is_forgotten_loses_its_jobs_to_others() {
+fn forget_worker_with_force_requeues_its_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let specs = [json!({}), json!({}), json!({"rerun_on_loss": false})].map(|more| world.task_with(1, more));
@@ -227,7 +227,7 @@ fn worker_that_is_forgotten_loses_its_jobs_to_others() {
 
 /// This happens when nodes share an environment file, or when a worker's unit file is copied.
 #[test]
-fn processes_with_one_scratch_directory_keep_their_files_apart() {
+fn shared_scratch_directory_isolates_files_of_each_process() {
     let cluster = Cluster::builder().lay_out();
     let directory = cluster.directory().display().to_string();
     let scratch = format!("{directory}/scratch");

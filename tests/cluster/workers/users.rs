@@ -47,7 +47,7 @@ fn owned_by(user: &str, path: PathBuf, text: &str) -> PathBuf {
 }
 
 #[test]
-fn commands_of_another_user_do_not_reach_the_node() {
+fn command_as_other_user_cannot_access_node() {
     let Some(cluster) = cluster() else { return };
     let shell = |flags: &[&str], line: &str| shell(&cluster, Path::new(""), flags, line);
     assert_eq!(shell(&[], "id -un"), (true, "daemon".to_owned()));
@@ -71,7 +71,7 @@ fn commands_of_another_user_do_not_reach_the_node() {
 }
 
 #[test]
-fn secrets_in_a_file_stay_on_the_machine() {
+fn secrets_in_env_file_are_not_stored() {
     let Some(cluster) = cluster() else { return };
     let secret = format!("canary{:016x}", rand::random::<u64>());
     let file = cluster.directory().join("secrets.env");
@@ -87,7 +87,7 @@ fn secrets_in_a_file_stay_on_the_machine() {
 }
 
 #[test]
-fn token_decides_on_the_user_of_its_commands() {
+fn token_run_as_determines_command_user() {
     let Some(cluster) = cluster() else { return };
     let socket = format!("unix:{}", cluster.node(1).data_dir().join("admin.sock").display());
     let create = |arguments: &[&str]| {

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_choose() {
+    fn filter_expressions_select_matching_jobs() {
         let job = json!({
             "id": 17, "status": "queued", "queue": "etl", "name": "nightly-7", "priority": -10, "groups": ["a", "b"],
             "needs": { "cores": 1.5, "ram_mb": 500 }, "unique": null, "archived": false,
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_spans() {
+    fn filter_compares_times_as_ranges() {
         let times = |text: &str, is_coming: bool| match (text, is_coming) {
             ("yesterday", false) => Some(100..200),
             ("06:10", false) => Some(210..220),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn states_have_the_names_that_people_use() {
+    fn filter_accepts_common_status_aliases() {
         let fits = |text: &str, status: &str| {
             Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&json!({ "status": status }))
         };
@@ -364,13 +364,13 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_named() {
+    fn filter_lists_referenced_fields() {
         let filter = Filter::parse("needs.cores > 1 and name = x or name = y").unwrap();
         assert_eq!(filter.fields(), [Field::Name, Field::Needs]);
     }
 
     #[test]
-    fn mistakes_are_placed_and_explained() {
+    fn syntax_errors_report_position_and_cause() {
         for (text, message) in [
             ("", "at character 1: expected a comparison"),
             ("status", "at character 7: expected an operator"),
@@ -396,7 +396,7 @@ mod tests {
 
     /// Parentheses that are quoted or side by side must not add to the nesting depth.
     #[test]
-    fn only_what_is_within_each_other_is_deep() {
+    fn nesting_depth_counts_only_nested_parentheses() {
         let notes: Vec<_> = (0..60).map(|number| format!("\"(note-{number}\"")).collect();
         let names = format!("name in ({})", notes.join(", "));
         let beside = vec!["not (id != 2)"; 60].join(" or ");
@@ -407,7 +407,7 @@ mod tests {
 
     /// Without the error, these comparisons would silently match nothing.
     #[test]
-    fn comparison_that_no_job_satisfies_is_refused_with_what_would_be_right() {
+    fn unsatisfiable_comparison_is_rejected_with_valid_values() {
         for (text, message) in [
             ("attempts > many", "`attempts` can't be `many`; it is a number: compare it with numbers by = "),
             ("attempts = \"3\"", "`attempts` can't be `\"3\"`; it is a number"),

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_word_is_somewhere_in_what_the_user_wrote() {
+    fn search_requires_each_word_in_user_supplied_fields() {
         let args = r#"{"argv": ["./load", "--day", "a\"b"], "env": {"SECRET": "x"}}"#;
         let op = OpSpec {
             kind: "exec".into(),

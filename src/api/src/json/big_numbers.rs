@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digits_survive_a_value() {
+    fn big_numbers_round_trip_through_json_value() {
         for json in [
             r#"{"a":123456789012345678901234567890,"b":[0.1000,-1e2,1.5,18446744073709551615],"c":"12345678901234567890123 \" 1e5"}"#,
             "123456789012345678901234567890",
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn marked_string_is_a_number_as_text() {
+    fn restore_numbers_converts_marked_string_to_number_text() {
         let value: Value = serde_json::from_str(&escape_numbers("1e2")).expect("JSON");
         assert_eq!(restore_numbers(format!("b  {}", value.as_str().expect("a marked string"))), "b  1e2");
     }

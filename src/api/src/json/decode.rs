@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_in_words_of_json() {
+    fn decode_errors_use_json_terminology() {
         for (text, message) in [
             (r#"{"retries": 1.5}"#, "retries: give a whole number from 0 to 4294967295, not `1.5`"),
             (r#"{"retries": -1}"#, "retries: give a whole number from 0 to 4294967295, not `-1`"),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_name_queues_that_there_may_be() {
+    fn claim_with_invalid_queue_name_is_rejected() {
         for queue in ["", "*", "two words", "-x"] {
             let text = serde_json::json!({ "worker": { "id": "w" }, "queues": ["etl", queue] }).to_string();
             let claim: ClaimRequest = decode(text.as_bytes()).expect("a claim");
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_no_objects() {
+    fn decode_array_in_place_of_object_fails() {
         for text in [r#"{"needs": []}"#, r#"{"backoff": [1, 2]}"#, r#"{"ops": [["x"]]}"#] {
             assert!(refused::<Spec>(text).ends_with("give an object, not a list"), "{text}");
         }

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_are_told_with_what_to_do() {
+    fn syntax_errors_include_a_hint() {
         for (text, line, what) in [
             (r#"{"sleep": 1,}"#, 1, "there is a comma behind the last entry"),
             ("[{\"sleep\": 1},\n]", 1, "there is a comma behind the last entry"),

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_numbers_are_known_by_their_value() {
+    fn integers_are_recognized_by_value() {
         for (text, number) in [
             ("2", 2),
             ("2.0", 2),

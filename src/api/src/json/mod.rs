@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn check_takes_what_every_reader_reads() {
+    fn check_accepts_portable_json() {
         for text in ["null", "-1.5e3", r#"{"a":[true,"\ud83d\ude00",{}],"a":""}"#, "123456789012345678901234567890"] {
             assert_eq!(check(text), Ok(()), "{text}");
         }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn check_refuses_what_only_looks_like_json() {
+    fn check_rejects_malformed_json() {
         for (text, because) in [
             ("1e400", "number out of range"),
             (r#"{"a":[1e400]}"#, "number out of range"),

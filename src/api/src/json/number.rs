@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn priority_names_in_any_writing_are_numbers() {
+    fn priority_names_parse_in_any_spelling() {
         for (text, number) in [
             ("\"Very-High\"", -20),
             ("\"HIGH\"", -10),

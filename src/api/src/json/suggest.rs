@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_that_is_meant_is_found() {
+    fn suggest_finds_closest_name() {
         let of_job = [
             "queue",
             "name",

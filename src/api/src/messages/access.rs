@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digest_is_64_digits() {
+    fn digest_requires_64_digits() {
         assert_eq!(parse_digest(&"0f".repeat(32)), Some([15; 32]));
         for wrong in ["", "0f", &"0g".repeat(32), &"0".repeat(63), &"0".repeat(65)] {
             assert_eq!(parse_digest(wrong), None, "{wrong}");

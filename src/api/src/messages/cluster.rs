@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_have_what_a_handover_leaves_them() {
+    fn time_for_jobs_depends_on_remaining_transfer_time() {
         for (left_s, expect_ms) in [(60, 10_000), (14, 10_000), (10, 6_000), (4, 1_000), (0, 0)] {
             let given = Transfer::time_for_jobs(Duration::from_secs(left_s));
             assert_eq!(given, Duration::from_millis(expect_ms), "{left_s} s");
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_is_an_address_of_host_and_port() {
+    fn peer_address_requires_host_and_port() {
         let is_taken = |peer: &str| AddMember { peer: peer.to_owned(), ..AddMember::default() }.check().is_ok();
         for peer in ["127.0.0.1:7501", "[::1]:7501", "node4.example:7501"] {
             assert!(is_taken(peer), "{peer}");

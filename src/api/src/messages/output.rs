@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reader_gets_what_follows_or_a_mark() {
+    fn since_returns_new_output_or_omission_marker() {
         let window = Written::of("three\nfour\n", 19);
         for (seen, news) in [
             (0, "... omitting 8 bytes ...\nthree\nfour\n"),
@@ -144,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn repeated_lines_are_counted_and_not_compared() {
+    fn since_uses_offsets_for_repeated_lines() {
         let window = "y\n".repeat(100);
         assert_eq!(Written::of(&window, 200).since(100), "y\n".repeat(50));
         assert_eq!(Written::of(&window, 1200).since(1100), "y\n".repeat(50));
     }
 
     #[test]
-    fn what_an_attempt_keeps_says_how_much_there_was() {
+    fn stored_output_reports_total_length() {
         let (head, tail) = ("a".repeat(4096), "z".repeat(4096));
         let both = format!("{head}\n... omitting 10 bytes ...\n{tail}");
         let written = Written::kept(&both);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_count_as_one_each() {
+    fn invalid_utf8_bytes_count_as_one_byte_each() {
         let written = Written::of("caf\u{fffd} ä\n", 8);
         assert_eq!(
             (written.is_whole(), written.since(3), written.since(5)),

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn definition_without_sense_is_refused_by_field() {
+    fn invalid_definition_is_rejected_by_field() {
         check(r#"{"spec": {"sleep": 1}}"#, "cron");
         check(r#"{"cron": "@daily", "every_ms": 5000, "spec": {"sleep": 1}}"#, "every_ms");
         check(r#"{"every_ms": 5000, "time_zone": "UTC", "spec": {"sleep": 1}}"#, "time_zone");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn environment_goes_apart() {
+    fn decode_stores_environment_separately() {
         let text = r#"{"every_ms": 5000, "spec": {"shell": "env", "environment": {"A": "b"}}}"#;
         let decoded = decode::<ScheduleRequest>(text.as_bytes()).and_then(ScheduleRequest::into_queue).expect(text);
         let (digest, value) = decoded.environment.expect("the request has one");

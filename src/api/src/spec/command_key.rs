@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_changes_what_a_command_does_belongs_to_its_key() {
+    fn key_covers_all_fields_that_affect_the_command() {
         let plain = r#"{"shell": "./sim", "cwd": "/a"}"#;
         assert_eq!(whole_key(&stored(plain), None), None, "the first part is the whole key");
         for other in [
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_do_not_belong_to_a_key() {
+    fn key_excludes_limits() {
         let limits = r#""timeout_s": 5, "max_ram_mb": 100, "priority": 3"#;
         for work in [r#""shell": "./sim", "env": {"A": "1"}"#, r#""argv": ["./sim"]"#] {
             assert_eq!(key(&format!("{{{work}}}")), key(&format!("{{{work}, {limits}}}")));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn inherited_variables_count_but_for_those_of_the_session() {
+    fn key_includes_inherited_variables_except_session_variables() {
         let spec = stored(r#"{"shell": "./sim"}"#);
         let key = |variables: &str| whole_key(&spec, inherited(&Json(variables.into())));
         assert_eq!(key(r#"{"SSH_CONNECTION": "10.0.0.1 5021", "TERM": "xterm"}"#), None);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn job_from_before_is_the_same_if_it_does_the_same() {
+    fn legacy_job_matches_equivalent_command() {
         let same = |new: &str, old: &str| does_the_same((&stored(new), None), (&stored(old), None));
         let one = r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/a"}}"#;
         assert!(same(one, r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/a"}, "timeout_s": 3}"#));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_others_are_left_alone() {
+    fn user_defined_keys_are_unchanged() {
         for unique in ["mine", "command-1", "command-1ddbc326091226ca2465eb43596d19a7-x"] {
             assert_eq!(split_key(unique), None, "{unique}");
             let spec = job::Spec { unique: Some(unique.into()), ..stored(r#"{"shell": "x", "env": {"A": "1"}}"#) };

@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn args_are_refused_by_field() {
+    fn args_are_rejected_by_field() {
         for (args, field) in [
             ("{}", "argv"),
             (r#"{"argv": ["a"], "shell": "x"}"#, "shell"),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_can_be_typed_again() {
+    fn displayed_commands_are_valid_shell_input() {
         assert_eq!(
             format_command_line(["rm", "my report.txt", "", "--day=2026-11-20"]),
             "rm 'my report.txt' '' --day=2026-11-20"
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn output_files_are_named_as_they_are_found() {
+    fn output_file_names_match_actual_paths() {
         for (args, files) in [
             (r#"{"cwd": "/srv/", "stderr_file": "e-%j"}"#, vec![("stderr_file", "/srv/e-17")]),
             (r#"{"env": {"RAFTQ_SUBMIT_DIR": "/srv"}, "stdout_file": "o"}"#, vec![("stdout_file", "/srv/o")]),
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_as_long_as_linux_passes_them() {
+    fn string_length_limit_matches_linux() {
         let of = |bytes: usize| "x".repeat(bytes);
         let argument = |bytes| ExecArgs { argv: Some(vec!["echo".into(), of(bytes)]), ..ExecArgs::default() };
         let env = |bytes| Some([("A".to_owned(), of(bytes))].into());
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn timeout_is_seconds_with_or_without_decimals() {
+    fn timeout_accepts_integer_and_fractional_seconds() {
         for (text, milliseconds) in [("30", 30_000), ("0.5", 500), ("0.001", 1)] {
             let args: ExecArgs =
                 serde_json::from_str(&format!(r#"{{"shell": "x", "timeout_s": {text}}}"#)).expect("args");

@@ -271,14 +271,14 @@ mod tests {
     }
 
     #[test]
-    fn version_is_no_field_of_the_spec() {
+    fn patch_reads_version_separately_from_spec_fields() {
         let patch = Patch::read(br#"{"version": 17, "cwd": "/b"}"#).unwrap();
         assert_eq!((patch.version, patch.changes.len()), (Some(Index(17)), 1));
         assert!(Patch::read(br#"{"version": "new"}"#).is_err());
     }
 
     #[test]
-    fn spec_is_read_again_as_it_was_written() {
+    fn spec_round_trips() {
         for text in [
             r#"{"argv": ["a", "b"], "cwd": "/srv", "env": {"A": "b"}, "needs": {"cores": 0.5}, "limits": ["x:2", "y"]}"#,
             r#"{"sleep": 0.5, "run_at_ms": 7, "priority": "low", "unique": "u"}"#,
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn patch_replaces_fields_and_null_takes_away() {
+    fn patch_replaces_fields_and_null_removes_them() {
         let old = stored(r#"{"argv": ["a"], "cwd": "/a", "retries": 1, "unique": "u", "reason": "first"}"#);
         let new = patched(&old, r#"{"cwd": "/b", "retries": 3, "unique": null, "reason": "second"}"#).unwrap();
         assert_eq!(new.ops[0].payload, Payload::Args(job::Json(r#"{"argv":["a"],"cwd":"/b"}"#.into())));
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn key_of_a_command_follows_it() {
+    fn patch_updates_command_key() {
         let key = |text: &str| {
             let spec: Spec = serde_json::from_str(text).unwrap();
             crate::command_key(&spec, spec.cwd.as_deref())
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_are_named_as_they_are_written() {
+    fn differences_use_api_field_names() {
         let old = stored(r#"{"argv": ["a"], "timeout_s": 1, "groups": ["x"], "depends": [[4, []]], "retries": 2}"#);
         let new =
             stored(r#"{"argv": ["a"], "timeout_s": 20, "groups": ["y"], "depends": [[-1, []]], "env": {"A": "1"}}"#);
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn patch_of_an_object_is_one_of_its_fields() {
+    fn patch_merges_nested_objects() {
         let old =
             stored(r#"{"body": "x", "needs": {"cores": 4, "ram_mb": 500}, "meta": {"a": 1, "b": {"c": 2, "d": 3}}}"#);
         let new =
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn patch_of_what_stays_is_refused_by_name() {
+    fn patch_of_immutable_field_is_rejected_by_name() {
         let old = stored(r#"{"argv": ["a"], "delay_ms": 5}"#);
         for (patch, name) in [
             (r#"{"delay_ms": 6}"#, "delay_ms"),

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn environment_goes_below_the_commands_own() {
+    fn command_variables_override_environment() {
         let environment = Json(r#"{"A":"1","B":"2"}"#.into());
         let spec = |text: &str| decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).expect(text);
         let mut commands = spec(r#"{"ops": [{"shell": "x", "env": {"B": "own"}}, {"sleep": 1}, {"argv": ["y"]}]}"#);

@@ -39,7 +39,7 @@ mod tests {
     use crate::{Spec, decode};
 
     #[test]
-    fn names_stay_and_everything_else_too() {
+    fn redact_hides_only_variable_values() {
         let text =
             r#"{"ops": [{"shell": "x", "env": {"A": "1"}}, {"kind": "z", "args": {"env": 1}}, {"argv": ["y"]}]}"#;
         let before = decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).map(Arc::new).expect(text);

@@ -28,7 +28,7 @@ mod tests {
     use crate::{Spec, decode};
 
     #[test]
-    fn every_command_gets_the_user() {
+    fn run_as_sets_user_on_every_command() {
         let spec = |text: &str| decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).map(Arc::new).expect(text);
         let mut job =
             spec(r#"{"ops": [{"shell": "x"}, {"sleep": 1}, {"argv": ["y"], "run_as": "root"}, {"kind": "z"}]}"#);

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_without_a_directory_get_the_submitters() {
+    fn commands_without_directory_use_submit_directory() {
         for (text, expect) in [
             (r#"{"argv":["./a"]}"#, r#"{"argv":["./a"],"env":{"RAFTQ_SUBMIT_DIR":"/srv"}}"#),
             (r#"{"shell":"ls","env":{"A":"b"}}"#, r#"{"shell":"ls","env":{"A":"b","RAFTQ_SUBMIT_DIR":"/srv"}}"#),

@@ -30,7 +30,7 @@ fn read<T: DeserializeOwned>() -> BTreeSet<String> {
 }
 
 #[test]
-fn requests_have_the_fields_that_are_described() {
+fn request_fields_match_openapi() {
     for (name, known) in [
         ("Spec", read::<Spec>()),
         ("Op", read::<OpSpec>()),
@@ -68,7 +68,7 @@ fn requests_have_the_fields_that_are_described() {
 
 /// An action's fields can appear at the top level of a bulk request.
 #[test]
-fn bulk_call_has_the_fields_of_its_verbs() {
+fn bulk_request_has_the_fields_of_its_actions() {
     let verbs = [read::<CancelRequest>(), read::<BuryRequest>(), read::<PriorityRequest>()].into_iter().flatten();
     let verbs: BTreeSet<String> = verbs.collect();
     assert_eq!(described("Bulk"), read::<BulkRequest>().union(&verbs).cloned().collect());
@@ -76,7 +76,7 @@ fn bulk_call_has_the_fields_of_its_verbs() {
 }
 
 #[test]
-fn edit_has_the_fields_of_a_spec() {
+fn edit_request_has_spec_fields() {
     let of_submission = ["as", "environment", "unique_until"];
     let kept = described("Spec").into_iter().filter(|field| !of_submission.contains(&field.as_str()));
     assert_eq!(described("Edit"), kept.chain(["version".to_owned()]).collect());
@@ -84,7 +84,7 @@ fn edit_has_the_fields_of_a_spec() {
 }
 
 #[test]
-fn error_codes_are_described() {
+fn error_codes_are_documented() {
     let known: BTreeSet<&str> = CODES.iter().map(|(code, _)| *code).collect();
     let body = schema("ErrorBody");
     let codes = body["properties"]["code"]["x-extensible-enum"].as_array().expect("a list");

@@ -25,7 +25,7 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
-fn whole_numbers_are_taken_in_any_writing() {
+fn integers_are_accepted_in_any_notation() {
     let written = |two: &str, thousand: &str| {
         format!(
             r#"{{"argv": ["a"], "retries": {two}, "priority": {two}, "lease_ms": {thousand}, "needs": {{"ram_mb": {thousand}, "cores": {two}}},
@@ -46,7 +46,7 @@ fn whole_numbers_are_taken_in_any_writing() {
 
 /// Workers of the first release accept an integer only if it is written as one.
 #[test]
-fn args_are_kept_in_a_writing_that_every_worker_reads() {
+fn args_are_stored_in_portable_notation() {
     let args = |text: &str| match &spec(text).ops[0].payload {
         Payload::Args(args) => args.0.to_string(),
         other => panic!("{other:?}"),
@@ -67,7 +67,7 @@ fn fields(schema: &str) -> Vec<String> {
 }
 
 #[test]
-fn null_counts_as_absent_in_a_submission() {
+fn null_in_submission_is_treated_as_absent() {
     let plain = spec(r#"{"argv": ["a"]}"#);
     for field in fields("Spec").iter().filter(|field| *field != "argv") {
         assert_eq!(spec(&format!(r#"{{"argv": ["a"], "{field}": null}}"#)), plain, "{field}");
@@ -83,7 +83,7 @@ fn null_counts_as_absent_in_a_submission() {
 }
 
 #[test]
-fn ten_digits_are_seconds() {
+fn ten_digit_timestamp_is_parsed_as_seconds() {
     let when = |at: &str| spec(&format!(r#"{{"sleep": 1, "run_at_ms": {at}}}"#)).when;
     for at in ["1795284000", "1795284000000", "1795284000.0"] {
         assert_eq!(when(at), StartTime::RunAt(WallMs(1_795_284_000_000)), "{at}");
@@ -95,12 +95,12 @@ fn ten_digits_are_seconds() {
 }
 
 #[test]
-fn limits_are_told_in_the_units_of_their_fields() {
+fn limit_errors_use_field_units() {
     assert_eq!(refused(r#"{"sleep": 1, "needs": {"cores": 9999}}"#), "needs.cores: must be from 0 to 4096");
 }
 
 #[test]
-fn name_that_is_meant_is_told() {
+fn misspelled_name_gets_a_suggestion() {
     for (text, told) in [
         (r#"{"argv": ["a"], "run_at": 5}"#, "run_at: there is no such field; perhaps `run_at_ms` is meant"),
         (r#"{"command": "ls"}"#, "command: there is no such field; perhaps `argv` or `shell` is meant"),
@@ -120,7 +120,7 @@ fn actions(items: &str) -> Result<(Vec<LeaseAction>, Vec<usize>), Refusal> {
 }
 
 #[test]
-fn success_with_an_empty_list_of_jobs_says_so_in_its_result() {
+fn success_with_empty_job_list_records_it_in_result() {
     for (fields, told) in [
         (r#""jobs": []"#, Some(r#"{"jobs":[]}"#)),
         (r#""jobs": [], "result": {"a": 1.0}"#, Some(r#"{"a":1.0,"jobs":[]}"#)),
@@ -141,7 +141,7 @@ fn success_with_an_empty_list_of_jobs_says_so_in_its_result() {
 }
 
 #[test]
-fn failure_may_say_no_more_than_its_exit_code() {
+fn failure_with_only_exit_code_is_accepted() {
     let finish = |code: i32| {
         actions(&format!(r#"{{"job": 1, "lease": 2, "do": "finish", "outcome": "failure", "exit_code": {code}}}"#))
     };
@@ -151,7 +151,7 @@ fn failure_may_say_no_more_than_its_exit_code() {
 }
 
 #[test]
-fn wrong_item_is_refused_alone() {
+fn invalid_item_is_rejected_individually() {
     let right = r#"{"job": 1, "lease": 2, "do": "start"}"#;
     for wrong in [r#"{"job": 1, "lease": 2, "do": "leap"}"#, r#"{"job": "x", "lease": 2, "do": "start"}"#, "7"] {
         let (taken, refused) = actions(&format!("{right}, {wrong}, {right}")).expect("two are right");

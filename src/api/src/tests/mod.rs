@@ -51,7 +51,7 @@ fn args(spec: &job::Spec, op: usize) -> &str {
 }
 
 #[test]
-fn spec_of_the_contract_is_read_whole() {
+fn documented_spec_decodes_completely() {
     let spec = spec(
         r#"{"queue": "default", "name": "nightly", "groups": ["reports"], "priority": "high", "retries": 2, "unique": "nightly-2026-11-21",
             "needs": {"cores": 1.5, "ram_mb": 500, "time_s": 3600}, "limits": ["db:2", "plain", "a:b:0"], "reason": "asked by ops",
@@ -71,7 +71,7 @@ fn spec_of_the_contract_is_read_whole() {
 }
 
 #[test]
-fn short_forms_make_one_op() {
+fn shorthand_specs_create_one_op() {
     assert_eq!(args(&spec(r#"{"argv": ["true"]}"#), 0), r#"{"argv":["true"]}"#);
     assert_eq!(args(&spec(r#"{"shell": "echo hi", "timeout_s": 5}"#), 0), r#"{"shell":"echo hi","timeout_s":5}"#);
     assert_eq!(args(&spec(r#"{"sleep": 0.5}"#), 0), r#"{"seconds":0.5}"#);
@@ -87,7 +87,7 @@ fn short_forms_make_one_op() {
 }
 
 #[test]
-fn spec_refusals_name_the_field() {
+fn spec_errors_identify_the_field() {
     for (text, field) in [
         ("{}", "ops"),
         (r#"{"ops": []}"#, "ops"),
@@ -129,7 +129,7 @@ fn spec_refusals_name_the_field() {
 }
 
 #[test]
-fn batch_member_is_refused_alone() {
+fn invalid_batch_member_is_rejected_individually() {
     let text = r#"{"jobs": [{"sleep": 1}, {"sleep": 1, "priority": "x"}, {"sleep": 1}, 7], "atomic": true}"#;
     let submission = decode_submission(text.as_bytes(), "me").unwrap();
     assert!(submission.atomic && !submission.lone);
@@ -145,7 +145,7 @@ fn batch_member_is_refused_alone() {
 }
 
 #[test]
-fn submit_answers_are_golden() {
+fn submit_responses_match_golden_files() {
     use raftq_types::applied::Submitted;
     let answer = SubmitAnswer {
         results: vec![
@@ -161,7 +161,7 @@ fn submit_answers_are_golden() {
 }
 
 #[test]
-fn worker_is_called_something_and_not_as_a_pool_is() {
+fn worker_id_must_be_nonempty_and_not_a_pool_id() {
     let put = |id: &str| {
         decode::<WorkerRequest>(b"{}").and_then(|request| request.into_queue(id.into(), FeatureLevel::NEWEST))
     };
@@ -174,7 +174,7 @@ fn worker_is_called_something_and_not_as_a_pool_is() {
 }
 
 #[test]
-fn claim_checks_its_shape() {
+fn malformed_claim_is_rejected() {
     let claim = |text: &str| decode::<ClaimRequest>(text.as_bytes()).and_then(ClaimRequest::into_queue);
     let queues = claim(r#"{"worker": {"id": "w"}, "queues": ["q"], "free": {"cores": 0.5}}"#).unwrap();
     assert_eq!(queues.wanted, ClaimTarget::Queues(vec!["q".into()]));
@@ -226,7 +226,7 @@ fn lease_items_become_actions() {
 }
 
 #[test]
-fn archive_takes_an_age_or_all() {
+fn archive_accepts_age_or_all() {
     let archive = |text: &str| decode::<ArchiveRequest>(text.as_bytes()).and_then(ArchiveRequest::into_queue);
     assert_eq!(archive(r#"{"age_s": 60}"#).unwrap().age_ms, Some(60_000));
     assert_eq!(archive(r#"{"age_s": "all"}"#).unwrap().age_ms, None);
@@ -238,7 +238,7 @@ fn archive_takes_an_age_or_all() {
 
 /// If such JSON were stored, whole listings and claims would be unreadable.
 #[test]
-fn json_that_no_reader_could_read_is_refused_where_it_comes_in() {
+fn unreadable_json_is_rejected_on_input() {
     for bad in ["1e400", r#""\ud800""#, &"[".repeat(120), &format!("{}{}", "[".repeat(120), "]".repeat(120))] {
         let nested = bad.starts_with('[');
         for field in ["args", "meta"] {
@@ -265,7 +265,7 @@ fn json_that_no_reader_could_read_is_refused_where_it_comes_in() {
 
 /// A lease action that a worker serializes is the one that the API reads.
 #[test]
-fn call_under_a_lease_is_written_as_it_is_read() {
+fn lease_action_round_trips() {
     let json = |text: &str| Some(job::Json(text.into()));
     let report = || {
         Box::new(FinishReport {

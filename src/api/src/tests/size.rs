@@ -58,7 +58,7 @@ fn list(member: &str, count: usize) -> String {
 }
 
 #[test]
-fn list_that_is_too_long_is_refused_while_it_is_read() {
+fn oversized_list_is_rejected_during_decoding() {
     const MOST: usize = limits::JOBS_PER_REQUEST_MAX;
     for job in ["0", "{}", r#"{"sleep":0}"#] {
         for around in [("{\"jobs\":[", "]}"), ("{\"atomic\":true,\"jobs\":[", "]}")] {
@@ -83,7 +83,7 @@ fn list_that_is_too_long_is_refused_while_it_is_read() {
 }
 
 #[test]
-fn refusal_repeats_only_the_beginning_of_a_long_text() {
+fn error_message_truncates_long_input() {
     let long = "\u{7f}".repeat(1 << 20);
     for field in [format!(r#""retries":"{long}""#), format!(r#""limits":["{long}:x"]"#), format!(r#""{long}":1"#)] {
         let body = format!(r#"{{"jobs":[{{"sleep":0,{field}}}]}}"#);
@@ -94,7 +94,7 @@ fn refusal_repeats_only_the_beginning_of_a_long_text() {
 }
 
 #[test]
-fn circle_is_refused_in_the_request_and_names_ten_jobs() {
+fn cycle_in_request_is_rejected_and_lists_ten_jobs() {
     let mut jobs = vec![r#"{"sleep":0,"depends":[[-1]]}"#; 3_000];
     jobs[0] = r#"{"sleep":0,"depends":[["@last"]]}"#;
     jobs[2_000] = r#"{"sleep":0,"as":"last","depends":[[-1]]}"#;

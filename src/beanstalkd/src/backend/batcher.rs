@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn questions_of_one_moment_share_a_request() {
+    async fn concurrent_calls_share_a_request() {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&requests);
         let lane = RequestBatcher::start(move |questions: Vec<usize>| {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_questions_are_spread_over_requests() {
+    async fn large_calls_are_split_across_requests() {
         let lane =
             RequestBatcher::start(|questions: Vec<()>| async move { Ok(vec![questions.len(); questions.len()]) });
         let asked = (0..5).map(|_| lane.call((), BYTES_MAX / 2));

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_recognised_by_how_they_begin() {
+    fn commands_are_recognized_by_prefix() {
         for (line, expect) in [
             ("reserve", Ok(Command::Reserve)),
             ("reservex", Err(ParseError::BadFormat)),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_digits_that_fit_their_type() {
+    fn numbers_must_be_digits_within_range() {
         for (line, expect) in [
             ("peek 18446744073709551615", Ok(Command::PeekJob(u64::MAX))),
             ("peek 18446744073709551616", Err(ParseError::BadFormat)),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn kick_takes_what_others_refuse() {
+    fn kick_parses_count_leniently() {
         for (line, expect) in [
             ("kick 5", Ok(5)),
             ("kick +5 jobs", Ok(5)),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn put_tells_rubbish_from_wrong_numbers() {
+    fn put_distinguishes_bad_format_from_invalid_numbers() {
         let put = |has_rubbish| Ok(Command::Put(PutArgs { priority: 1, delay_s: 2, ttr_s: 3, size: 4, has_rubbish }));
         check("put 1 2 3 4", put(false));
         check("put 1 2 3 4 ", put(true));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn tubes_have_beanstalkds_alphabet() {
+    fn tube_names_follow_beanstalkd_rules() {
         let long = "x".repeat(TUBE_BYTES_MAX);
         check(&format!("use {long}"), Ok(Command::Use(long.as_str().into())));
         check(&format!("use {long}x"), Err(ParseError::BadFormat));

@@ -132,13 +132,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_crlf_ends_a_line() {
+    async fn only_crlf_terminates_a_line() {
         let whole = |text: &'static str| InputLine::Complete(Bytes::from_static(text.as_bytes()));
         assert_eq!(lines(b"a\nb\r\n\r\nrest").await, [whole("a\nb"), whole("")]);
     }
 
     #[tokio::test]
-    async fn line_that_is_too_long_is_dropped_up_to_its_end() {
+    async fn oversized_line_is_discarded_up_to_terminator() {
         for (length, is_whole) in [(LINE_BYTES_MAX - 2, true), (LINE_BYTES_MAX - 1, false), (5 * LINE_BYTES_MAX, false)]
         {
             let sent = [&vec![b'a'; length][..], b"\r\nb\r\n"].concat();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn end_is_noticed_behind_what_was_sent_ahead() {
+    async fn eof_is_detected_after_pipelined_input() {
         let (mut client, server) = tokio::io::duplex(64);
         let mut wire = FramedStream::new(server);
         client.write_all(b"stats\r\n").await.expect("there is room");

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadline_that_is_near_goes_before_a_time_out() {
+    fn deadline_soon_takes_precedence_over_timeout() {
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(5));
         let soon = WaitDeadline::Now(WakeReason::DeadlineSoon);
         assert_eq!(WaitDeadline::after(0).earliest(soon), soon);

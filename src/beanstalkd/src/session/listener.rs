@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn local_socket_takes_the_place_of_an_old_one_and_of_nothing_else() {
+    fn unix_socket_replaces_only_a_stale_socket() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let address =
             |name: &str| ListenAddress::new(&format!("unix:{}", directory.path().join(name).display()), 11300);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_is_closed_to_others() {
+    fn only_loopback_is_not_remotely_reachable() {
         for (host, is_open) in [("127.0.0.1", false), ("::1", false), ("localhost", false)] {
             let bound = ListenAddress::new(host, 0).bind().unwrap_or_else(|error| panic!("{host}: {error}"));
             assert_eq!(bound.is_remotely_reachable(), is_open, "{host}");

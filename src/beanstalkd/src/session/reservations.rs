@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn reservation_ends_with_its_time() {
+    async fn reservation_expires_after_ttr() {
         let mut holdings = Reservations::default();
         for (session, id, ttr_s) in [(1, 7, 60), (1, 8, 90), (1, 9, 80), (2, 10, 50)] {
             holdings.insert(session, held(id, ttr_s));

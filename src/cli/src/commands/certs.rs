@@ -180,7 +180,7 @@ mod tests {
     use crate::Cli;
 
     #[test]
-    fn ids_of_nodes_begin_with_1() {
+    fn node_ids_start_at_1() {
         for (id, is_id) in [("0", false), ("1", true)] {
             let parsed = Cli::try_parse_from(["raftq", "certs", "node", id, "--ca", "ca", "--out", "node"]);
             assert_eq!(parsed.is_ok(), is_id, "{id}");

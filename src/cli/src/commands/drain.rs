@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_that_are_left_are_told_with_an_estimate() {
+    fn remaining_jobs_are_reported_with_an_estimate() {
         let live = [("buried", 2), ("queued", 40), ("reserved", 0), ("running", 3)];
         let live: BTreeMap<String, u64> = live.map(|(status, count)| (status.to_owned(), count)).into();
         let stats = Stats { live, etc_ms: Some(250_000) };

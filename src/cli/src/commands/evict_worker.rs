@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn worker_may_live_as_long_as_its_entry_or_its_leases_tell_of_it() {
+    fn remaining_liveness_considers_registration_and_leases() {
         let now = 1_000_000;
         let entry = |expires_ms: u64| WorkerView { expires_in_ms: Some(expires_ms), ..WorkerView::default() };
         let silent_for = |ms: u64| Some(now - ms);

@@ -122,7 +122,7 @@ mod tests {
 
     /// Handwritten help can refer to another page for some flags.
     #[test]
-    fn each_shown_command_has_a_page_with_its_flags() {
+    fn each_visible_command_has_a_page_with_its_flags() {
         let commands = visible_commands(command_tree());
         assert!(commands.len() > 40, "{}", commands.len());
         for command in commands.into_iter().filter(|command| !has_custom_help(command)) {

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_told_in_usual_words() {
+    fn reasons_are_displayed_in_common_terms() {
         let told = |state: &str, why: &[&str], ready_at: Option<u64>| {
             let why = why.iter().map(ToString::to_string).collect();
             terminal_explanation(&WhyResponse { why, ready_at, ..WhyResponse::default() }, state, 1_000).join("\n")

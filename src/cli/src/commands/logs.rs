@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_lines_are_counted_however_they_come() {
+    fn head_counts_lines_across_chunks() {
         for size in [1, 4, 100] {
             let mut left = 2;
             let shown: Vec<u8> =
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_that_is_no_expression_is_text() {
+    fn invalid_regex_is_matched_literally() {
         assert!(parse_pattern("foo(").expect("taken").is_match(b"a foo( b"));
         assert!(parse_pattern("a|b").expect("taken").is_match(b"b"));
     }

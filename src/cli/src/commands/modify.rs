@@ -558,7 +558,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_node_that_names_some_refusals_leaves_the_others_unknown() {
+    fn partial_rejections_from_older_node_leave_others_unknown() {
         let told = |refused: u64| {
             let refusals = json!([{ "id": 2, "code": "finished", "message": "it has ended" }]);
             let counts = json!({ "matched": 3, "changed": 3 - refused, "unchanged": 0, "refused": refused, "refusals": refusals });

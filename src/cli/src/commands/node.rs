@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_lie_over_every_part_of_the_file() {
+    fn flags_override_every_config_section() {
         let line = "node --config n.toml --pool-size 3 --pool-queues a,b --pool-active false --names q.example --profile wan \
                     --election-max-ms 900 --crash-hint false";
         let overrides = TestCli::try_parse_from(line.split_whitespace()).expect("parses").node.overrides();
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn variable_without_effect_is_told_with_the_one_that_is_meant() {
+    fn unknown_variable_warns_with_suggestion() {
         let told = |name: &str| unknown_variables(std::iter::once(name.to_owned())).pop();
         for name in ["RAFTQ_POOL_SIZE", "RAFTQ_TOKEN_FILE", "RAFTQ_CA", "RAFTQ_TEST_WALL_OFFSET_MS", "PATH", "RAFTQ"] {
             assert_eq!(told(name), None);

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_read_in_both_forms() {
+    fn priority_names_parse_in_both_forms() {
         for (line, priority, ids) in [
             ("6 5", 6, "5"),
             ("6 5 8-9", 6, "5 8-9"),

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_a_definition() {
+    fn flags_build_schedule_definition() {
         assert_eq!(
             request("poll --every 5m --overlap skip -q fetch --cwd /srv -- ./poll --all").as_deref(),
             Ok(
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn conflicting_flags_are_rejected() {
         for line in [
             "nightly --sleep 1",
             "nightly --cron @daily --every 5m --sleep 1",
@@ -322,14 +322,14 @@ mod tests {
     }
 
     #[test]
-    fn refusal_of_a_second_schedule_names_the_flag() {
+    fn duplicate_schedule_error_suggests_flag() {
         let refused = ErrorBody::new("conflict", "there is a schedule s already; replace it, or take another name");
         let told = add_replace_hint(ClientError::Refused(refused).into()).to_string();
         assert!(told.ends_with("replace it with --replace, or take another name"), "{told}");
     }
 
     #[test]
-    fn help_names_every_flag_of_its_own() {
+    fn help_lists_every_schedule_flag() {
         let of_submit = crate::commands::submit::spec_args::flags();
         assert!(ADD_HELP.lines().all(|line| line.chars().count() <= 110));
         for argument in TestCli::command().get_arguments().filter(|argument| !of_submit.contains(argument.get_id())) {

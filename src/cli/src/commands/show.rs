@@ -266,7 +266,7 @@ mod tests {
     use crate::requests::decoded::sample;
 
     #[test]
-    fn record_begins_with_what_matters_and_ends_with_the_ops() {
+    fn show_prints_summary_first_and_ops_last() {
         let job: JobJson = sample(json!({
             "attempts": 1, "id": 17, "lease_ms": 60_000, "lost": 0, "queue": "default", "status": "buried", "name": "nightly", "groups": [], "blocked_by": null,
             "ops": [{ "index": 0, "kind": "exec", "args": { "argv": ["ls", "/my x"], "cwd": "/", "stdout_file": "o-%j" }, "status": "queued", "retries_left": 0,
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn each_attempt_is_shown_and_people_read_nothing_twice() {
+    fn show_prints_each_attempt_without_duplication() {
         let attempt = |number: u64| {
             json!({ "attempt": number, "started_at": 0, "host": "n1", "exit_code": number, "fail_reason": "exit_nonzero",
                     "wall_ms": 1234, "peak_ram_mb": 20 })

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_counts_for_the_round_it_ends_in() {
+    fn downtime_is_attributed_to_round_in_which_it_ends() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let (silence, window) = (DowntimeMeter::default(), MeasurementWindow { from: start, to: at(9000) });

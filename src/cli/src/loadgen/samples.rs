@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_nearest_ranks() {
+    fn percentiles_use_nearest_rank() {
         let sorted: Vec<u32> = (1..=100).map(|value| value * 1000).collect();
         assert_eq!(percentile(&sorted, 0.5), Some(50.0));
         assert_eq!(percentile(&sorted, 0.99), Some(99.0));

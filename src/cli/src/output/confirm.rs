@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_yes_is_yes() {
+    fn confirm_accepts_only_yes() {
         assert!(["y\n", "Yes\n", " y "].into_iter().all(is_yes));
         assert!(["", "\n", "n\n", "yeah\n", "17\n"].into_iter().all(|answer| !is_yes(answer)));
     }

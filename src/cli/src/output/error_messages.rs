@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_told_as_flags_take_them() {
+    fn limits_are_displayed_in_flag_syntax() {
         for (field, message, told) in [
             ("needs.cores", "must be from 0 to 4096", "--cores: must be from 0 to 4096"),
             ("needs.ram_mb", "must be from 0 to 67108864", "--ram: must be from 0 to 64T"),

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_text_can_not_control_the_terminal() {
+    fn user_text_cannot_inject_terminal_controls() {
         for (text, shown) in [
             ("nightly über 夜", "nightly über 夜"),
             ("\x1b[31mred\x1b[0m", "red"),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_cut_by_columns_and_not_by_letters() {
+    fn truncate_uses_display_width() {
         for (text, width, shown) in [
             ("abcdef", 6, "abcdef"),
             ("abcdef", 5, "abcd…"),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_told_as_people_do() {
+    fn times_are_human_readable() {
         let now: u64 = 1_000_000_000;
         for (seconds, told) in [
             (0, "now"),

@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_rows_keep_one_line_each() {
+    fn plain_rows_occupy_one_line_each() {
         let rows = vec![vec!["17".into(), "two\nlines\tand a tab".into()], vec!["18".into(), "-".into()]];
         assert_eq!(render_plain(&rows), "17\ttwo\\nlines\\tand a tab\n18\t-\n");
     }
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn time_left_follows_what_is_done() {
+    fn time_left_is_estimated_from_progress() {
         let seconds = Duration::from_secs;
         for (elapsed, done, of, left) in [
             (10, 250, 1000, Some(30)),
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_are_flat() {
+    fn flatten_produces_dotted_paths() {
         let mut fields = Vec::new();
         flatten("", &json!({ "a": { "b": 1, "c": [1, 2] }, "d": [{ "e": null }] }), &mut fields);
         let fields: Vec<_> = fields.iter().map(|(path, value)| format!("{path}={value}")).collect();
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_words() {
+    fn format_cell_renders_plain_text() {
         for (name, value, expect) in [
             ("name", json!(null), "-"),
             ("name", json!("nightly"), "nightly"),

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_line_begins_behind_the_end_of_a_commands_output() {
+    fn line_prefix_terminates_partial_command_output() {
         let cursor = TerminalState::new();
         for (printed, begin) in [
             (&[""][..], ""),

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_with_ids_and_names_ask_the_cluster() {
+    fn id_and_name_completion_queries_the_cluster() {
         let command = with_completers(Cli::command());
         let asks = |path: &[&str], id: &str| {
             let command = path.iter().fold(&command, |command, name| command.find_subcommand(name).expect("a command"));

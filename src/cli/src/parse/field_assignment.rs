@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_what_their_fields_take() {
+    fn values_are_parsed_by_field_type() {
         for (typed, json) in [
             ("retries=3", "3"),
             ("name=2026", r#""2026""#),

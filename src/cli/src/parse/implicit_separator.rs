@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn command_needs_no_dashes_before_it() {
+    fn command_parses_without_separator() {
         for (line, part) in [
             ("submit ls -l", r#"command: ["ls", "-l"]"#),
             ("submit -q etl --retries 2 ./load --all", r#"command: ["./load", "--all"]"#),
@@ -66,14 +66,14 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_meant_for_raftq_is_asked_about() {
+    fn ambiguous_arguments_are_rejected() {
         for line in ["submit echo hi --wait", "submit --shell sort nums", "list etl", "submit --priorty high -- true"] {
             assert!(read(line).is_err(), "{line}");
         }
     }
 
     #[test]
-    fn wrong_value_before_the_command_is_told() {
+    fn invalid_value_before_command_is_reported() {
         let error = read("submit --time-limit soon ls -l").expect_err("no time");
         assert!(error.to_string().contains("unknown duration soon"), "{error}");
     }

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn file_is_read_again_and_stream_once() {
+    fn file_can_be_reread_but_stream_cannot() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("jobs");
         fs::write(&path, "one\ntwo\n").expect("written");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_read_in_what_it_was_saved() {
+    fn text_is_decoded_in_its_saved_encoding() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("args");
         for (bytes, text) in [

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_are_said_twice_are_meant_once() {
+    fn duplicate_ids_are_deduplicated() {
         let ids = ["5", "3-6", "5"].map(|ids| ids.parse().expect("ids")).to_vec();
         let selection = SelectorArgs { ids, ..SelectorArgs::default() };
         assert_eq!(selection.ids(), [5, 3, 4, 6]);

@@ -247,7 +247,7 @@ mod tests {
     use crate::tests::words;
 
     #[test]
-    fn words_of_other_tools_name_the_right_command() {
+    fn foreign_commands_get_a_suggestion() {
         for (line, told) in [
             ("stop 17", "raftq kill"),
             (
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_commands_that_submit_nothing_are_left_to_clap() {
+    fn flags_of_non_submit_commands_are_left_to_clap() {
         for line in
             ["bench submit --mem 4G", "list --name submit --mem 4G", "schedule pause n --mem 4G", "cluster stop"]
         {

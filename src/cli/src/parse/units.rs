@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_in_every_unit() {
+    fn durations_parse_in_every_unit() {
         for (text, milliseconds) in [
             ("90", 90_000),
             ("90s", 90_000),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_ids_are_read() {
+    fn sizes_and_ids_parse() {
         assert_eq!(parse_megabytes("500"), Ok(500));
         assert_eq!(parse_megabytes("1.5G"), Ok(1536));
         assert_eq!(parse_megabytes("2gb"), Ok(2048));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn one_id_is_no_range() {
+    fn single_id_rejects_range() {
         assert_eq!(parse_job_id("17"), Ok(17));
         for (text, why) in [("build", "`build` is not a job id"), ("17-19", "is several jobs")] {
             assert!(parse_job_id(text).is_err_and(|told| told.contains(why)), "{text}");
@@ -286,13 +286,13 @@ mod tests {
     }
 
     #[test]
-    fn reasons_say_something() {
+    fn blank_reason_is_rejected() {
         assert_eq!(parse_reason("noon").as_deref(), Ok("noon"));
         assert!(["", " "].iter().all(|text| parse_reason(text).is_err()));
     }
 
     #[test]
-    fn times_are_read_and_shown() {
+    fn times_parse_and_format() {
         assert_eq!(parse_wall_time("2026-11-21T18:00:00Z"), Ok(1_795_284_000_000));
         assert_eq!(parse_wall_time("1795284000000"), Ok(1_795_284_000_000));
         assert_eq!(parse_wall_time("1795284000"), Ok(1_795_284_000_000));

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warning_names_each_cluster_and_its_nodes() {
+    fn warning_lists_each_cluster_and_its_nodes() {
         let of = |id: &str, nodes: &[&str]| (id.to_owned(), nodes.iter().map(ToString::to_string).collect());
         let said = warning(&BTreeMap::from([of("aa", &["a:1", "b:1"]), of("bb", &["c:1"])]));
         assert!(said.contains("different clusters: aa (a:1, b:1) and bb (c:1)."), "{said}");

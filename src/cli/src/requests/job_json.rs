@@ -131,7 +131,7 @@ mod tests {
     use crate::requests::decoded::sample;
 
     #[test]
-    fn files_of_the_command_that_ran_last_are_named() {
+    fn output_files_come_from_last_executed_command() {
         let op =
             |file: &str, history: Value| json!({ "args": { "cwd": "/srv", "stderr_file": file }, "history": history });
         let ran = json!([{ "fail_reason": "exit_nonzero", "host": "n1" }]);

@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_matches_are_found_however_they_come() {
+    fn last_matches_are_found_across_chunks() {
         let text = b"error 1\nfine\nerror 2\nerror 3\nfine\nerr";
         let pattern = Regex::new("^error").expect("valid");
         for size in [1, 5, 100] {
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn last_line_of_a_stream_that_has_ended_counts_without_an_end() {
+    fn unterminated_last_line_counts_at_end_of_stream() {
         let pattern = Regex::new("error").expect("valid");
         for (text, lines, begin) in [("error 1\nerror 2", 1, 8), ("error 1\nfine", 1, 0), ("error 1\nerror 2", 0, 15)] {
             let mut matches = MatchOffsets::default();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_are_told_apart_by_their_leases_and_else_by_their_numbers() {
+    fn attempts_are_ordered_by_lease_then_number() {
         let attempt = |op, number, lease| AttemptRef { op: Some(op), number: Some(number), lease };
         for (one, other, order) in [
             (attempt(0, 1, Some(5)), attempt(0, 1, Some(7)), Ordering::Less),

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_of_a_group_count_until_they_are_tried_again() {
+    fn group_failures_count_until_retried() {
         let job = |id, status: &str, unique: Option<&str>| SelectedJob {
             id,
             status: status.to_owned(),
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_last_night_do_not_count_tonight() {
+    fn failures_from_previous_run_are_ignored() {
         const HOUR_MS: u64 = 3_600_000;
         let job = |id, received_h: u64, ended_h: u64| SelectedJob {
             id,

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_is_open_if_everybody_may_read_it_and_enter_its_directory() {
+    fn file_is_exposed_if_world_readable_and_traversable() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("token");
         fs::write(&file, "raftq_").expect("written");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn token_is_that_of_the_address_with_and_without_a_scheme() {
+    fn token_lookup_ignores_address_scheme() {
         for server in ["n1:7401", " n1:7401 ", "https://n1:7401", "http://n1:7401/"] {
             assert_eq!(server_key(server), "n1:7401");
         }

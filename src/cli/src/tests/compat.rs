@@ -68,14 +68,14 @@ fn describe_arity(count: usize) -> String {
 
 #[test]
 #[ignore = "prints what belongs into the file of a new release"]
-fn released_form() {
+fn print_cli_surface() {
     for (name, facts) in cli_surface() {
         println!("{name}: {}", facts.into_iter().collect::<Vec<_>>().join("; "));
     }
 }
 
 #[test]
-fn released_flags_are_taken_with_their_meaning() {
+fn released_flags_keep_their_meaning() {
     let today = cli_surface();
     let mut broken = Vec::new();
     for line in RELEASED.iter().flat_map(|release| release.lines()).filter(|line| !line.starts_with('$')) {
@@ -100,7 +100,7 @@ fn released_flags_are_taken_with_their_meaning() {
 }
 
 #[test]
-fn released_command_lines_need_nothing_new() {
+fn parse_released_command_lines_succeeds() {
     for release in RELEASED {
         let lines: Vec<&str> = release
             .lines()

@@ -6,7 +6,7 @@ use super::words;
 use crate::Cli;
 
 #[test]
-fn commands_for_people_from_other_systems_are_understood() {
+fn migration_guide_commands_parse() {
     let page = include_str!("../../../../docs/coming-from.md").replace("\\|", "|");
     // Code is enclosed in backticks and can be a pipeline. Skip lines with `$(...)`, which require a shell.
     let code = page.split('`').skip(1).step_by(2).flat_map(|code| code.split(" | "));
@@ -19,7 +19,7 @@ fn commands_for_people_from_other_systems_are_understood() {
 }
 
 #[test]
-fn words_of_slurm_are_understood() {
+fn slurm_options_parse() {
     let line = "raftq submit --partition etl --job-name load --chdir /srv --cpus-per-task 2 --wrap ls";
     Cli::try_parse_from(words(line)).unwrap_or_else(|error| panic!("{error}"));
 }

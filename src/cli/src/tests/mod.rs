@@ -15,7 +15,7 @@ pub(super) fn list_args(line: &str) -> list::ListArgs {
 }
 
 #[test]
-fn tree_is_consistent() {
+fn command_tree_is_consistent() {
     Cli::command().debug_assert();
 }
 
@@ -35,7 +35,7 @@ fn every_command_has_an_example_that_parses() {
 }
 
 #[test]
-fn every_argument_says_what_it_is() {
+fn every_argument_has_help_text() {
     let mut silent = Vec::new();
     let mut commands = vec![Cli::command()];
     while let Some(command) = commands.pop() {
@@ -50,7 +50,7 @@ fn every_argument_says_what_it_is() {
 }
 
 #[test]
-fn misread_lines_are_told_in_one_sentence() {
+fn parse_errors_are_one_sentence() {
     for (line, sentence) in [
         ("raftq wait", "the following required arguments were not provided: <ID>..."),
         ("raftq frobnicate", "unrecognized subcommand 'frobnicate'"),
@@ -78,7 +78,7 @@ pub(super) fn words(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn words_of_other_tools_are_understood() {
+fn foreign_aliases_parse() {
     for (line, command) in [
         ("raftq ps", "List"),
         ("raftq logs 17", "Logs"),
@@ -97,7 +97,7 @@ fn words_of_other_tools_are_understood() {
 }
 
 #[test]
-fn help_shows_own_flags_first() {
+fn help_shows_command_flags_first() {
     for (command, own) in [("list", "--by-priority"), ("cancel", "--kill"), ("kick", "--dry-run")] {
         let help = Cli::try_parse_from(["raftq", command, "--help"]).expect_err("help is no command").to_string();
         let place = |text: &str| help.find(text).unwrap_or_else(|| panic!("{text} is not in: {help}"));
@@ -107,7 +107,7 @@ fn help_shows_own_flags_first() {
 }
 
 #[test]
-fn unknown_words_are_usage_errors() {
+fn unknown_arguments_are_usage_errors() {
     for line in [
         "raftq frobnicate",
         "raftq list --timeout 0",

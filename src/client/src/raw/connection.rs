@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_are_read_when_complete() {
+    fn response_headers_parse_when_complete() {
         let text = b"HTTP/1.1 307 Temporary Redirect\r\nLocation: http://127.0.0.1:7402/v1/jobs\r\nContent-Length: 2\r\n\r\n{}";
         assert!(parse_head(&text[..40]).expect("a part").is_none());
         let head = parse_head(text).expect("valid").expect("complete");

@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_go_to_the_requests_in_their_order() {
+    async fn responses_match_requests_in_order() {
         let (connection, mut node) = connected().await;
         let answers = async {
             assert!(both_came(&mut node).await, "before either is answered, and in order");
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn request_that_is_given_up_breaks_the_connection() {
+    async fn canceled_request_breaks_the_connection() {
         let (connection, mut node) = connected().await;
         let given_up = async {
             let asked = connection.exchange(request(b"first"));
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn end_of_the_node_fails_all_requests() {
+    async fn node_disconnect_fails_all_requests() {
         let (connection, node) = connected().await;
         drop(node);
         let (first, second) =

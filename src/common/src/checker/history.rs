@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn bury_changes_a_failed_job_once_and_one_that_is_put_aside_never() {
+    fn bury_changes_failed_job_once_and_buried_job_never() {
         assert!(
             are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Same])
                 && are_bury_outcomes_possible(BuryCause::Failed, 8, [Same, Same])

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn register_is_read_as_it_was_written() {
+    fn register_reads_match_writes() {
         #[derive(Debug)]
         enum Call {
             Write(u8),

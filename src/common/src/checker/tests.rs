@@ -40,7 +40,7 @@ fn wait(allowed_s: u64, took_s: u64) -> ResponseTime {
 }
 
 #[test]
-fn history_that_breaks_a_promise_is_found_out() {
+fn history_that_violates_guarantee_is_detected() {
     const SUBMITTED: &[(Operation, CallOutcome)] = &[(Submit, Done)];
     let broken = [
         ("P1", one_job(&[(Submit, Done), (Read, Is(None))])),
@@ -87,7 +87,7 @@ fn history_that_breaks_a_promise_is_found_out() {
 }
 
 #[test]
-fn history_of_an_ordinary_life_breaks_nothing() {
+fn normal_job_lifecycle_has_no_violations() {
     let mut told = one_job(&[
         (Submit, Done),
         (GRANT, Done),

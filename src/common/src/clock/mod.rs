@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn monotonic_system_clock_never_falls() {
+    fn monotonic_system_clock_never_decreases() {
         let clock = Clock::system();
         let first = clock.monotonic_ms();
         assert!(clock.monotonic_ms() >= first);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_that_is_wrong_shows_the_time_that_was_agreed_on() {
+    fn skewed_clock_reports_agreed_time() {
         let clock = Clock::manual(1_000_000);
         clock.advance_ms(5_000);
         for (agreed_ms, shown) in

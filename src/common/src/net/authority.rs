@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn socket_is_written_as_a_host_and_shown_as_a_path() {
+    fn socket_is_encoded_as_host_and_displayed_as_path() {
         let socket = Authority::parse("unix:/var/lib/raftq/admin.sock").expect("an address");
         assert_eq!(socket.to_string(), "unix:/var/lib/raftq/admin.sock");
         assert!(

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silent_name_server_is_asked_once_and_the_last_address_stays() {
+    async fn unresponsive_resolver_is_queried_once_and_cache_is_used() {
         let (names, say, asked) = scripted();
         say.send(Ok(vec![address(1)])).expect("asked");
         assert_eq!(names.resolve("node:1", soon()).await.expect("found"), [address(1)]);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unknown_name_is_told_as_the_system_tells_it() {
+    async fn unknown_name_returns_system_error() {
         let (names, say, _) = scripted();
         say.send(Err(io::Error::other("Name or service not known"))).expect("asked");
         let error = names.resolve("nowhere:1", soon()).await.expect_err("unknown");

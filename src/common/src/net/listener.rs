@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn oldest_client_that_asks_nothing_goes_for_a_new_one() {
+    async fn oldest_idle_client_is_evicted_for_new_client() {
         let (listener, address) = open(2).await;
         let mut clients = Vec::new();
         for _ in 0..2 {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_clients_wait_while_all_places_are_in_use() {
+    async fn new_clients_wait_at_connection_limit() {
         let (listener, address) = open(1).await;
         let mut clients = Vec::new();
         for _ in 0..3 {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_addresses_of_a_name_lead_to_one_listener() {
+    async fn all_addresses_of_hostname_share_one_listener() {
         let sockets = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.2:0").await];
         let sockets = sockets.map(|socket| socket.expect("a port"));
         let addresses = sockets.each_ref().map(|socket| socket.local_addr().expect("bound"));

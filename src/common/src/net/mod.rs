@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connect_finds_a_listener_by_name_and_by_number() {
+    async fn connect_succeeds_by_hostname_and_ip_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let port = listener.local_addr().expect("bound").port();
         for host in ["127.0.0.1", "localhost"] {

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn socket_is_reached_however_long_its_path_is() {
+    async fn connect_succeeds_with_long_socket_path() {
         let root = tempfile::TempDir::new().expect("a directory");
         for length in [1, 200] {
             let directory = root.path().join("d".repeat(length));

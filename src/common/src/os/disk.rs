@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_with_room_for_few_files_counts_as_nearly_full() {
+    fn disk_with_few_inodes_is_treated_as_nearly_full() {
         let disk = DiskSpace { free: 3 << 30, total: 3 << 30, files_left: None };
         for (left, total, free_mb, files_left) in
             [(60, 64, 30, Some(60)), (0, 64, 0, Some(0)), (1_000_000, 2_000_000, 3 << 10, None), (0, 0, 3 << 10, None)]

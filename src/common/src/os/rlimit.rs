@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn files_keep_their_share_of_a_low_limit() {
+    fn descriptor_budget_reserves_files_under_low_limit() {
         for (limit, clients, forwards, members) in [
             (256, 128, 32, 32),
             (1_024, 512, 128, 128),

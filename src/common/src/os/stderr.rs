@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_arrive_whole_whatever_their_length() {
+    fn lines_of_any_length_arrive_intact() {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
         let mut lines = LineWriter::default();
         let long = [vec![b'x'; 3 * CHUNK_BYTES], b"\n".to_vec()].concat();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_for_a_reader_that_is_stopped_are_dropped_and_told_once() {
+    fn lines_for_stalled_reader_are_dropped_and_reported_once() {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
         let (mut lines, line) = (LineWriter::default(), [vec![b'x'; 999], b"\n".to_vec()].concat());
         let mut put = |writer: &mut PipeWriter| (lines.write_or_drop(writer, &line), lines.untold);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_for_nobody_and_for_a_full_disk_are_dropped() {
+    fn lines_for_closed_pipe_or_full_disk_are_dropped() {
         let (reader, mut closed) = io::pipe().expect("a pipe");
         drop(reader);
         let mut full = File::options().write(true).open("/dev/full").expect("Linux has it");
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn line_behind_a_torn_one_begins_anew() {
+    fn write_after_torn_line_starts_new_line() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let mut out = ShortWriter(file.reopen().expect("opens"));
         let mut lines = LineWriter::default();

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn floor_on_any_disk_is_above_the_threshold_of_the_queue() {
+    fn floor_on_any_disk_exceeds_queue_threshold() {
         for (total_mb, queue_mb) in [(100, 48), (200, 48), (400, 50), (1024, 128), (4096, 512), (100_000, 512)] {
             assert!(floor_bytes(disk(total_mb, 0)) > queue_mb << 20, "{total_mb} MB");
         }

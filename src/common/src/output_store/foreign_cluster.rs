@@ -38,7 +38,7 @@ mod tests {
     use crate::output_store::{AttemptId, OutputLimits, Stream};
 
     #[test]
-    fn what_another_cluster_left_is_put_away_and_can_come_back() {
+    fn foreign_cluster_output_is_moved_aside_and_restorable() {
         let directory = TempDir::new().expect("a directory");
         let outputs = OutputStore::new(directory.path().join("output"), OutputLimits::default());
         assert_eq!(outputs.move_aside().expect("nothing to do"), None);

@@ -80,7 +80,7 @@ fn stored_jobs(outputs: &OutputStore) -> Vec<u64> {
 }
 
 #[test]
-fn pieces_that_come_twice_or_overlap_change_nothing() {
+fn duplicate_and_overlapping_chunks_are_idempotent() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     for (offset, bytes) in [(0, "one "), (4, "two "), (0, "one "), (2, "e two three "), (4, "two ")] {
         outputs.put(RUN, Stream::Stdout, offset, bytes.as_bytes()).expect("kept");
@@ -97,7 +97,7 @@ fn pieces_that_come_twice_or_overlap_change_nothing() {
 }
 
 #[test]
-fn missing_piece_leaves_a_gap_of_its_size() {
+fn missing_chunk_leaves_gap_of_same_size() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
     outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
@@ -107,7 +107,7 @@ fn missing_piece_leaves_a_gap_of_its_size() {
 }
 
 #[test]
-fn long_stream_keeps_its_beginning_and_its_end() {
+fn long_stream_retains_head_and_tail() {
     const SEGMENT_BYTES: u64 = 100_000;
     let (_directory, outputs) = outputs(OutputLimits { stream_bytes: 16 * SEGMENT_BYTES, ..OutputLimits::default() });
     let chunk: Vec<u8> = (0..130_000).map(|at: u32| (at % 251) as u8).collect();
@@ -125,7 +125,7 @@ fn long_stream_keeps_its_beginning_and_its_end() {
 }
 
 #[test]
-fn only_the_nodes_user_can_read_it_and_it_goes_with_its_job() {
+fn output_is_private_and_deleted_with_its_job() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
     let file = outputs.root().join("12/12345/678.stdout.0");
@@ -139,7 +139,7 @@ fn only_the_nodes_user_can_read_it_and_it_goes_with_its_job() {
 }
 
 #[test]
-fn streams_that_grow_keep_no_file_open() {
+fn growing_streams_keep_no_file_open() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     let run = |number| AttemptId { job: JobId(number), lease: LeaseId(number) };
     for (offset, part) in [(0, "one "), (4, "two")] {
@@ -154,7 +154,7 @@ fn streams_that_grow_keep_no_file_open() {
 }
 
 #[test]
-fn last_bytes_for_a_deleted_job_are_no_failure() {
+fn late_output_for_deleted_job_is_not_an_error() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("kept");
     outputs.schedule_job_cleanup(RUN.job);
@@ -164,7 +164,7 @@ fn last_bytes_for_a_deleted_job_are_no_failure() {
 }
 
 #[test]
-fn what_cannot_be_written_is_news_once() {
+fn write_failure_is_reported_once() {
     let (directory, outputs) = outputs(OutputLimits::default());
     fs::write(directory.path().join("output"), "in the way").expect("written");
     let is_news = |result: Result<(), StoreError>| result.expect_err("in the way").is_news;
@@ -243,7 +243,7 @@ fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
 }
 
 #[test]
-fn put_after_files_were_deleted_continues_behind_a_gap() {
+fn put_after_files_were_deleted_continues_after_a_gap() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("stored");
     fs::remove_dir_all(outputs.root()).expect("removed");
@@ -346,7 +346,7 @@ fn full_member_accepts_only_copies_newer_than_its_oldest_output() {
 }
 
 #[test]
-fn room_for_a_copy_counts_only_older_output() {
+fn capacity_for_copy_counts_only_older_output() {
     let (_directory, outputs) = outputs(OutputLimits { all_bytes: Some(9 * SEGMENT / 2), ..OutputLimits::default() });
     for number in 1..=4 {
         finish(&outputs, numbered(number), &noise(SEGMENT));

@@ -130,7 +130,7 @@ mod tests {
     use crate::output_store::OutputLimits;
 
     #[tokio::test]
-    async fn receiver_has_everything_whatever_was_lost_on_the_way() {
+    async fn upload_completes_despite_lost_messages() {
         let directory = TempDir::new().expect("a directory");
         let outputs = |name: &str| Arc::new(OutputStore::new(directory.path().join(name), OutputLimits::default()));
         let (sender, first, second) = (outputs("sender"), outputs("first"), outputs("second"));

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn oldest_makes_room_for_the_newest() {
+    async fn oldest_handshake_is_evicted_at_limit() {
         let strangers = PendingHandshakes::default();
         let mut silent = Box::pin(strangers.admit(std::future::pending::<io::Result<()>>()));
         assert!(silent.as_mut().now_or_never().is_none());

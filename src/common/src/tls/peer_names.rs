@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_hold_the_id() {
+    fn peer_names_contain_node_id() {
         let names = PeerNamePattern::for_cluster("prod");
         assert_eq!(names.name(3), "n3.peer.prod.raftq.internal");
         assert_eq!(PeerNamePattern::infer("n3.peer.prod.raftq.internal"), Some((3, names.clone())));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_has_one_clear_place_for_the_id() {
+    fn pattern_requires_one_unambiguous_id_placeholder() {
         let names = PeerNamePattern::parse("raftq-{id}.example").expect("clear");
         assert_eq!((names.id("raftq-7.example"), names.to_string()), (Some(7), "raftq-{id}.example".to_owned()));
         for pattern in ["raftq.example", "{id}.{id}.example", "rack1{id}.example", "n{id}0.example"] {

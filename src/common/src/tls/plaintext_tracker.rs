@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_is_listed_while_it_is_plain_and_for_a_while() {
+    fn plaintext_address_is_listed_while_open_and_briefly_after() {
         const HOUR: Duration = Duration::from_secs(3_600);
         let seen = Arc::new(PlaintextTracker::default());
         let address = IpAddr::from([10, 0, 0, 1]);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn new_address_takes_the_place_of_the_one_that_left_first() {
+    fn new_address_evicts_earliest_closed_address() {
         const HOUR: Duration = Duration::from_secs(3_600);
         let address = |number: usize| IpAddr::from(u32::try_from(number).expect("small").to_be_bytes());
         let seen = Arc::new(PlaintextTracker::default());

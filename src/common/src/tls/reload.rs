@@ -137,7 +137,7 @@ mod tests {
     use crate::tls::testing::{Certificates, now};
 
     #[test]
-    fn log_warns_from_thirty_days_before_the_end_on() {
+    fn expiry_warnings_start_thirty_days_ahead() {
         let place = Certificates::new(&[1], now());
         let (_ports, mut reloader) =
             CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");

@@ -20,7 +20,7 @@ fn load(directory: &Path, port: &str) -> Result<Credentials, TlsError> {
 }
 
 #[test]
-fn node_has_a_certificate_for_each_port_by_a_ca_of_its_own() {
+fn each_port_has_certificate_from_separate_ca() {
     let place = Certificates::new(&[1, 2], now());
     let node = place.path("node1");
     let (peer, api) = (load(&node, "peer").expect("valid"), load(&node, "api").expect("valid"));
@@ -36,7 +36,7 @@ fn node_has_a_certificate_for_each_port_by_a_ca_of_its_own() {
 }
 
 #[test]
-fn files_that_do_not_fit_together_are_refused_by_name() {
+fn mismatched_files_are_rejected_by_name() {
     let place = Certificates::new(&[1, 2], now());
     let (node, other) = (place.path("node1"), place.path("node2"));
     let broken = |name: &str, bytes: &[u8]| {
@@ -59,7 +59,7 @@ fn files_that_do_not_fit_together_are_refused_by_name() {
 }
 
 #[test]
-fn certificates_that_end_are_refused_and_renewed() {
+fn expiring_certificates_are_rejected_and_renewed() {
     let begun = now() - 300 * DAY_S;
     let place = Certificates::new(&[1], begun);
     let (ca, node) = (place.path("ca"), place.path("node1"));
@@ -85,14 +85,14 @@ fn certificates_that_end_are_refused_and_renewed() {
 }
 
 #[test]
-fn node_starts_with_no_certificate_that_has_ended() {
+fn startup_rejects_expired_certificate() {
     let place = Certificates::new(&[1], now() - 366 * DAY_S);
     let refused = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).err().expect("a year is over");
     assert!(matches!(refused, TlsError::Expired { .. }), "{refused}");
 }
 
 #[test]
-fn node_that_has_moved_says_so_until_its_certificate_is_for_the_new_host() {
+fn moved_node_warns_until_certificate_covers_new_host() {
     let place = Certificates::new(&[1], now());
     let moved = TlsSettings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, PortTlsMode::Require) };
     let (ports, mut reloader) = CertReloader::open(moved, 1, now()).expect("valid");
@@ -108,7 +108,7 @@ fn node_that_has_moved_says_so_until_its_certificate_is_for_the_new_host() {
 }
 
 #[test]
-fn cas_are_written_once_and_never_into_a_nodes_data() {
+fn cas_are_written_once_and_outside_node_data() {
     let place = Certificates::new(&[1], now());
     let authorities = ClusterCas::generate("prod", None, now()).expect("made");
     let again = cert_dir::write_authorities(&place.path("ca"), &authorities).expect_err("there");
@@ -125,7 +125,7 @@ fn cas_are_written_once_and_never_into_a_nodes_data() {
 }
 
 #[test]
-fn ca_of_one_domain_signs_for_that_alone() {
+fn domain_ca_signs_only_its_domain() {
     let authorities = ClusterCas::generate("prod", Some("example.org"), now()).expect("made");
     let sign = |hosts: [&str; 2]| authorities.sign_node(1, &hosts.map(str::to_owned), now());
     sign(["n1.example.org", "10.0.0.1"]).expect("signed");
@@ -174,7 +174,7 @@ async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStr
 }
 
 #[tokio::test]
-async fn nodes_know_each_other_by_their_certificates() {
+async fn peers_authenticate_by_certificate() {
     let place = Certificates::new(&[1, 2], now());
     let (one, two) = (place.ports(1, PortTlsMode::Require), place.ports(2, PortTlsMode::Require));
     let (dialed, accepted) = between(&one.peer, &two.peer).await;
@@ -191,7 +191,7 @@ async fn nodes_know_each_other_by_their_certificates() {
 }
 
 #[tokio::test]
-async fn nodes_of_another_ca_are_refused_and_both_sides_say_why() {
+async fn foreign_ca_is_rejected_with_cause_on_both_sides() {
     let (ours, theirs) = (Certificates::new(&[1], now()), Certificates::new(&[2], now()));
     let (dialed, accepted) =
         between(&ours.ports(1, PortTlsMode::Require).peer, &theirs.ports(2, PortTlsMode::Require).peer).await;
@@ -202,7 +202,7 @@ async fn nodes_of_another_ca_are_refused_and_both_sides_say_why() {
 
 /// A client might hold a certificate from the API CA, even a certificate with a node's name.
 #[tokio::test]
-async fn certificates_of_the_api_open_no_port_between_nodes() {
+async fn api_certificate_is_rejected_on_peer_port() {
     let place = Certificates::new(&[1, 2], now());
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     for host in ["n.example", "n2.peer.prod.raftq.internal"] {
@@ -226,7 +226,7 @@ async fn certificates_of_the_api_open_no_port_between_nodes() {
 }
 
 #[tokio::test]
-async fn modes_meet_as_the_ladder_needs_it() {
+async fn tls_modes_interoperate_for_rolling_migration() {
     let place = Certificates::new(&[1, 2], now());
     for (dials, accepts, expect) in [
         (PortTlsMode::Off, PortTlsMode::Optional, Some(false)),
@@ -246,7 +246,7 @@ async fn modes_meet_as_the_ladder_needs_it() {
 }
 
 #[tokio::test]
-async fn connection_without_a_byte_is_no_plain_node() {
+async fn empty_connection_is_not_counted_as_plaintext_peer() {
     let port = Certificates::new(&[1], now()).ports(1, PortTlsMode::Optional).peer;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     drop(tokio::net::TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
@@ -256,7 +256,7 @@ async fn connection_without_a_byte_is_no_plain_node() {
 }
 
 #[test]
-fn new_files_are_used_once_they_fit_together() {
+fn reload_uses_new_files_once_they_match() {
     let (place, other) = (Certificates::new(&[1], now() - DAY_S), Certificates::new(&[1], now()));
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     let in_use = || ports.certificates();
@@ -284,7 +284,7 @@ fn new_files_are_used_once_they_fit_together() {
 }
 
 #[test]
-fn unfit_files_never_replace_good_ones() {
+fn invalid_files_never_replace_valid_files() {
     let place = Certificates::new(&[1, 2], now());
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).expect("signed");
@@ -313,7 +313,7 @@ fn unfit_files_never_replace_good_ones() {
 }
 
 #[test]
-fn settings_that_are_read_again_change_the_ports() {
+fn reloaded_settings_update_ports() {
     let place = Certificates::new(&[1], now());
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Optional), 1, now()).expect("valid");
     let plain = PeerIdentity::plain(&ports.peer.config());
@@ -326,7 +326,7 @@ fn settings_that_are_read_again_change_the_ports() {
 }
 
 #[test]
-fn refused_settings_stay_a_failure() {
+fn rejected_settings_keep_reload_failed() {
     let (place, other) = (Certificates::new(&[1], now()), Certificates::new(&[2], now()));
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     reloader.apply_settings(other.settings(2, PortTlsMode::Require), now());
@@ -336,7 +336,7 @@ fn refused_settings_stay_a_failure() {
 }
 
 #[tokio::test]
-async fn connections_of_a_ca_that_is_dropped_hear_of_it() {
+async fn removing_ca_notifies_its_connections() {
     let (place, other) = (Certificates::new(&[1], now()), Certificates::new(&[1], now()));
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     let (dialed, accepted) = between(&place.ports(1, PortTlsMode::Require).peer, &ports.peer).await;
@@ -350,7 +350,7 @@ async fn connections_of_a_ca_that_is_dropped_hear_of_it() {
 }
 
 #[test]
-fn peer_certificate_must_also_be_good_for_asking() {
+fn peer_certificate_requires_client_auth_usage() {
     let place = Certificates::new(&[1], now());
     let peer = load(&place.path("node1"), "peer").expect("valid");
     peer::check_client_use(&peer, now()).expect("it has both uses");
@@ -360,7 +360,7 @@ fn peer_certificate_must_also_be_good_for_asking() {
 }
 
 #[test]
-fn certificates_that_live_for_a_day_end_soon_only_in_the_last_third() {
+fn one_day_certificate_warns_only_in_last_third() {
     let hour = 3_600;
     let ends_soon = |life: u64, left: u64| {
         ActiveCertificate { of: "api", ends: 1_000 * hour, life }.expires_soon((1_000 - left) * hour)

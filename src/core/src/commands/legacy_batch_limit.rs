@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_of_a_talkative_parent_get_few_reasons() {
+    fn children_of_verbose_parent_inherit_few_reasons() {
         let mut bench = bench();
         let reason = |_| Reason { source: "ann".into(), text: "r".repeat(4_000).into(), at: WallMs(0) };
         bench.apply("ann", None, submission(&Spec { reasons: (0..50).map(reason).collect(), ..spec() }, 1));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_out_of_reach_name_few_queues() {
+    fn out_of_scope_errors_list_few_queues() {
         let mut bench = bench();
         let token = NewToken {
             name: "ci".into(),

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_told_in_words() {
+    fn numbers_are_formatted_in_words() {
         for (count, is_cut, text) in [
             (1, false, "1 job of its queue goes first"),
             (40, false, "40 jobs of its queue go first"),

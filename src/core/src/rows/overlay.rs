@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn scan_merges_what_is_stored_with_what_changed() {
+    fn scan_merges_stored_rows_with_changes() {
         let mut rows = MemoryRows::default();
         for at in [2, 4, 6] {
             rows.rows.insert(ended(at), Row::Mark);

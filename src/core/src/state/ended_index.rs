@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_end_is_found_without_stepping_over_what_went_before() {
+    fn oldest_finish_lookup_skips_deleted_rows() {
         const CHUNK: u64 = 10;
         let (mut ended_index, rows) = ended();
         // One batch may hold all the chunks, as when a log is replayed.
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn history_that_is_loaded_is_the_one_that_was_stored() {
+    fn loaded_history_matches_stored_history() {
         let (mut ended_index, mut rows) = ended();
         let mut changes = RowChanges::default();
         ended_index.remove_finished(&mut changes, &rows, WallMs(1), JobId(1));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_before_a_cutoff_are_read_only_in_the_minute_that_it_splits() {
+    fn cutoff_count_reads_only_boundary_minute() {
         let (mut ended_index, mut rows) = ended();
         let mut changes = RowChanges::default();
         let late = 2 * MINUTE_MS;
@@ -258,7 +258,7 @@ mod tests {
 
     /// Older versions wrote one index row per job.
     #[test]
-    fn ends_with_a_row_each_are_read_and_removed() {
+    fn legacy_per_job_index_rows_are_read_and_removed() {
         let (mut ended_index, mut rows, mut changes) =
             (FinishedIndex::default(), CountingRows::default(), RowChanges::default());
         ended_index.add_finished(&mut changes, &rows, WallMs(5), JobId(700));

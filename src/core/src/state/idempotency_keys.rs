@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn row_of_a_busy_name_lags_by_less_than_its_steps() {
+    fn row_of_busy_name_lags_by_less_than_step_size() {
         let mut bench = TestReplica::default();
         // At higher levels, a name that only used number 0 does not have this row.
         bench.state.set_level(FeatureLevel(8));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn name_that_is_dropped_leaves_no_answer() {
+    fn dropped_name_leaves_no_response() {
         for numbers in [&[0][..], &[0, 0], &[0, 1], &[7, 3]] {
             let mut bench = TestReplica::default();
             numbers.iter().for_each(|number| drop(used(&mut bench, *number)));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_skipped_before_a_restart_are_told_from_new_ones() {
+    fn skipped_numbers_differ_from_new_numbers_after_restart() {
         let mut bench = TestReplica::default();
         for number in [3, 4, 9] {
             used(&mut bench, number);
@@ -235,7 +235,7 @@ mod tests {
 
     /// The slots form a ring, so they also hold responses for much older numbers.
     #[test]
-    fn highest_number_is_found_after_a_restart_wherever_the_slots_begin_anew() {
+    fn highest_number_is_recovered_after_slots_wrap() {
         for start in
             [0, 1, limits::KEY_ANSWERS - 9, limits::KEY_ANSWERS - 2, limits::KEY_ANSWERS - 1, 3 * limits::KEY_ANSWERS]
         {

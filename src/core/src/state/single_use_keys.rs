@@ -137,12 +137,12 @@ mod tests {
     }
 
     #[test]
-    fn fingerprints_stay_as_they_were_stored() {
+    fn fingerprints_match_stored_values() {
         assert_eq!(fingerprint("anonymous", "0f8fad5b-d9cb-469f-a165-70867728950e"), 2_349_801_465);
     }
 
     #[test]
-    fn repeat_gets_the_first_answer_and_keeps_the_name() {
+    fn retry_returns_first_response_and_retains_name() {
         let mut bench = TestReplica::default();
         let first = ask(&mut bench, "a", 0);
         for _ in 0..3 {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn second_number_makes_an_ordinary_name_that_knows_the_first() {
+    fn second_number_promotes_name_and_retains_first_response() {
         let mut bench = TestReplica::default();
         let first = ask(&mut bench, "a", 0);
         tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_one_fingerprint_keep_their_own_answers() {
+    fn colliding_fingerprints_keep_separate_responses() {
         let mut seen = BTreeMap::new();
         let mut twins = (0..).map(|number: u32| number.to_string());
         let (one, other) = twins
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn name_from_before_the_level_is_still_found() {
+    fn name_from_older_feature_level_is_found() {
         let mut bench = TestReplica::default();
         bench.state.set_level(FeatureLevel(8));
         let first = ask(&mut bench, "a", 0);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn one_tick_drops_a_chunk_and_the_next_one_is_due() {
+    fn tick_drops_one_chunk_and_schedules_the_next() {
         let mut bench = TestReplica::default();
         let asked = |number: usize| {
             let key = Some(IdempotencyKey { name: number.to_string().into(), number: 0, digest: 0 });

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn canceled_job_that_had_failed_counts_as_failed() {
+    fn canceled_job_after_failure_counts_as_failed() {
         let mut totals = TotalsByQueue::default();
         let names: Vec<Arc<str>> = (0..=limits::QUEUES_MAX).map(|number| number.to_string().into()).collect();
         names.iter().for_each(|name| totals.count(name, Status::Canceled));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_queue_makes_room_and_stays_in_the_sum() {
+    fn evicted_queue_frees_capacity_and_stays_in_total() {
         let mut totals = TotalsByQueue::default();
         for number in 0..=limits::QUEUES_MAX {
             totals.count(&number.to_string().into(), Status::Success);

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_the_core_fails_on_is_refused_and_the_rest_of_the_entry_is_done() {
+    fn panicking_job_is_rejected_and_rest_of_entry_applies() {
         let mut bench = TestReplica::default();
         let [one, bad, two] = ["a", PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Now));
         let requests = [cancel(vec![one, bad]), cancel(vec![two])].map(request).into();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn kick_that_the_core_fails_on_leaves_the_others_alone() {
+    fn panicking_kick_does_not_affect_other_jobs() {
         let mut bench = TestReplica::default();
         let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
         let (applied, times) = apply(&mut bench, vec![request(Command::Kick { ids: ids.into() })]);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_is_kept_under_the_key_and_not_tried_again() {
+    fn panic_rejection_is_stored_under_idempotency_key() {
         let mut bench = TestReplica::default();
         let bad = submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now);
         let edit =
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn request_with_many_such_jobs_is_left_out_as_a_whole() {
+    fn request_with_many_panicking_jobs_is_skipped_entirely() {
         let mut bench = TestReplica::default();
         let ids: Vec<JobId> = (0..30).map(|_| submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now)).collect();
         let good = submit(&mut bench, "a", StartTime::Now);
@@ -248,7 +248,7 @@ mod tests {
 
     /// Without the suspension, every tick would force every member to reload its state.
     #[test]
-    fn tick_holds_the_job_that_it_fails_on_and_goes_on_with_the_others() {
+    fn tick_holds_panicking_job_and_continues() {
         let mut bench = TestReplica::default();
         let [bad, good] = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
         bench.advance(5);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_passes_over_the_job_that_it_fails_on() {
+    fn claim_skips_panicking_job() {
         let mut bench = TestReplica::default();
         let bad = submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now);
         let good = submit(&mut bench, "a", StartTime::Now);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_call_that_the_core_fails_on_leaves_the_others_alone() {
+    fn panicking_lease_call_does_not_affect_other_calls() {
         let mut bench = TestReplica::default();
         let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Now));
         // Claim without the injected panic, as the pool of another version would have done.

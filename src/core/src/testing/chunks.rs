@@ -27,7 +27,7 @@ fn tick(bench: &mut TestReplica) {
 }
 
 #[test]
-fn cancel_of_a_job_with_many_dependents_goes_on_with_ticks() {
+fn cancel_with_many_dependents_continues_across_ticks() {
     let mut bench = TestReplica::default();
     submit(&mut bench, &["queue=first"]);
     let dependents = limits::WAKES_CHUNK + 500;
@@ -48,7 +48,7 @@ fn cancel_of_a_job_with_many_dependents_goes_on_with_ticks() {
 }
 
 #[test]
-fn cancel_of_a_long_chain_needs_no_stack() {
+fn cancel_of_long_chain_does_not_recurse() {
     let mut bench = TestReplica::default();
     let mut chain = vec!["depends=0:-1"; limits::JOBS_PER_REQUEST_MAX];
     chain[0] = "queue=first";
@@ -58,7 +58,7 @@ fn cancel_of_a_long_chain_needs_no_stack() {
 }
 
 #[test]
-fn tick_expires_a_chunk_and_the_next_one_goes_on() {
+fn tick_expires_one_chunk_and_next_tick_continues() {
     let mut bench = TestReplica::default();
     submit(&mut bench, &vec!["delay=10"; limits::TICK_CHUNK + 7]);
     bench.advance(10);
@@ -70,7 +70,7 @@ fn tick_expires_a_chunk_and_the_next_one_goes_on() {
 }
 
 #[test]
-fn jobs_that_became_impossible_are_buried_in_chunks() {
+fn unsatisfiable_jobs_are_buried_in_chunks() {
     let mut bench = TestReplica::default();
     let resources = |cores| Some(Free { cores_milli: Some(cores), ..Free::default() });
     let worker = |cores| WorkerChange::Put {
@@ -104,7 +104,7 @@ fn jobs_that_became_impossible_are_buried_in_chunks() {
 }
 
 #[test]
-fn log_too_large_drops_its_oldest_lines_and_counts_them() {
+fn oversized_log_drops_and_counts_oldest_lines() {
     let mut bench = TestReplica::default();
     submit(&mut bench, &["lease=60000"]);
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
@@ -132,7 +132,7 @@ fn touch(bench: &mut TestReplica, log: Vec<(Box<str>, Box<str>)>) {
 }
 
 #[test]
-fn attempts_beyond_the_last_ten_are_forgotten() {
+fn only_last_ten_attempts_are_retained() {
     let mut bench = TestReplica::default();
     submit(&mut bench, &["lost_limit=100"]);
     for _ in 0..13 {

@@ -66,7 +66,7 @@ fn spec(text: &str) -> Spec {
 }
 
 #[test]
-fn queues_at_their_limit_refuse_one_more() {
+fn new_queue_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let named = |number: usize| Spec { queue: format!("q{number}").into(), ..spec("") };
     assert_eq!(filled.submit(0..limits::QUEUES_MAX, named), []);
@@ -78,7 +78,7 @@ fn queues_at_their_limit_refuse_one_more() {
 }
 
 #[test]
-fn shapes_at_their_limit_refuse_one_more() {
+fn new_shape_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let shaped = |number: usize| spec(&format!("disk={number}"));
     assert_eq!(filled.submit(0..limits::SHAPES_MAX, shaped), []);
@@ -89,7 +89,7 @@ fn shapes_at_their_limit_refuse_one_more() {
 
 /// A new name is counted once, even if many jobs in the batch use it.
 #[test]
-fn batch_that_brings_the_same_many_times_takes_room_once() {
+fn name_repeated_in_batch_counts_once() {
     let mut filled = BulkReplica::default();
     filled.submit(0..1, |_| spec("queue=other disk=1 limits=other:1 resource_group=other"));
     let template = |_| spec("queue=new disk=2 limits=new:1 resource_group=new");
@@ -97,7 +97,7 @@ fn batch_that_brings_the_same_many_times_takes_room_once() {
 }
 
 #[test]
-fn resource_groups_at_their_limit_refuse_one_more() {
+fn new_resource_group_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let taught = |number: usize| spec(&format!("queue=q resource_group=g{number}"));
     let half = limits::RESOURCE_GROUPS_MAX / 2;
@@ -115,7 +115,7 @@ fn resource_groups_at_their_limit_refuse_one_more() {
 }
 
 #[test]
-fn resource_groups_that_learned_least_make_room_for_others() {
+fn least_trained_resource_groups_are_evicted_first() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     let taught = |number: usize| spec(&format!("resource_group=g{number}"));
@@ -137,7 +137,7 @@ fn resource_groups_that_learned_least_make_room_for_others() {
 
 /// The group was known when its job was submitted.
 #[test]
-fn resource_group_that_was_forgotten_learns_no_more_when_there_is_no_room() {
+fn evicted_resource_group_stops_learning_at_limit() {
     let mut filled = BulkReplica::default();
     let taught = |number: usize| spec(&format!("resource_group=g{number}"));
     filled.submit(0..limits::RESOURCE_GROUPS_MAX, taught);
@@ -155,7 +155,7 @@ fn resource_group_that_was_forgotten_learns_no_more_when_there_is_no_room() {
 }
 
 #[test]
-fn paused_queues_at_their_limit_refuse_one_more() {
+fn new_paused_queue_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let pause = |number: usize, paused| Command::Pause { queue: Some(format!("q{number}").into()), paused };
     filled.apply((0..limits::QUEUES_MAX).map(|number| request(None, pause(number, true))).collect());
@@ -173,7 +173,7 @@ fn paused_queues_at_their_limit_refuse_one_more() {
 }
 
 #[test]
-fn limit_groups_at_their_limit_refuse_one_more() {
+fn new_limit_group_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let ceiling = |number: usize| Command::Limit { name: number.to_string().into(), max: Some(1) };
     filled.apply((0..limits::LIMIT_GROUPS_MAX).map(|number| request(None, ceiling(number))).collect());
@@ -191,7 +191,7 @@ fn limit_groups(filled: &BulkReplica) -> Vec<&str> {
 }
 
 #[test]
-fn limit_groups_that_jobs_bring_along_make_room_for_others() {
+fn implicit_limit_groups_are_evicted_at_limit() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
@@ -213,7 +213,7 @@ fn limit_groups_that_jobs_bring_along_make_room_for_others() {
 
 /// Otherwise thousands of clients that each create a group would stall the state machine.
 #[test]
-fn entry_searches_a_few_times_for_groups_that_make_room() {
+fn eviction_searches_per_entry_are_bounded() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
@@ -229,7 +229,7 @@ fn entry_searches_a_few_times_for_groups_that_make_room() {
 }
 
 #[test]
-fn workers_at_their_limit_refuse_one_more() {
+fn new_worker_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let put = |id: String| WorkerChange::Put { id: id.into(), info: Json("{}".into()), ttl_ms: 1, resources: None };
     let hello = |number: usize| request(None, Command::Worker(put(number.to_string())));
@@ -252,7 +252,7 @@ fn workers_at_their_limit_refuse_one_more() {
 }
 
 #[test]
-fn schedules_at_their_limit_refuse_one_more() {
+fn new_schedule_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let put = |name: String| {
         let (missed, overlap, timing) = (Missed::Once, Overlap::Allow, Timing::Every { ms: 1_000 });
@@ -291,7 +291,7 @@ impl RowReader for FullKeyStore {
 }
 
 #[test]
-fn key_names_at_their_limit_refuse_one_more_and_never_evict() {
+fn new_key_name_at_limit_is_rejected_without_eviction() {
     let mut filled = BulkReplica { state: State::load(&FullKeyStore), ..BulkReplica::default() };
     let key = |number: usize| IdempotencyKey { name: format!("{number:06x}").into(), number: 1, digest: 0 };
     let asked = |number| request(Some(key(number)), Command::Drain { drained: false, reason: None });
@@ -310,7 +310,7 @@ fn key_names_at_their_limit_refuse_one_more_and_never_evict() {
 }
 
 #[test]
-fn environments_at_their_limit_refuse_one_more_until_one_is_unused() {
+fn new_environment_at_limit_is_rejected_until_one_is_unused() {
     let mut filled = BulkReplica::default();
     let environment = |number: usize| Command::Environment { digest: number as u128, value: Json("{}".into()) };
     for number in 0..limits::ENVIRONMENTS_MAX {

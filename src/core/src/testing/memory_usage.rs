@@ -78,7 +78,7 @@ fn bytes_per_job(spec: &str) -> i64 {
 }
 
 #[test]
-fn queued_job_weighs_at_most_300_bytes() {
+fn queued_job_uses_at_most_300_bytes() {
     let queued = bytes_per_job("queue=default");
     let delayed = bytes_per_job("delay=1000");
     println!("a queued job weighs {queued} bytes, a delayed one {delayed}");
@@ -87,7 +87,7 @@ fn queued_job_weighs_at_most_300_bytes() {
 }
 
 #[test]
-fn ended_jobs_weigh_nothing() {
+fn finished_jobs_use_no_memory() {
     let mut bench = TestReplica::default();
     let round = |bench: &mut TestReplica| {
         let spec = script_args::spec(&["unique=u".to_owned()]).expect("a spec of the test");

@@ -34,7 +34,7 @@ fn claim(bench: &mut TestReplica, slots: u32, max: u32) -> Vec<(u64, bool)> {
 }
 
 #[test]
-fn claim_ahead_takes_what_keeps_nothing_from_others() {
+fn prefetch_claims_only_jobs_that_block_no_others() {
     for held_back in ["ram=5", "limits=g", "rerun_on_loss=false"] {
         let mut bench = TestReplica::default();
         submit(&mut bench, &["", "", held_back, "", ""]);
@@ -46,7 +46,7 @@ fn claim_ahead_takes_what_keeps_nothing_from_others() {
 
 /// The cluster cannot prove that the prefetched jobs did not run, but that is no reason to fail them.
 #[test]
-fn jobs_that_waited_in_a_lost_pool_are_queued_and_nothing_is_counted() {
+fn prefetched_jobs_of_lost_pool_are_requeued_without_penalty() {
     let mut bench = TestReplica::default();
     submit(&mut bench, &["", ""]);
     assert_eq!(claim(&mut bench, 1, 2), [(1, false), (2, true)]);

@@ -40,7 +40,7 @@ fn names(refused: Result<(), Refusal>, wanted: &str) {
 }
 
 #[test]
-fn spec_beyond_a_limit_is_refused_by_name() {
+fn spec_beyond_a_limit_is_rejected_by_name() {
     let many = |count: usize, text: &str| vec![text; count].join(",");
     let numbered = |count: usize| (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
     let name = text(limits::NAME_BYTES_MAX + 1);
@@ -86,7 +86,7 @@ fn spec_beyond_a_limit_is_refused_by_name() {
 }
 
 #[test]
-fn spec_at_every_limit_is_taken() {
+fn spec_at_every_limit_is_accepted() {
     let ops = vec!["exec"; limits::OPS_MAX].join(",");
     let depends = vec!["0:1"; limits::DEPENDS_MAX].join(",");
     let name = text(limits::NAME_BYTES_MAX);
@@ -114,7 +114,7 @@ fn spec_of_more_than_a_mebibyte_is_too_large() {
 }
 
 #[test]
-fn batch_of_more_than_ten_thousand_is_refused() {
+fn batch_of_more_than_ten_thousand_is_rejected() {
     let mut bench = TestReplica::default();
     let one = Arc::new(spec(""));
     let jobs = vec![Ok(one); limits::JOBS_PER_REQUEST_MAX + 1];
@@ -126,7 +126,7 @@ fn batch_of_more_than_ten_thousand_is_refused() {
 }
 
 #[test]
-fn claim_beyond_a_limit_is_refused_by_name() {
+fn claim_beyond_a_limit_is_rejected_by_name() {
     let ids = vec!["1"; limits::CLAIM_MAX as usize + 1].join(",");
     for (text, wanted) in [
         ("max=0".to_owned(), "max"),
@@ -146,7 +146,7 @@ fn claim_beyond_a_limit_is_refused_by_name() {
 }
 
 #[test]
-fn call_under_a_lease_beyond_a_limit_is_refused_by_name() {
+fn lease_call_beyond_a_limit_is_rejected_by_name() {
     let touch = |kind: usize, line: usize, progress: usize, checkpoint: usize| LeaseAction::Touch {
         log: vec![(text(kind), text(line))],
         log_seq: None,
@@ -196,7 +196,7 @@ fn call_under_a_lease_beyond_a_limit_is_refused_by_name() {
 }
 
 #[test]
-fn settings_beyond_a_limit_are_refused_by_name() {
+fn settings_beyond_a_limit_are_rejected_by_name() {
     let mut bench = TestReplica::default();
     let mut refused = |command: Command| match bench.apply("t", None, command).answers.remove(0) {
         CommandResponse::Refused(refusal) => Err(refusal),
@@ -231,7 +231,7 @@ fn finish(bench: &mut TestReplica, action: LeaseAction) -> Result<(), Refusal> {
 /// The spec, log, outputs and results share one limit. Beyond the limit, results are rejected, outputs are omitted, and
 /// log lines are dropped.
 #[test]
-fn job_of_two_mebibytes_takes_no_more() {
+fn job_at_two_mebibytes_cannot_grow() {
     let mut bench = TestReplica::default();
     let mut large = spec("ops=a,b,c");
     large.ops[0].payload = Payload::Text(text(limits::JOB_BYTES_MAX - 1_000));
@@ -260,7 +260,7 @@ fn job_of_two_mebibytes_takes_no_more() {
 }
 
 #[test]
-fn reasons_beyond_a_hundred_push_out_the_oldest() {
+fn reasons_beyond_hundred_evict_oldest() {
     let mut bench = TestReplica::default();
     bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
     for number in 0..limits::REASONS_KEPT + 5 {
@@ -291,7 +291,7 @@ fn inherited_reasons(bench: &mut TestReplica) -> Vec<u32> {
 }
 
 #[test]
-fn environment_beyond_its_limit_is_refused_by_name() {
+fn environment_beyond_its_limit_is_rejected_by_name() {
     let kept = |bytes: usize| {
         let environment = Command::Environment { digest: bytes as u128, value: Json(text(bytes)) };
         TestReplica::default().apply("t", None, environment).answers.remove(0)

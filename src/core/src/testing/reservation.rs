@@ -80,20 +80,20 @@ fn starts_after(others: &[&str], spec: &str) -> u64 {
 }
 
 #[test]
-fn job_that_needs_much_starts_though_smaller_ones_keep_coming() {
+fn large_job_is_not_starved_by_smaller_jobs() {
     let after_s = starts_after(&["ram=6000", "ram=6000"], "ram=24000");
     assert!((60..=60 + 3 * RUN_S).contains(&after_s), "{after_s}");
 }
 
 #[test]
-fn job_in_several_limit_groups_starts_though_others_of_each_keep_coming() {
+fn job_in_several_limit_groups_is_not_starved() {
     let after_s = starts_after(&["limits=a:1", "limits=b:1"], "limits=a:1,b:1");
     assert!((60..=60 + 3 * RUN_S).contains(&after_s), "{after_s}");
 }
 
 /// A long job finishes every 22 minutes, and the next long job replaces it.
 #[test]
-fn job_that_needs_much_starts_though_the_others_run_for_longer_than_an_hour() {
+fn large_job_starts_although_others_run_over_an_hour() {
     const LONG_S: u64 = 5_400;
     let mut day = WorkerSimulation::new();
     let more = |day: &mut WorkerSimulation| {
@@ -112,7 +112,7 @@ fn job_that_needs_much_starts_though_the_others_run_for_longer_than_an_hour() {
 }
 
 #[test]
-fn worker_goes_on_if_what_keeps_a_job_out_never_ends() {
+fn worker_continues_if_blocking_job_never_finishes() {
     let mut day = WorkerSimulation::new();
     day.submit("ram=1000");
     day.work(|_| RUN_S);
@@ -130,7 +130,7 @@ fn worker_goes_on_if_what_keeps_a_job_out_never_ends() {
 }
 
 #[test]
-fn more_urgent_jobs_are_taken_while_room_is_kept() {
+fn higher_priority_jobs_bypass_reservation() {
     let mut day = WorkerSimulation::new();
     day.submit("ram=6000");
     day.work(|_| RUN_S);

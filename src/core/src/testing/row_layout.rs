@@ -41,7 +41,7 @@ fn fresh_rows(bench: &TestReplica) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn submitted_jobs_are_one_row_each_until_something_happens_to_them() {
+fn submitted_jobs_use_one_row_each_until_modified() {
     let mut bench = TestReplica::default();
     submit(&mut bench, [spec(|_| ())]);
     let rows_before = bench.rows.rows.len();
@@ -65,7 +65,7 @@ fn removed_jobs_leave_no_bits() {
 }
 
 #[test]
-fn jobs_that_their_spec_does_not_tell_whole_have_a_row_at_once() {
+fn jobs_with_state_beyond_spec_get_row_immediately() {
     let mut bench = TestReplica::default();
     let on = Depends { on: JobRef::Back(1), accept: FinalStatuses::default() };
     let large = "x".repeat(SPEC_BYTES_MAX as usize);
@@ -86,7 +86,7 @@ fn jobs_that_their_spec_does_not_tell_whole_have_a_row_at_once() {
 
 /// A span with few jobs is loaded with point lookups, and a span with many jobs is loaded with one scan.
 #[test]
-fn state_is_loaded_whatever_has_become_of_their_neighbours() {
+fn load_succeeds_for_sparse_and_dense_spans() {
     for kept in [1, 2, 20, 47, 48, 63] {
         let mut bench = TestReplica::default();
         submit(&mut bench, (0..200).map(|_| spec(|_| ())));
@@ -131,7 +131,7 @@ fn granted_rows(bench: &TestReplica) -> Vec<(u64, u32)> {
 }
 
 #[test]
-fn claimed_jobs_share_rows_until_something_else_happens_to_them() {
+fn claimed_jobs_share_rows_until_modified() {
     let mut bench = TestReplica::default();
     submit(&mut bench, (0..200).map(|_| spec(|_| ())));
     let started = claim(&mut bench, 1..=100, true);
@@ -153,7 +153,7 @@ fn claimed_jobs_share_rows_until_something_else_happens_to_them() {
 }
 
 #[test]
-fn jobs_that_were_not_fresh_have_a_row_when_they_are_claimed() {
+fn modified_jobs_get_own_row_when_claimed() {
     let mut bench = TestReplica::default();
     submit(&mut bench, (0..2).map(|_| spec(|_| ())));
     bench.apply("", None, Command::Priority { ids: vec![JobId(1)], priority: Priority(-1) });
@@ -166,7 +166,7 @@ fn jobs_that_were_not_fresh_have_a_row_when_they_are_claimed() {
 }
 
 #[test]
-fn only_attempt_stands_with_the_job_that_it_ended() {
+fn sole_attempt_is_stored_inline_with_finished_job() {
     let mut bench = TestReplica::default();
     submit(&mut bench, (0..64).map(|_| spec(|_| ())));
     let claimed = claim(&mut bench, 1..=64, true);
@@ -180,7 +180,7 @@ fn only_attempt_stands_with_the_job_that_it_ended() {
 }
 
 #[test]
-fn attempt_gets_a_row_when_its_job_lives_again() {
+fn attempt_gets_own_row_when_job_is_retried() {
     let mut bench = TestReplica::default();
     submit(&mut bench, [spec(|spec| spec.policy.on_failure = FailureRule::Error)]);
     let failure = || LeaseAction::Failure {

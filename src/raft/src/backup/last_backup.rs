@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn confirmed_time_outlives_the_process() {
+    fn confirmed_time_persists_across_restart() {
         let data = tempfile::tempdir().expect("a directory");
         let last = LastBackup::open(data.path());
         assert_eq!(last.confirmed_at_ms(), None);

@@ -530,7 +530,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_jump_beyond_what_can_have_been_given_since() {
+    fn restore_skips_numbers_issued_since_backup() {
         const DAY_MS: u64 = 24 * 3600 * 1000;
         for (last, age_ms, expect) in [
             (0, 0, Some(1_000_000_000)),
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn restores_of_one_backup_never_begin_with_the_same_numbers() {
+    fn restores_of_one_backup_start_at_different_numbers() {
         const TAKEN: u64 = 1_700_000_000_000;
         let marks = HighWaterMarks { index: 70, wall: WallMs(TAKEN), last_job: JobId(50), last_lease: LeaseId(60) };
         let options = RestoreOptions { after_job: None, paused: false, tokens: true };

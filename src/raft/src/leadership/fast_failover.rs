@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn process_that_closes_one_thing_after_the_other_is_seen_to_die() {
+    async fn crash_is_detected_when_sockets_close_in_sequence() {
         let (listener, accepted, line) = held().await;
         let dying = async {
             drop(accepted);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn process_that_hangs_up_and_lives_is_held_again() {
+    async fn disconnect_from_live_leader_reconnects() {
         let (listener, accepted, line) = held().await;
         let (stays, changes) = tokio::sync::watch::channel(true);
         let living = async {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_are_in_order_of_ids_and_come_again() {
+    fn election_delays_rotate_in_id_order() {
         let three = BTreeSet::from([1, 2, 3]);
         for (own, dead, voters, expect) in [
             (1, 3, three.clone(), [10, 30, 50]),

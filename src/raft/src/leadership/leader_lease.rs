@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn end_after_suspend_counts_from_before_it() {
+    async fn lease_end_after_suspend_uses_earlier_sample() {
         let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
         lease.sample(&clock);
         let asked = Instant::now();
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn end_without_an_earlier_sample_is_unknown() {
+    fn lease_end_without_earlier_sample_is_unknown() {
         let (lease, asked) = (LeaderLeaseClock::default(), Instant::now());
         lease.sample(&Clock::manual(0));
         assert_eq!(lease.to_boot_ms(asked), None);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_is_right_if_it_agrees_with_more_than_half_of_the_voters() {
+    fn clock_is_trusted_if_majority_agrees() {
         check(&[Some(0)], -HOUR, false, 0);
         check(&[Some(0), Some(9_000), Some(-9_000)], 0, false, 0);
         check(&[Some(0), Some(5), Some(24 * HOUR)], 0, false, 5);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_without_a_majority_is_held_and_the_log_says_which_is_likely() {
+    fn clock_without_majority_is_untrusted_and_log_breaks_tie() {
         check(&[Some(HOUR), Some(0)], -5, true, 0);
         check(&[Some(-HOUR), Some(0)], -5, true, 0);
         check(&[Some(0), Some(HOUR)], -5, true, 0);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_went_down_counts_with_what_it_showed() {
+    fn unreachable_member_counts_with_last_reading() {
         let all = compared(&ClockConsensus::default(), &[Some(HOUR), Some(0), Some(0)], 0);
         let left = all.compare([(1, HOUR), (2, 0)].into(), (1..=3).collect(), HOUR, 0);
         assert!(left.is_skewed(&Clock::manual(HOUR.unsigned_abs())) && left.time == 0 && left.is_known());
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_that_jumps_is_off_at_once_and_nothing_is_known_at_first() {
+    fn clock_jump_is_detected_immediately_and_start_is_unknown() {
         let clock = Clock::manual(HOUR.unsigned_abs());
         assert!(ClockConsensus::default().is_skewed(&clock) && !ClockConsensus::default().is_known());
         let known = compared(&ClockConsensus::default(), &[Some(HOUR)], 0);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_go_back_only_behind_clocks_that_were_set_or_have_settled() {
+    fn timestamps_decrease_only_after_clock_is_set_or_settled() {
         let known = compared(&ClockConsensus::default(), &[Some(0)], 0);
         let set = compared(&known, &[Some(-HOUR)], 0);
         let (last, settled) = (900_000, SETTLING_TIME);

@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lowest_reachable_is_of_a_follower_that_answers_and_can_be_served() {
+    fn lowest_reachable_considers_responsive_servable_followers() {
         let lowest = |followers: &[(Duration, u64)], first| lowest_reachable(followers.iter().copied(), first);
         let now = Duration::ZERO;
         assert_eq!(lowest(&[], 0), None);

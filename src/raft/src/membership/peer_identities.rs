@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_lease_is_that_of_the_voter_with_the_shortest_timers() {
+    fn leader_lease_uses_shortest_voter_timeouts() {
         let known = PeerIdentityState {
             members: BTreeMap::from([member(2, Timers::WAN), member(3, Timers::TEST), member(4, Timers::LAN)]),
             ..PeerIdentityState::default()

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn shortage_says_who_answers_and_what_to_do() {
+    fn quorum_error_lists_responding_members_and_hint() {
         for (without, answering, silent, instead, expect) in [
             (
                 Some(2),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_change_names_whom_it_waits_for() {
+    fn unfinished_change_lists_awaited_members() {
         let change = JointConfig { from: set(&[1, 2, 3]), to: set(&[1, 3]), waits_for: set(&[3]) };
         let said = change.to_string();
         assert!(said.contains("from nodes 1, 2 and 3 to nodes 1 and 3 is not finished"), "{said}");

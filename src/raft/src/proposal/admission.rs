@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn new_work_waits_first_and_what_frees_space_never() {
+    fn admission_blocks_new_work_first_and_never_cleanup() {
         let delete = || Command::Delete { ids: Vec::new() };
         let pause = |paused| Command::Schedule(ScheduleChange::Pause { name: "s".into(), paused });
         for (command, low, full) in [

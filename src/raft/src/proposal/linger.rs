@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_in_vain_become_rare() {
+    fn unproductive_waits_become_rare() {
         assert!(waits(100, 5).into_iter().all(|waits| waits));
         assert_eq!(waits(7, 4), [true, false, true, false, false, false, true]);
         assert!(waits(1_000, 0).into_iter().filter(|waits| *waits).count() < 25);

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_arrive_whole_and_apart() {
+    async fn frames_arrive_intact_and_separate() {
         let (mut near, far) = pair().await;
         let mut far = FramedConnection::new(far).expect("open");
         let long = Bytes::from(vec![7; 3 * WRITE_BUFFER_BYTES]);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn head_of_a_question_is_small() {
+    async fn oversized_request_header_is_rejected() {
         let (mut near, mut far) = pair().await;
         far.write_all(&u32::try_from(HEADER_BYTES_MAX + 1).expect("small").to_be_bytes()).await.expect("written");
         let error = near.read_header().await.expect_err("too long for a head");
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn body_behind_a_head_may_be_large() {
+    async fn body_can_exceed_header_limit() {
         let (mut near, far) = pair().await;
         let mut far = FramedConnection::new(far).expect("open");
         let body = Bytes::from(vec![7; 2 * HEADER_BYTES_MAX]);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn body_that_no_frame_holds_is_cut_into_several() {
+    fn oversized_body_is_split_into_frames() {
         for (bytes, lengths) in [
             (1, &[1][..]),
             (FRAME_BYTES_MAX, &[FRAME_BYTES_MAX]),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frame_that_arrives_slowly_is_waited_for() {
+    async fn slow_frame_extends_idle_timeout() {
         const PATIENCE: Duration = Duration::from_millis(300);
         // A stall of this process looks like an idle sender, so a transfer that times out is retried. Every transfer
         // takes longer than the timeout, so all transfers fail if progress does not extend the timeout.
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn is_over_once_the_other_side_has_hung_up() {
+    async fn connection_is_closed_after_peer_disconnects() {
         let (mut near, far) = pair().await;
         assert!(!near.is_closed());
         drop(far);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn browser_is_told_which_port_this_is() {
+    async fn http_client_gets_wrong_port_explanation() {
         let (mut near, mut far) = pair().await;
         far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("written");
         let error = near.next_frame().await.expect_err("no frame is that long");

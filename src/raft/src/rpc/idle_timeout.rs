@@ -91,18 +91,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn transfer_that_moves_takes_as_long_as_it_takes() {
+    async fn progressing_transfer_does_not_time_out() {
         assert!(arrives(chunks(20, SOME / 10), Duration::ZERO).await, "twice as long as any of the limits");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn transfer_that_stands_still_is_given_up() {
+    async fn stalled_transfer_times_out() {
         assert!(!arrives(chunks(2, SOME * 10), Duration::ZERO).await, "no piece");
         assert!(!arrives(chunks(1, Duration::ZERO), SOME * 10).await, "no answer");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answer_to_much_may_take_longer() {
+    async fn response_timeout_grows_with_transfer_size() {
         assert!(arrives(chunks(40, Duration::ZERO), SOME * 3).await, "ten MiB");
     }
 }

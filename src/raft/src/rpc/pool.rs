@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn late_answer_goes_to_nobody_and_a_good_connection_is_used_again() {
+    async fn late_response_is_discarded_and_healthy_connection_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let line =
             PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
@@ -369,7 +369,7 @@ mod tests {
 
     /// Two containers may exchange their addresses.
     #[tokio::test]
-    async fn connection_to_another_node_is_not_used_again() {
+    async fn connection_to_wrong_node_is_not_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let line =
             PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
@@ -390,7 +390,7 @@ mod tests {
 
     /// The membership records the new address only later.
     #[tokio::test]
-    async fn member_that_was_moved_is_found_until_it_is_gone_there() {
+    async fn moved_member_uses_new_address_until_unreachable() {
         let [old, new] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
             .map(|listener| listener.expect("listening"));
         let address = |listener: &TcpListener| listener.local_addr().expect("an address").to_string();
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_node_learns_who_is_expected_and_no_more() {
+    async fn wrong_node_receives_only_request_header() {
         let place = Certificates::new(&[1, 3], now());
         let [own, other] = [1, 3].map(|node| place.ports(node, PortTlsMode::Require).peer);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn address_of_another_protocol_is_told_apart() {
+    async fn foreign_protocol_is_detected() {
         use tokio::io::AsyncWriteExt;
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let line =

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lowest_counts_what_is_under_way_or_has_just_ended() {
+    fn lowest_includes_active_and_recent_transfers() {
         let (all, now) = (LogRetention::default(), Instant::now());
         assert_eq!(all.lowest(now), None);
         let (one, other) = (all.add(7), all.add(9));

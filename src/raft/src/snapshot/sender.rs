@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_are_all_that_was_written_in_order() {
+    async fn chunks_contain_all_written_data_in_order() {
         let sent = chunks(TaskTracker::new(), CancellationToken::new(), STALL_TIMEOUT, written);
         let sent: Vec<Bytes> = sent.try_collect().await.expect("sent");
         assert!(sent.iter().all(|chunk| (1..=CHUNK_BYTES).contains(&chunk.len())));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_that_nobody_takes_end_the_writer() {
+    async fn dropping_chunks_stops_writer() {
         let tasks = TaskTracker::new();
         let mut endless = Box::pin(chunks(tasks.clone(), CancellationToken::new(), STALL_TIMEOUT, |out| {
             loop {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_of_a_node_that_stops_end_with_an_error() {
+    async fn chunks_end_with_error_on_shutdown() {
         let stopping = CancellationToken::new();
         stopping.cancel();
         let sent: io::Result<Vec<Bytes>> =
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_that_nobody_takes_do_not_hold_up_a_node_that_stops() {
+    async fn unread_chunks_do_not_block_shutdown() {
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
         let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), STALL_TIMEOUT, |out| {
             (0..2 * BUFFERED_CHUNKS * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn steady_file_holds_what_was_written() {
+    async fn throttled_file_contains_written_data() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         let mut file = ThrottledFile::new(File::create(&path).expect("made"), CancellationToken::new());
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn steady_file_of_a_node_that_stops_takes_no_more() {
+    async fn throttled_file_rejects_writes_on_shutdown() {
         let stopping = CancellationToken::new();
         let file = ThrottledFile::new(tempfile::tempfile().expect("a file"), stopping.clone());
         let file = file.write_chunk(Bytes::from_static(b"begun")).await.expect("written");

@@ -418,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ended_rows_deleted_are_those_and_no_others() {
+    fn deletion_count_includes_only_finished_rows() {
         let mut changes = RowChanges::default();
         for key in [
             RowKey::Ended(JobId(1)),

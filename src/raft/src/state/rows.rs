@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identify_gives_back_every_kind_of_key() {
+    fn identify_decodes_every_key_kind() {
         for key in every_kind() {
             let (family, bytes) = encode_key(&key);
             assert_eq!(decode_key(family, &bytes), Some(key));
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn locate_is_one_place_for_one_key() {
+    fn locate_maps_each_key_to_unique_location() {
         let places: std::collections::BTreeSet<_> = every_kind().iter().map(encode_key).collect();
         assert_eq!(places.len(), every_kind().len());
     }
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn put_changes_drops_all_rows_of_the_jobs_that_go_and_none_of_their_neighbours() {
+    fn put_changes_deletes_only_rows_of_removed_jobs() {
         let alone = vec![3];
         let few = vec![3, 5, 67];
         let many = vec![1, 2, 4, 5, 6, 70, 135, 136, 1_000, 1_001, 1_003, 1_004];
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn locate_sorts_as_the_keys_do() {
+    fn locate_preserves_key_order() {
         let logs: Vec<_> =
             [(1, 300), (2, 1), (256, 0)].map(|(job, serial)| encode_key(&RowKey::Log(JobId(job), serial)).1).into();
         assert!(logs.is_sorted());

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn specs_are_those_that_were_written_last() {
+    fn cache_returns_latest_specs() {
         let mut recent = SpecCache::default();
         assert_eq!(comment(&recent, 1), None);
         recent.update(&born(1, "first"), true);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn specs_that_became_large_or_went_are_not_remembered_as_they_were() {
+    fn large_or_deleted_specs_are_invalidated() {
         let mut recent = SpecCache::default();
         recent.update(&born(1, "small"), true);
         recent.update(&born(1, &"x".repeat(SPEC_BYTES_MAX)), true);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_lead_remembers_nothing() {
+    fn follower_caches_nothing() {
         let mut recent = SpecCache::default();
         recent.update(&born(1, "old"), true);
         recent.update(&born(1, "edited meanwhile"), false);

@@ -105,12 +105,12 @@ mod tests {
     const VALUE: [u8; 1000] = [7; 1000];
 
     #[test]
-    fn loader_leaves_a_store_that_reads_and_writes_as_any_other() {
+    fn loaded_store_supports_reads_and_writes() {
         fills_a_store(None);
     }
 
     #[test]
-    fn loader_copies_where_there_are_no_hard_links() {
+    fn loader_copies_when_hard_links_are_unavailable() {
         fills_a_store(Some(false));
     }
 
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn loader_refuses_rows_out_of_order() {
+    fn loader_rejects_rows_out_of_order() {
         let directory = tempfile::tempdir().expect("a directory");
         let store = Store::open(directory.path(), &[ONE]).expect("opens");
         let mut loader = store.loader();

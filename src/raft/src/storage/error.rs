@@ -125,7 +125,7 @@ mod tests {
 
     /// The directories' own names contain words of the error messages, such as "lock".
     #[test]
-    fn errors_of_the_lock_are_told_apart() {
+    fn lock_errors_are_distinguished() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("While lock file LOCK No space left");
         let store = Store::open(&path, &[ROWS]).expect("opens");

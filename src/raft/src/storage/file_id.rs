@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verify_after_file_changes_names_the_change() {
+    fn verify_after_file_changes_reports_the_change() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         fs::write(&path, "data").expect("written");

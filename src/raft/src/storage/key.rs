@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_sorts_as_text_and_reads_back() {
+    fn text_key_preserves_order_and_round_trips() {
         let texts = ["", "\0", "\0a", "a", "a\0", "a\0b", "ab", "g1", "g10", "g2", "ÿ"];
         let keys: Vec<_> = texts.iter().map(|text| KeyEncoder::new().text(text).u64(7).finish()).collect();
         assert!(keys.is_sorted());

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn make_private_leaves_the_owner_his_rights() {
+    fn make_private_preserves_owner_permissions() {
         let directory = tempfile::tempdir().expect("a directory");
         let inner = directory.path().join("inner");
         fs::create_dir(&inner).expect("made");

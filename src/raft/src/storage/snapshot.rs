@@ -193,7 +193,7 @@ mod tests {
     /// Retention leaves uncompacted tombstones after a prefix. A scan of the prefix must not step over them to find its
     /// end.
     #[test]
-    fn scan_of_a_prefix_never_reads_what_was_deleted_behind_it() {
+    fn prefix_scan_skips_later_tombstones() {
         let directory = tempfile::tempdir().expect("a directory");
         let store = Arc::new(Store::open(directory.path(), &[ROWS]).expect("opens"));
         let mut batch = Batch::new();
@@ -218,7 +218,7 @@ mod tests {
 
     /// A full scan, as at startup, must not fill the cache with blocks that are never read again.
     #[test]
-    fn scan_of_everything_leaves_the_cache_to_what_is_in_use() {
+    fn full_scan_does_not_evict_cache() {
         let directory = tempfile::tempdir().expect("a directory");
         let open = || Arc::new(Store::open(directory.path(), &[ROWS]).expect("opens"));
         let store = open();

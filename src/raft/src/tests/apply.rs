@@ -28,7 +28,7 @@ async fn deposes_no_leader(hinder: fn(&Node)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn reader_that_looks_for_long_deposes_no_leader() {
+async fn long_reader_does_not_depose_leader() {
     deposes_no_leader(|node| {
         let current = node.core().replica.current();
         std::thread::sleep(HELD);
@@ -38,7 +38,7 @@ async fn reader_that_looks_for_long_deposes_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn store_that_makes_writes_wait_deposes_no_leader() {
+async fn stalled_store_does_not_depose_leader() {
     deposes_no_leader(|node| {
         let store = node.core().replica.store();
         store.stall_writes(true);

@@ -48,21 +48,21 @@ async fn check_wrong_leader(size: u64, wrong_ms: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_clock_is_ahead_decides_nothing_by_it_whoever_is_down() {
+async fn fast_leader_clock_is_untrusted_with_members_down() {
     for size in [2, 3, 5] {
         check_wrong_leader(size, HOUR_MS).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_clock_is_behind_stamps_entries_with_the_right_time() {
+async fn slow_leader_clock_still_yields_correct_timestamps() {
     for size in [2, 3] {
         check_wrong_leader(size, -3 * DAY_MS).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_clock_is_right_goes_by_it_beside_a_wrong_one_and_a_dead_member() {
+async fn correct_clock_is_trusted_with_skewed_and_dead_members() {
     let (mut cluster, wrong) = led_by_a_wrong_clock(3, HOUR_MS).await;
     let (wrong, others) =
         (wrong.id(), cluster.running().map(Node::id).filter(|id| *id != wrong.id()).collect::<Vec<_>>());
@@ -76,7 +76,7 @@ async fn leader_whose_clock_is_right_goes_by_it_beside_a_wrong_one_and_a_dead_me
 
 /// A machine without a clock battery starts in the past. Jobs that finish with that time would soon be deleted as old.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
+async fn timestamps_continue_from_log_when_clocks_start_in_past() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     assert!(off_ms(&cluster.leader().await).await.abs() < 5_000);
     let before_restart = cluster.leader().await.inner_clocks().wall.0;
@@ -92,7 +92,7 @@ async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
 
 /// Taking a read lock twice deadlocks if a writer arrives in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_is_told_while_the_clocks_are_compared() {
+async fn status_does_not_deadlock_with_clock_comparison() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let (telling, comparing) = (cluster.leader().await, cluster.leader().await);
     // Use dedicated threads, because the runtime could not shut down if one of its threads hung.

@@ -43,7 +43,7 @@ async fn listener() -> (TcpListener, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copy_of_a_node_gives_way_to_the_one_that_members_reach() {
+async fn cloned_node_yields_to_reachable_original() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     for id in 1..=3 {
         cluster.halt(id).await;
@@ -100,7 +100,7 @@ async fn moved_node_is_followed_and_its_address_recorded() {
 /// The service ran once on the machine that the image was taken from. With a shared disk ID, the nodes would be
 /// indistinguishable, and a recreated node would not be detected as wiped.
 #[test]
-fn nodes_from_one_image_have_disks_of_their_own() {
+fn nodes_from_one_image_get_distinct_disk_ids() {
     let directory = TempDir::new().expect("temporary directory");
     let place = |name: &str| directory.path().join(name);
     let open = |path: &Path, node| {
@@ -120,7 +120,7 @@ fn nodes_from_one_image_have_disks_of_their_own() {
 
 /// This happens with the packaged configuration file, which specifies 127.0.0.1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_that_does_not_reach_the_leader_is_not_added() {
+async fn node_that_cannot_reach_leader_is_not_added() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     cluster.halt(1).await;
     let (gone, nowhere) = listener().await;

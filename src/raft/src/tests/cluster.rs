@@ -17,7 +17,7 @@ async fn propose_three_nodes_commits_and_every_node_reads_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn propose_after_leader_ended_goes_on_elsewhere_and_the_old_one_catches_up() {
+async fn propose_after_failover_commits_and_old_leader_catches_up() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let old = cluster.leader().await.id();
     cluster.halt(old).await;
@@ -32,7 +32,7 @@ async fn propose_after_leader_ended_goes_on_elsewhere_and_the_old_one_catches_up
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn propose_on_follower_names_the_leader() {
+async fn propose_on_follower_returns_leader() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let error = follower.propose(tick(), test_deadline()).await.expect_err("does not lead");
@@ -42,7 +42,7 @@ async fn propose_on_follower_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_that_went_with_the_majority_is_named_no_longer() {
+async fn leader_hint_clears_after_majority_is_lost() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, alone) = (cluster.leader().await.id(), cluster.follower().await);
     // The leader is stopped last, because the other two nodes would elect a successor.
@@ -60,7 +60,7 @@ async fn leader_that_went_with_the_majority_is_named_no_longer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn minority_refuses_writes_and_linearizable_reads_within_the_deadline() {
+async fn minority_rejects_writes_and_linearizable_reads_within_the_deadline() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let applied = leader.propose(submit(1), test_deadline()).await.expect("commits").index;
@@ -81,7 +81,7 @@ async fn minority_refuses_writes_and_linearizable_reads_within_the_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn read_without_time_does_not_deny_the_leader() {
+async fn read_with_expired_deadline_does_not_report_no_leader() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..100 {
@@ -92,7 +92,7 @@ async fn read_without_time_does_not_deny_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_nothing() {
+async fn propose_during_failovers_loses_and_duplicates_nothing() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let stop = tokio_util::sync::CancellationToken::new();
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(client(cluster.nodes.clone(), stop.clone()))).collect();
@@ -144,7 +144,7 @@ async fn client(nodes: Vec<Option<Node>>, stop: tokio_util::sync::CancellationTo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn propose_for_a_caller_that_went_away_is_not_proposed() {
+async fn abandoned_request_is_not_proposed() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|&id| id != leader.id()) {
@@ -173,7 +173,7 @@ async fn propose_for_a_caller_that_went_away_is_not_proposed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restart_of_all_nodes_keeps_everything_and_clocks_go_on() {
+async fn full_restart_preserves_state_and_clocks() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
@@ -208,7 +208,7 @@ async fn hashes_are_compared_through_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_whose_state_differs_stops_and_the_others_go_on() {
+async fn diverged_node_stops_and_others_continue() {
     let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let (leader, odd) = (cluster.leader().await, cluster.follower().await);
@@ -225,7 +225,7 @@ async fn node_whose_state_differs_stops_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_apply_is_stuck_hands_over() {
+async fn leader_with_stuck_apply_transfers_leadership() {
     let raft = RaftOptions { stall_ms: 400, ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
@@ -251,7 +251,7 @@ async fn leader_whose_apply_is_stuck_hands_over() {
 
 /// A new leader would face the same work, and so would a single node after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_leads_on_while_an_entry_takes_all_members_long() {
+async fn leader_remains_while_entry_is_slow_on_all_members() {
     const STALL_MS: u64 = 100;
     for size in [1, 3] {
         let cluster =
@@ -291,7 +291,7 @@ async fn leader_leads_on_while_an_entry_takes_all_members_long() {
 
 /// By default, openraft queues 1,024 apply commands, and its core blocks when the queue is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
+async fn lagging_follower_votes_for_next_leader() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let behind = cluster.running().find(|node| node.id() != leader.id()).expect("a follower").clone();
@@ -315,7 +315,7 @@ async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
+async fn leader_crash_triggers_election_before_timeout() {
     // These timeouts are too long to expire during the test.
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
     let slow = RaftOptions { timers, ..RaftOptions::for_tests() };
@@ -334,7 +334,7 @@ async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
 
 /// The state hash covers entries and responses, and no response depends on this row.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_another_row_stops_and_the_others_go_on() {
+async fn node_with_diverged_row_stops_and_others_continue() {
     let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;

@@ -19,7 +19,7 @@ async fn load(nodes: Vec<Node>, stop: CancellationToken) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
+async fn linearizable_reads_under_load_see_acknowledged_writes() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (stop, nodes): (_, Vec<_>) = (CancellationToken::new(), cluster.running().cloned().collect());
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(load(nodes.clone(), stop.clone()))).collect();
@@ -49,7 +49,7 @@ async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
 /// Clients that split into two groups would need two entries per round of requests. On a busy machine, that can happen
 /// temporarily.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_wait_for_each_answer_share_entries() {
+async fn synchronous_clients_share_entries() {
     const CLIENTS: u64 = 8;
     const REQUESTS: u64 = 100;
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;

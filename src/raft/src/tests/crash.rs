@@ -99,7 +99,7 @@ async fn start_restored(directory: PathBuf, backup: &[u8]) -> Node {
 }
 
 #[test]
-fn crash_at_each_write_of_a_restore_leaves_all_of_it_or_nothing() {
+fn crash_at_each_write_of_restore_is_atomic() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
     let old = TempDir::new().expect("temporary directory");
     let (backup, job) = runtime.block_on(async {

@@ -58,7 +58,7 @@ async fn applied(log: &[LogEntry], sizes: &[usize]) -> Vec<(&'static str, Vec<u8
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_in_other_chunks_gives_the_same_bytes() {
+async fn apply_with_different_chunking_yields_same_bytes() {
     let log = log(200);
     let whole = applied(&log, &[200]).await;
     assert!(whole.len() > 200);

@@ -31,7 +31,7 @@ fn newest_log(directory: &Path) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_log_with_a_flipped_bit_is_refused_and_nothing_is_deleted() {
+async fn open_log_with_a_flipped_bit_is_rejected_and_nothing_is_deleted() {
     let cluster = one_node_with_jobs(40).await;
     let path = newest_log(&cluster.directory(1));
     let whole = fs::read(&path).expect("reads");
@@ -50,7 +50,7 @@ async fn open_log_with_a_flipped_bit_is_refused_and_nothing_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_log_with_a_torn_tail_keeps_all_before_it() {
+async fn open_log_with_torn_tail_keeps_earlier_entries() {
     let mut cluster = one_node_with_jobs(20).await;
     let path = newest_log(&cluster.directory(1));
     // The first block after everything that was written.
@@ -65,7 +65,7 @@ async fn open_log_with_a_torn_tail_keeps_all_before_it() {
 
 /// A flipped bit in the last record looks like a torn write, though the record was acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_that_lost_the_end_of_its_log_gets_it_again_from_the_same_leader() {
+async fn follower_with_truncated_log_recovers_from_same_leader() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader.id()).expect("there are three");
@@ -96,7 +96,7 @@ async fn follower_that_lost_the_end_of_its_log_gets_it_again_from_the_same_leade
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_log_that_has_forgotten_its_vote_is_refused() {
+async fn open_log_with_lost_vote_is_rejected() {
     let cluster = one_node_with_jobs(5).await;
     let node = cluster.open(1).await.expect("opens");
     node.snapshot_now(test_deadline()).await.expect("the state is on disk");
@@ -112,7 +112,7 @@ async fn open_log_that_has_forgotten_its_vote_is_refused() {
 
 /// The Raft library reports a panic only to callers that send it a request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_stops_if_raft_panics_and_not_because_it_was_told_to_end() {
+async fn raft_panic_is_fatal_but_shutdown_is_not() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let node = cluster.leader().await;
     let mut stopped = node.watch_fatal_error();
@@ -157,7 +157,7 @@ async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_data_of_another_node_is_refused() {
+async fn open_data_of_another_node_is_rejected() {
     let cluster = one_node_with_jobs(1).await;
     let options = NodeOptions { id: 2, data_dir: cluster.directory(1), ..cluster.options(1) };
     let error = Node::open(options).await.err().expect("not its own");
@@ -165,7 +165,7 @@ async fn open_data_of_another_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_data_in_use_is_refused() {
+async fn open_data_in_use_is_rejected() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let error = cluster.open(1).await.err().expect("in use");
     assert!(matches!(error, OpenError::Storage(StorageError::Locked { .. })), "{error}");
@@ -173,7 +173,7 @@ async fn open_data_in_use_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_log_with_an_entry_of_a_newer_format_is_refused_and_kept() {
+async fn open_log_with_an_entry_of_a_newer_format_is_rejected_and_kept() {
     let cluster = one_node_with_jobs(3).await;
     let change_last = |change: &dyn Fn(&mut Vec<u8>)| {
         let journal = Journal::open(&cluster.directory(1).join("log")).expect("opens");
@@ -200,7 +200,7 @@ async fn open_log_with_an_entry_of_a_newer_format_is_refused_and_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_stores_of_two_disks_is_refused() {
+async fn open_stores_from_different_disks_is_rejected() {
     let (first, second) = (one_node_with_jobs(1).await, one_node_with_jobs(1).await);
     fs::remove_dir_all(first.directory(1).join("state")).expect("removed");
     fs::rename(second.directory(1).join("state"), first.directory(1).join("state")).expect("swapped");

@@ -362,7 +362,7 @@ fn kinds(node: &Node) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_of_every_row_and_field_is_the_live_state() {
+async fn snapshot_of_every_row_and_field_matches_live_state() {
     let program = RecoveryPolicy { version: "1+panics".into(), leave_out_of: None };
     // Raft stalls while a panic prints its backtrace, which must not cause a failover.
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };

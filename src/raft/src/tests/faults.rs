@@ -53,7 +53,7 @@ async fn until_all_run(cluster: &TestCluster, version: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_core_fails_on_is_refused_by_all_members_and_never_done_later() {
+async fn panicking_request_is_rejected_everywhere_and_never_applied() {
     let mut cluster = TestCluster::bootstrapped(3, version("1+panics")).await;
     until_all_run(&cluster, "1+panics").await;
     let leader = cluster.leader().await;
@@ -150,7 +150,7 @@ fn apply(
 }
 
 #[test]
-fn entry_is_refused_only_if_all_members_fail_on_it_alike() {
+fn entry_is_rejected_only_if_all_members_panic_identically() {
     let refused = CommandResponse::Jobs(vec![Err(panic_record::panic_rejection())]);
     let is_refused =
         |own, leave_out_of, common| apply(own, leave_out_of, common, false).is_ok_and(|answer| answer == refused);
@@ -165,7 +165,7 @@ fn entry_is_refused_only_if_all_members_fail_on_it_alike() {
 }
 
 #[test]
-fn entry_that_fails_only_once_is_applied() {
+fn entry_that_panics_once_is_applied() {
     let answer = apply("1", None, None, true).expect("it works the second time");
     assert!(matches!(&answer, CommandResponse::Jobs(results) if results[0].is_ok()), "{answer:?}");
 }

@@ -27,7 +27,7 @@ async fn upgrade(cluster: &mut TestCluster, id: u64, level: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn level_rises_once_every_member_knows_it_and_never_falls() {
+async fn level_rises_once_all_members_support_it_and_never_falls() {
     let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
     for id in [1, 2] {
         upgrade(&mut cluster, id, 3).await;
@@ -61,7 +61,7 @@ async fn level_rises_once_every_member_knows_it_and_never_falls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_of_an_unknown_level_stops_the_node_that_gets_it() {
+async fn snapshot_with_unknown_level_stops_receiver() {
     let small = RaftOptions { snapshot_bytes: 64 << 10, log_keep_bytes: 1, ..knowing(2) };
     let mut cluster = TestCluster::bootstrapped(1, small).await;
     let leader = cluster.leader().await;
@@ -81,7 +81,7 @@ async fn snapshot_of_an_unknown_level_stops_the_node_that_gets_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn level_in_force_is_known_right_after_a_crash() {
+async fn active_level_is_known_immediately_after_crash() {
     let mut cluster = TestCluster::bootstrapped(1, knowing(1)).await;
     crate::storage::lose_unflushed_on_close(&cluster.directory(1));
     upgrade(&mut cluster, 1, 4).await;
@@ -94,7 +94,7 @@ async fn level_in_force_is_known_right_after_a_crash() {
 
 /// All members eventually support level 3, but node 2 pins level 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_holds_the_level_until_it_lets_go() {
+async fn one_node_pins_level_until_unpinned() {
     let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
     let hold = LevelLimit::default();
     hold.set(Some(FeatureLevel(2)));
@@ -130,7 +130,7 @@ async fn one_node_holds_the_level_until_it_lets_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_old_member_cannot_read_stays_out_of_the_log_whichever_way_it_comes() {
+async fn data_unreadable_by_old_member_never_enters_log() {
     let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
     for id in [1, 2] {
         upgrade(&mut cluster, id, FeatureLevel::NEWEST.0).await;
@@ -158,7 +158,7 @@ async fn what_an_old_member_cannot_read_stays_out_of_the_log_whichever_way_it_co
 
 /// Up to level 5, each of these jobs inherits all of its parent's reasons.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
+async fn child_jobs_stay_small_while_old_level_is_pinned() {
     const JOBS: usize = 200;
     let mut cluster = TestCluster::bootstrapped(1, knowing(5)).await;
     wait_until("the level is raised", async || cluster.node(1).status().feature_level == FeatureLevel(5)).await;
@@ -190,7 +190,7 @@ async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_that_has_replaced_itself_raises_no_level() {
+async fn replaced_leader_does_not_raise_level() {
     let mut cluster = TestCluster::bootstrapped(1, knowing(1)).await;
     let old = cluster.leader().await;
     cluster.raft = knowing(3);
@@ -233,7 +233,7 @@ async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_cluster_with_a_silent_founder_accepts_writes_at_the_first_level() {
+async fn bootstrap_with_unresponsive_member_writes_at_first_level() {
     let mut cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     // Node 3 is an unknown version for as long as it does not respond. The hold keeps the level until node 3 is gone.
     cluster.level_max.set(Some(FeatureLevel::FIRST));

@@ -34,7 +34,7 @@ async fn write_unchecked(leader: &Node, request: CommandRequest) -> CommandRespo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn request_that_is_too_large_for_the_log_is_refused_before_it() {
+async fn oversized_request_is_rejected_before_append() {
     let cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     assert_eq!(leader.propose(large(), test_deadline()).await, Err(ProposeError::TooLarge));
@@ -51,7 +51,7 @@ async fn request_that_is_too_large_for_the_log_is_refused_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entry_and_row_of_any_size_are_replicated_and_read_again() {
+async fn large_entry_and_row_replicate_and_read_back() {
     let mut cluster = TestCluster::bootstrapped(3, small_logs()).await;
     let leader = cluster.leader().await;
     let away = cluster.follower().await.id();

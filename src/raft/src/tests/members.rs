@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn init_twice_is_refused() {
+async fn init_twice_is_rejected() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     assert_eq!(cluster.node(1).bootstrap(InsecurePolicy::Reject).await, Err(MembershipError::AlreadyFormed));
     wait_until("node 2 knows the cluster", async || {
@@ -23,7 +23,7 @@ async fn init_twice_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn init_with_a_founder_missing_changes_nothing() {
+async fn init_with_missing_initial_member_changes_nothing() {
     let mut cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     cluster.halt(3).await;
     let error = cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect_err("one is missing");
@@ -33,7 +33,7 @@ async fn init_with_a_founder_missing_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn init_on_two_nodes_at_once_forms_one_cluster() {
+async fn concurrent_init_creates_one_cluster() {
     let cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     let (first, second) = tokio::join!(
         cluster.node(2).bootstrap(InsecurePolicy::Reject),
@@ -56,7 +56,7 @@ async fn init_on_two_nodes_at_once_forms_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seek_cluster_on_all_new_nodes_forms_one_cluster() {
+async fn seek_cluster_on_all_new_nodes_creates_one_cluster() {
     let cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     for node in cluster.running() {
         node.start_cluster_discovery(true);
@@ -100,7 +100,7 @@ async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promote_waits_until_nobody_relies_on_the_sole_voter() {
+async fn promote_waits_for_sole_voter_permits() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let new = cluster.join(2).await;
@@ -123,7 +123,7 @@ async fn promote_waits_until_nobody_relies_on_the_sole_voter() {
 
 /// The leader has not yet noticed that it lost its majority, so the change never commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn add_without_a_majority_ends_with_an_error() {
+async fn add_without_majority_fails() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let peer = cluster.join(4).await.peer_address();
@@ -136,7 +136,7 @@ async fn add_without_a_majority_ends_with_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promote_of_a_node_that_lags_is_refused() {
+async fn promote_of_lagging_node_is_rejected() {
     let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
     let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
@@ -189,7 +189,7 @@ async fn transfer_right_after_an_election_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_to_whoever_cannot_lead_is_refused_and_writes_go_on() {
+async fn transfer_to_ineligible_node_is_rejected_and_writes_continue() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let peer = cluster.join(4).await.peer_address();
@@ -212,7 +212,7 @@ async fn transfer_to_whoever_cannot_lead_is_refused_and_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_transfer_fails_leads_on() {
+async fn leader_remains_after_failed_transfer() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let term = leader.status().term;
@@ -226,7 +226,7 @@ async fn leader_whose_transfer_fails_leads_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_while_jobs_are_submitted_loses_none_and_takes_the_rest() {
+async fn transfer_during_submissions_loses_no_jobs() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let mut submitting = Vec::new();
     for _ in 0..4 {
@@ -279,7 +279,7 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replace_repeated_after_an_interruption_completes_it() {
+async fn replace_retried_after_interruption_completes() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let old = cluster.follower().await.id();
@@ -309,7 +309,7 @@ async fn replace_repeated_after_an_interruption_completes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_that_has_replaced_itself_leaves_the_next_change_to_its_successor() {
+async fn replaced_leader_defers_next_change_to_successor() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let old = cluster.leader().await;
     let (successor, next) = (cluster.join(2).await, cluster.join(3).await.peer_address());
@@ -397,7 +397,7 @@ async fn voter_that_missed_two_replacements_elects_the_new_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voter_that_missed_its_removal_hears_it_when_it_asks_for_votes() {
+async fn voter_that_missed_removal_learns_of_it_from_vote_request() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let removed = cluster.follower().await.id();
     cluster.halt(removed).await;
@@ -412,7 +412,7 @@ async fn voter_that_missed_its_removal_hears_it_when_it_asks_for_votes() {
 
 /// The first release does not support this request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
+async fn follower_needed_for_quorum_is_denied_stop_permission() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let others: Vec<Node> = cluster.running().filter(|node| node.id() != leader.id()).cloned().collect();
@@ -442,7 +442,7 @@ async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_wiped_node_refuses_to_start() {
+async fn half_wiped_node_fails_to_start() {
     for lost in ["log", "state"] {
         let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
         let node = cluster.follower().await.id();
@@ -455,7 +455,7 @@ async fn half_wiped_node_refuses_to_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn request_for_another_node_disk_or_cluster_is_refused() {
+async fn request_for_another_node_disk_or_cluster_is_rejected() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let pristine = TestCluster::started(1, RaftOptions::for_tests()).await;
     let id = cluster.node(1).cluster();

@@ -84,7 +84,7 @@ async fn corrupt_copy_is_skipped_and_repaired() {
 
 /// If the lookup queried the stopped member, it would report that member as unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lookup_of_open_local_output_asks_no_member() {
+async fn lookup_of_open_local_output_queries_no_member() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     cluster.halt(3).await;
     let outputs = cluster.node(1).outputs();
@@ -98,7 +98,7 @@ async fn lookup_of_open_local_output_asks_no_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn removed_member_leaves_its_outputs_to_those_that_stay() {
+async fn removed_member_evacuates_outputs_to_remaining_members() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     let other = cluster.node(6 - leader.id() - gone.id()).clone();
@@ -140,7 +140,7 @@ async fn removed_member_waits_for_its_own_outputs_only() {
 
 /// The new node is the only member that can accept the output.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replaced_member_leaves_its_outputs_to_the_new_one() {
+async fn replaced_member_evacuates_outputs_to_replacement() {
     let mut cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"only there");
@@ -154,7 +154,7 @@ async fn replaced_member_leaves_its_outputs_to_the_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_that_is_removed_leaves_its_outputs_too() {
+async fn removed_leader_evacuates_outputs() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let gone = cluster.leader().await;
     written(&gone, run(1), b"only there");
@@ -187,7 +187,7 @@ async fn member_stays_until_its_outputs_are_copied() {
 
 /// A frozen member accepts connections but never responds. If every copy waited for it, no node could be removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn outputs_do_not_wait_for_a_member_that_is_frozen() {
+async fn evacuation_does_not_wait_for_frozen_member() {
     const OUTPUTS: u64 = 30;
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let frozen = cluster.join(4).await.peer_address();
@@ -206,7 +206,7 @@ async fn outputs_do_not_wait_for_a_member_that_is_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn outputs_that_nobody_can_take_keep_no_member() {
+async fn uncopyable_outputs_do_not_block_removal() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"only there");

@@ -21,7 +21,7 @@ fn jobs_of(node: &Node) -> BTreeSet<JobId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recover_on_cut_off_leader_keeps_unapplied_entries() {
+async fn recover_on_partitioned_leader_keeps_unapplied_entries() {
     // A leader appends entries only while its lease lasts, so the lease must outlast the shutdown of the followers.
     let timers = Timers { heartbeat_ms: 100, election_min_ms: 4_000, election_max_ms: 8_000 };
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::with_timers(timers)).await;
@@ -64,7 +64,7 @@ async fn recover_with_running_majority_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recover_on_survivor_with_older_log_names_the_other_survivor() {
+async fn recover_with_older_log_reports_other_survivor() {
     let mut cluster = TestCluster::bootstrapped(5, RaftOptions::for_tests()).await;
     crate::storage::lose_unflushed_on_close(&cluster.directory(1));
     cluster.halt(1).await;

@@ -50,7 +50,7 @@ fn claimed(committed: &CommittedResponse) -> Option<(JobId, LeaseId)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restored_cluster_begins_with_the_backup_and_goes_on_beyond_it() {
+async fn restored_cluster_continues_from_backup() {
     let old = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
@@ -96,7 +96,7 @@ async fn restored_cluster_begins_with_the_backup_and_goes_on_beyond_it() {
 
 /// The first restored cluster is abandoned, but its workers still hold their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn second_restore_of_a_backup_gives_no_number_of_the_first_again() {
+async fn second_restore_reuses_no_numbers_from_first() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
     leader.propose(submit(10), test_deadline()).await.expect("commits");
@@ -126,7 +126,7 @@ async fn second_restore_of_a_backup_gives_no_number_of_the_first_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restore_paused_gives_no_work_until_it_is_resumed() {
+async fn paused_restore_grants_no_work_until_resumed() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     old.leader().await.propose(submit(10), test_deadline()).await.expect("commits");
     let backup = backup_of(old.node(1)).await;
@@ -145,7 +145,7 @@ async fn restore_paused_gives_no_work_until_it_is_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_is_not_cut_off_by_the_deadline_of_the_read_it_begins_with() {
+async fn backup_outlasts_initial_read_deadline() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let job = leader.propose(submit(10), test_deadline()).await.expect("commits");
@@ -178,7 +178,7 @@ async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restore_is_refused_unless_every_founder_is_there_and_pristine() {
+async fn restore_requires_all_initial_members_present_and_pristine() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let backup = backup_of(&cluster.leader().await).await;
     let refused = async |node: &Node, backup: &[u8]| {
@@ -215,7 +215,7 @@ async fn restore_is_refused_unless_every_founder_is_there_and_pristine() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restore_and_init_at_once_make_one_cluster() {
+async fn concurrent_restore_and_init_create_one_cluster() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let backup = backup_of(old.node(1)).await;
     old.shutdown().await;
@@ -235,7 +235,7 @@ async fn restore_and_init_at_once_make_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restore_repeated_after_its_invitations_goes_on_under_the_same_cluster() {
+async fn restore_retried_after_invitations_keeps_cluster_id() {
     let new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let begun = crate::storage::ClusterId(7);
     new.node(2).core().join_cluster(begun).expect("written");
@@ -255,7 +255,7 @@ async fn restore_repeated_after_its_invitations_goes_on_under_the_same_cluster()
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/backup-v1");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_stored_old_bytes_still_reads_and_restores() {
+async fn legacy_backup_decodes_and_restores() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(STORED, small_backup().await).expect("writes");
     }
@@ -293,7 +293,7 @@ async fn small_backup() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_is_whole_while_a_job_waits_for_a_group() {
+async fn backup_is_complete_while_job_waits_for_group() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
     wait_until("jobs may wait for groups", async || leader.status().feature_level >= FeatureLevel(4)).await;
@@ -320,7 +320,7 @@ async fn backup_is_whole_while_a_job_waits_for_a_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn examine_with_any_byte_changed_is_refused() {
+async fn examine_with_any_byte_changed_is_rejected() {
     let directory = TempDir::new().expect("temporary directory");
     let path = directory.path().join("backup");
     let whole = std::fs::read(STORED).expect("reads");

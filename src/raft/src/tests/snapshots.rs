@@ -52,7 +52,7 @@ async fn follower_behind_a_purged_log_catches_up_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn log_stays_bounded_whatever_was_written() {
+async fn log_stays_bounded_for_any_workload() {
     let cluster = TestCluster::bootstrapped(1, small_logs()).await;
     let leader = cluster.leader().await;
     for _ in 0..200 {
@@ -64,7 +64,7 @@ async fn log_stays_bounded_whatever_was_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_now_covers_what_is_applied() {
+async fn manual_snapshot_covers_applied_entries() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let index = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
@@ -74,7 +74,7 @@ async fn snapshot_now_covers_what_is_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_that_is_older_than_another_takes_nothing_back() {
+async fn older_snapshot_does_not_regress_flushed_index() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let snapshots = leader.core().snapshots.clone();
@@ -107,7 +107,7 @@ fn copy_all(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn log_is_cut_no_further_than_the_state_is_flushed() {
+async fn log_is_not_purged_beyond_flushed_state() {
     let never = RaftOptions { snapshot_bytes: 1 << 40, log_keep_bytes: 1, ..RaftOptions::for_tests() };
     let mut cluster = TestCluster::bootstrapped(1, never).await;
     let leader = cluster.leader().await;
@@ -136,7 +136,7 @@ async fn log_is_cut_no_further_than_the_state_is_flushed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn log_behind_a_snapshot_that_is_taken_away_stays_for_whoever_takes_it() {
+async fn log_is_retained_for_snapshot_receiver() {
     let cluster = TestCluster::bootstrapped(
         1,
         RaftOptions { snapshot_bytes: 1 << 10, log_keep_bytes: 1 << 20, ..RaftOptions::for_tests() },
@@ -166,7 +166,7 @@ fn bulky(bytes: usize) -> CommandRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_under_way_when_the_node_stops_is_given_up_without_a_trace() {
+async fn snapshot_in_progress_at_shutdown_is_cleaned_up() {
     let mut cluster =
         TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
@@ -191,7 +191,7 @@ async fn snapshot_under_way_when_the_node_stops_is_given_up_without_a_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn store_that_many_ended_jobs_left_is_flushed() {
+async fn store_is_flushed_after_many_finished_jobs_are_removed() {
     let cluster =
         TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
@@ -205,7 +205,7 @@ async fn store_that_many_ended_jobs_left_is_flushed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn store_on_a_disk_that_is_short_of_room_is_flushed() {
+async fn store_is_flushed_when_disk_is_low() {
     let cluster =
         TestCluster::bootstrapped(1, RaftOptions { space_low_bytes: u64::MAX, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
@@ -217,7 +217,7 @@ async fn store_on_a_disk_that_is_short_of_room_is_flushed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_that_nobody_waits_for_any_more_is_given_up() {
+async fn abandoned_snapshot_is_canceled() {
     let cluster =
         TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
@@ -258,7 +258,7 @@ fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
 }
 
 #[test]
-fn read_snapshot_gives_every_row_back() {
+fn read_snapshot_returns_every_row() {
     let directory = TempDir::new().expect("temporary directory");
     let (path, rows) = snapshot_of_some_rows(&directory);
     let mut read = Vec::new();
@@ -272,7 +272,7 @@ fn read_snapshot_gives_every_row_back() {
 }
 
 #[test]
-fn read_snapshot_with_any_byte_changed_or_missing_is_refused() {
+fn read_snapshot_with_any_byte_changed_or_missing_is_rejected() {
     let directory = TempDir::new().expect("temporary directory");
     let (path, _) = snapshot_of_some_rows(&directory);
     let whole = std::fs::read(&path).expect("reads");

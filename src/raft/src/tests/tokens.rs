@@ -11,7 +11,7 @@ use super::*;
 const HOUR_MS: i64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_with_clocks_an_hour_apart_agree_when_a_token_ends() {
+async fn members_with_skewed_clocks_agree_on_token_expiry() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for offset_ms in [HOUR_MS, -HOUR_MS] {

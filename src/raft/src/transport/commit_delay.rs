@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commit_waits_for_the_next_entry_only_while_entries_come_soon() {
+    async fn commit_waits_for_next_entry_only_under_frequent_writes() {
         const AGES: Duration = Duration::from_secs(3600);
         let newest = watch::Sender::new(1);
         let mut requests = held_for(AGES, [1, 0, 2, 0, 3].map(request).into(), &newest);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commit_that_soon_follows_another_is_named_later() {
+    async fn commit_soon_after_another_is_deferred() {
         const AGES: Duration = Duration::from_secs(3600);
         assert_eq!(told(AGES, &[(2, 1), (3, 2), (5, 3), (0, 5)]).await, [1, 1, 1, 5]);
         assert_eq!(told(AGES, &[(2, 1), (3, 3), (4, 3)]).await, [1, 3, 3], "no other commit may come after 3");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commit_goes_though_no_entry_comes() {
+    async fn commit_is_sent_without_next_entry() {
         let newest = watch::Sender::new(2);
         let requests = held_for(Duration::from_millis(1), [1, 2, 0].map(request).into(), &newest);
         assert_eq!(requests.count().await, 3);

@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_speaks_only_for_itself() {
+    fn sender_id_must_match_certificate() {
         let envelope = Envelope { protocol: PROTOCOL_VERSION, cluster: None, from: 3, to: 1, disk: None };
         let mut peer = PeerIdentity::default();
         for (shown, refused) in [(None, false), (Some(3), false), (Some(2), true)] {

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_member_counts_as_it_was_last_known() {
+    fn unresponsive_member_uses_last_known_version() {
         use VersionMatch::{Different, Same, Unknown};
         for (others, all_did, expected) in [
             (&[][..], false, true),

@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expression_is_stored_so_that_all_versions_read_the_same_and_shown_as_it_was_typed() {
+    fn expression_is_stored_portably_and_displayed_as_typed() {
         for (text, wanted) in [
             ("30 2 * * *", "30 2 * * *"),
             ("30 4 1-7 * */7", "30 4 1-7 * \u{2009}+*/7"),
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_the_field_and_says_what_to_write() {
+    fn error_identifies_field_and_includes_hint() {
         for (text, wanted) in [
             ("60 * * * *", "field 1 (`60`) is no minute: 0-59"),
             ("0 24 * * *", "field 2 (`24`) is no hour"),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_numbers_are_taken_in_any_case() {
+    fn names_and_numbers_parse_in_any_case() {
         for text in
             ["0 2 * JAN-mar Fri", "0 2 * * sun-sat", "0 2 * * sat-sun", "0 2 * * 7", "0 2 * * 0-7", "*/60 */24 * * *"]
         {

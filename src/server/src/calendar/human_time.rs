@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_as_people_write_them() {
+    fn human_readable_times_parse() {
         let day = |day: &str| (format!("{day} 00:00:00"), format!("{day} 23:59:59"));
         let at = |at: &str| (at.to_owned(), at.to_owned());
         let minute = |at: &str| (format!("{at}:00"), format!("{at}:59"));

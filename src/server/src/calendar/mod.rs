@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_the_table() {
+    fn occurrences_match_table() {
         let table = include_str!("../../../../tests/fixtures/cron.tsv");
         let cases = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let wrong: Vec<String> = cases.filter_map(|line| check_line(line).err()).collect();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn expression_is_read_as_cron_has_it() {
+    fn expression_follows_cron_semantics() {
         let monday = "2026-11-23T12:00Z";
         check("UTC", "30 2 * * *", monday, &["24 02:30", "25 02:30"]);
         check("UTC", "*/20 9-10 * * mon-fri", monday, &["24 09:00", "24 09:20", "24 09:40", "24 10:00"]);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn change_of_clocks_leaves_out_no_fixed_time_and_doubles_none() {
+    fn dst_change_neither_skips_nor_repeats_fixed_times() {
         // On 29 March, 02:00 to 03:00 does not exist. On 25 October it occurs twice.
         check("Europe/Berlin", "30 2 * * *", "2026-03-28T12:00Z", &["29 01:00", "30 00:30"]);
         check("Europe/Berlin", "30 2 * * *", "2026-10-24T12:00Z", &["25 00:30", "26 01:30"]);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_slot_is_the_last_of_those_that_came() {
+    fn latest_occurrence_is_last_elapsed() {
         for (zone, expression) in [
             ("UTC", "*/7 * * * *"),
             ("Europe/Berlin", "30 2 * * *"),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn period_counts_from_its_definition() {
+    fn period_starts_at_definition_time() {
         let calendar = Calendar::from_timing(&Timing::Every { ms: 1000 }, WallMs(250)).expect("a period");
         assert_eq!(calendar.next_after(WallMs(250)), Some(WallMs(1250)));
         assert_eq!(calendar.next_after(WallMs(1249)), Some(WallMs(1250)));
@@ -244,14 +244,14 @@ mod tests {
     }
 
     #[test]
-    fn slot_that_another_version_planned_is_none_here() {
+    fn occurrence_planned_by_other_version_is_ignored() {
         // This is the second occurrence of 02:30 local time.
         let calendar = cron_in("Europe/Berlin", "30 2,14 * * *");
         assert_eq!(calendar.latest_between(at("2026-10-25T01:30Z"), at("2026-10-25T01:31Z")), None);
     }
 
     #[test]
-    fn schedule_of_the_first_release_keeps_its_reading() {
+    fn first_release_schedule_keeps_its_interpretation() {
         let monday = "2026-11-23T12:00Z";
         let slots_of = |calendar: &Calendar| slots(calendar, monday, 3);
         assert_eq!(slots_of(&stored_in("UTC", "0 0 */10 * sat")), ["28 00:00", "01 00:00", "05 00:00"]);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn timing_without_slots_is_refused() {
+    fn timing_without_occurrences_is_rejected() {
         for (zone, expression, wanted) in [
             ("UTC", "0 0 30 2 *", "no such day"),
             ("Mars/Olympus", "0 2 * * *", "time_zone: `Mars/Olympus` is no time zone"),

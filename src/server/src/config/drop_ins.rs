@@ -68,7 +68,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn drop_ins_lie_over_the_file_and_below_variables() {
+    fn drop_ins_override_file_but_not_variables() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("node.toml");
         let main =

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn home_is_put_in_or_refused() {
+    fn home_is_expanded_or_rejected() {
         let expand =
             |path: &str, home: &str| expand_with_home(Path::new(path), Some(home.into()).filter(|_| !home.is_empty()));
         for (path, expanded) in [

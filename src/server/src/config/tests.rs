@@ -47,7 +47,7 @@ fn load_shipped_files_gives_three_nodes() {
 }
 
 #[test]
-fn load_with_defaults_is_lan_with_an_idle_pool() {
+fn load_with_defaults_uses_lan_timeouts_and_idle_pool() {
     let config = load(FILE).expect("valid");
     assert_eq!(config.timing, PROFILES[0].1);
     assert_eq!((config.pool.active, config.pool.size), (false, 0));
@@ -56,7 +56,7 @@ fn load_with_defaults_is_lan_with_an_idle_pool() {
 }
 
 #[test]
-fn load_unknown_key_names_it_and_its_line() {
+fn load_unknown_key_reports_key_and_line() {
     check_refused(
         "data_dir",
         "datadir",
@@ -66,7 +66,7 @@ fn load_unknown_key_names_it_and_its_line() {
 }
 
 #[test]
-fn load_missing_key_names_it() {
+fn load_missing_key_reports_key() {
     check_refused(
         "data_dir = \"data/node1\"",
         "",
@@ -75,7 +75,7 @@ fn load_missing_key_names_it() {
 }
 
 #[test]
-fn load_missing_file_names_it() {
+fn load_missing_file_reports_path() {
     let error = Config::load(Path::new("no/such.toml"), Overrides::default()).expect_err("refused");
     assert_eq!(
         error.to_string(),
@@ -84,7 +84,7 @@ fn load_missing_file_names_it() {
 }
 
 #[test]
-fn load_without_own_member_says_both_ways_out() {
+fn load_without_own_member_suggests_both_fixes() {
     check_refused(
         "id = 1",
         "id = 4",
@@ -101,12 +101,12 @@ fn load_without_members_waits_to_be_added() {
 }
 
 #[test]
-fn load_duplicate_id_is_refused() {
+fn load_duplicate_id_is_rejected() {
     check_refused("id = 2", "id = 1", "two [[member]] entries have id 1; give every node an id of its own");
 }
 
 #[test]
-fn load_zero_id_is_refused() {
+fn load_zero_id_is_rejected() {
     check_refused("id = 1", "id = 0", "node id 0 is out of range; use a number from 1 to 9007199254740991");
 }
 
@@ -126,7 +126,7 @@ fn load_bad_address_shows_an_example() {
 }
 
 #[test]
-fn load_same_port_for_both_doors_is_refused() {
+fn load_same_api_and_peer_port_is_rejected() {
     check_refused(
         "api = \"127.0.0.1:7401\"",
         "api = \"127.0.0.1:7501\"",
@@ -135,7 +135,7 @@ fn load_same_port_for_both_doors_is_refused() {
 }
 
 #[test]
-fn load_shared_member_address_is_refused() {
+fn load_shared_member_address_is_rejected() {
     check_refused(
         "peer = \"127.0.0.1:7502\"",
         "peer = \"127.0.0.1:7501\"",
@@ -145,7 +145,7 @@ fn load_shared_member_address_is_refused() {
 }
 
 #[test]
-fn load_own_entry_that_differs_is_refused_until_advertised() {
+fn load_own_entry_that_differs_is_rejected_until_advertised() {
     check_refused(
         "api = \"127.0.0.1:7401\"",
         "api = \"0.0.0.0:7401\"",
@@ -160,13 +160,13 @@ fn load_own_entry_that_differs_is_refused_until_advertised() {
 }
 
 #[test]
-fn load_unreachable_advertised_address_is_refused() {
+fn load_unreachable_advertised_address_is_rejected() {
     let overrides = Overrides { advertise_peer: Some("0.0.0.0:7501".into()), ..Overrides::default() };
     assert!(matches!(parse(FILE, overrides), Err(ConfigError::Unreachable { .. })));
 }
 
 #[test]
-fn load_bad_timers_are_refused() {
+fn load_invalid_timeouts_is_rejected() {
     let with = |raft: &str| load(&format!("{FILE}\n[raft]\n{raft}\n"));
     assert_eq!(with("profile = \"wan\"").expect("valid").pool.timeout_ms, 5_000);
     assert_eq!(with("profile = \"moon\""), Err(ConfigError::UnknownProfile { name: "moon".into() }));
@@ -176,13 +176,13 @@ fn load_bad_timers_are_refused() {
 }
 
 #[test]
-fn load_pool_timeout_below_kill_time_is_refused() {
+fn load_pool_timeout_below_kill_time_is_rejected() {
     let error = load(&format!("{FILE}\n[pool]\ntimeout_ms = 1000\n")).expect_err("refused");
     assert_eq!(error, ConfigError::PoolTimeout { timeout_ms: 1_000, least_ms: 1_320 });
 }
 
 #[test]
-fn load_pool_that_cannot_be_is_refused() {
+fn load_invalid_pool_is_rejected() {
     let with = |pool: &str| load(&format!("{FILE}\n[pool]\n{pool}\n"));
     assert_eq!(with("queues = []"), Err(ConfigError::NoPoolQueues));
     assert!(matches!(with("queues = [\"a b\"]"), Err(ConfigError::BadQueue { queue, .. }) if queue == "a b"));
@@ -190,14 +190,14 @@ fn load_pool_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn load_names_include_those_of_addresses() {
+fn load_names_include_address_hosts() {
     let text = FILE.replacen("id = 1", "id = 1\nnames = [\"jobs.example\"]", 1);
     let config = load(&text).expect("valid");
     assert_eq!(config.names.iter().map(String::as_str).collect::<Vec<_>>(), ["127.0.0.1", "jobs.example"]);
 }
 
 #[test]
-fn load_bad_shell_and_log_are_refused() {
+fn load_bad_shell_and_log_are_rejected() {
     let with = |overrides| parse(FILE, overrides);
     let shell = Overrides { shell: Some("zsh".into()), ..Overrides::default() };
     assert!(matches!(with(shell), Err(ConfigError::BadShell { .. })));
@@ -229,7 +229,7 @@ fn override_flag_beats_variable_beats_file() {
 }
 
 #[test]
-fn override_variable_counts_for_every_key_of_the_file() {
+fn override_variable_exists_for_every_key() {
     let before = load(FILE).expect("valid");
     for (name, value) in [
         ("RAFTQ_NODE_ID", "2"),
@@ -261,7 +261,7 @@ fn override_variable_counts_for_every_key_of_the_file() {
 }
 
 #[test]
-fn override_of_the_pool_lies_over_single_keys() {
+fn override_of_pool_applies_per_key() {
     let file = format!("{FILE}\n[pool]\nsize = 2\nqueues = [\"a\"]\n");
     let flags = Overrides { pool: RawPool { size: Some(3), ..RawPool::default() }, ..Overrides::default() };
     let config = parse(&file, flags).expect("valid");
@@ -272,14 +272,14 @@ fn override_of_the_pool_lies_over_single_keys() {
 }
 
 #[test]
-fn override_variable_that_is_no_number_is_refused() {
+fn override_with_non_numeric_variable_is_rejected() {
     let error =
         Overrides::from_variables(&|name| (name == "RAFTQ_NODE_ID").then(|| "one".into())).expect_err("refused");
     assert_eq!(error.to_string(), "RAFTQ_NODE_ID=one is not a number; correct or unset the variable");
 }
 
 #[test]
-fn load_reads_the_file_as_an_editor_saved_it() {
+fn load_accepts_editor_encodings() {
     let read = |bytes: &[u8]| Overrides::read(Path::new("node.toml"), bytes).map(|file| file.id);
     let utf16: Vec<u8> = format!("\u{feff}{FILE}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [FILE.as_bytes(), format!("\u{feff}{FILE}").as_bytes(), &utf16] {
@@ -291,7 +291,7 @@ fn load_reads_the_file_as_an_editor_saved_it() {
 }
 
 #[test]
-fn load_puts_the_home_directory_into_paths() {
+fn load_expands_home_directory_in_paths() {
     let home = std::env::home_dir().expect("the user who runs the tests has a home directory");
     let text = FILE.replace("data/node1", "~/raftq-of-nobody");
     let text = text.replace("id = 1\ndata", "id = 1\nshell = \"$HOME/bin/sh\"\nscratch_dir = \"${HOME}/s\"\ndata");
@@ -306,7 +306,7 @@ fn load_puts_the_home_directory_into_paths() {
 }
 
 #[test]
-fn addresses_beyond_loopback_are_found() {
+fn non_loopback_addresses_are_detected() {
     let outside = |text: &str| load(text).expect("valid").external_address().map(ToString::to_string);
     assert_eq!(outside(FILE), None);
     for host in ["localhost", "[::1]", "127.9.9.9", "n1.localhost"] {
@@ -322,7 +322,7 @@ fn addresses_beyond_loopback_are_found() {
 }
 
 #[test]
-fn tls_section_names_the_files_of_both_ports() {
+fn tls_section_specifies_files_for_both_ports() {
     let tls =
         |section: &str| load(&format!("{FILE}\n[tls]\n{section}")).map(|config| config.tls.expect("there is one"));
     let certs = tls("dir = \"/c\"\napi_mode = \"optional\"").expect("valid");

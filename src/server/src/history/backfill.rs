@@ -66,7 +66,7 @@ mod tests {
     use super::{super::STEP_MS, *};
 
     #[test]
-    fn gap_is_filled_with_what_others_have_seen() {
+    fn gap_is_backfilled_from_other_members() {
         let data = tempfile::tempdir().expect("a directory");
         let (own, other) = (History::open(data.path(), 0), History::open(data.path(), 0));
         let add = |history: &History, steps: &[u64], submitted: u64| {

@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn charts_and_runs_go_on_after_a_restart() {
+    async fn charts_and_runs_persist_across_restart() {
         let data = tempfile::tempdir().expect("a directory");
         let history = History::open(data.path(), 0);
         history.begin(1_000);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn rate_of_a_queue_needs_a_minute() {
+    fn queue_rate_requires_one_minute_of_data() {
         let data = tempfile::tempdir().expect("a directory");
         let history = History::open(data.path(), 0);
         assert_eq!(history.finished_per_hour("etl", 5, 1), None);

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn listings_count_for_the_route_and_not_as_submissions() {
+    fn list_requests_are_not_counted_as_submissions() {
         let metrics = HttpMetrics::default();
         metrics.record_fast_path("/v1/jobs", 200, Duration::from_micros(300));
         metrics.record(route_label("/v1/jobs"), 200, Duration::from_secs(60));

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_addresses_localhost_or_configured() {
+    fn host_must_be_ip_localhost_or_configured() {
         let names = ["queue.example".to_owned()];
         for host in ["127.0.0.1:7401", "127.0.0.1", "[::1]:7401", "[::1]", "::1", "LOCALHOST:1", "queue.example:80"] {
             assert!(is_known_host(host, &names), "{host}");
@@ -245,19 +245,19 @@ mod tests {
     }
 
     #[test]
-    fn request_that_waits_is_small() {
+    fn pending_request_future_is_small() {
         let bytes = bytes_of_given(Middleware::handle);
         assert!(bytes <= 4 << 10, "{bytes} bytes, in each of ten thousand that wait");
     }
 
     #[tokio::test]
-    async fn panic_of_a_handler_is_an_answer() {
+    async fn handler_panic_returns_response() {
         let answer = panic_to_response::<Response>("/v1/jobs", async { panic!("as a handler might") }).await;
         assert_eq!(answer.into_response().status().as_u16(), 500);
     }
 
     #[test]
-    fn hot_calls_are_posts_to_their_very_paths() {
+    fn hot_calls_require_post_and_exact_path() {
         let is_hot = |method: Method, path: &str| {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
             fast_route(&request).is_some()

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_cluster_without_settings_gets_it() {
+    async fn bootstrap_token_applies_only_to_unconfigured_cluster() {
         for (settings, has_token) in [(None, true), (Some(Command::Policy(PolicyChange::default())), false)] {
             let queue = LeaderHarness::new();
             queue.set_leader(true);

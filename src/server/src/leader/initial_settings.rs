@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_cluster_requires_tokens_and_one_with_settings_stays_as_it_is() {
+    async fn new_cluster_requires_tokens_and_configured_cluster_is_unchanged() {
         assert_eq!(founded(&[]).await, AuthMode::Require);
         assert_eq!(founded(&[LeaderHarness::submission(1.0)]).await, AuthMode::Require, "a client was faster");
         assert_eq!(founded(&[Command::AuthMode(AuthMode::Off)]).await, AuthMode::Off);

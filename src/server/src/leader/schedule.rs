@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_begins_after_now_and_after_what_was_taken() {
+    fn plan_starts_after_now_and_after_consumed_occurrences() {
         let new = hourly(Missed::Once, NextSlot::Unplanned);
         check(&new, HOUR + 1, None, 2 * HOUR);
         let outcome = raftq_types::schedule::SlotOutcome::Missed;
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_is_taken_in_time_or_stands_for_those_that_were_missed() {
+    fn occurrence_runs_on_time_or_replaces_missed_runs() {
         let due = NextSlot::Slot(WallMs(HOUR));
         check(&hourly(Missed::Skip, due), HOUR, Some((HOUR, false)), 2 * HOUR);
         check(&hourly(Missed::Skip, due), HOUR + LATE_MS_MAX + 1, Some((HOUR, true)), 2 * HOUR);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_that_a_clock_ahead_took_are_left_out() {
+    fn occurrences_consumed_by_fast_clock_are_skipped() {
         let spans = vec![TakenSpan { from: WallMs(5 * HOUR), to: WallMs(7 * HOUR) }];
         let ahead = |next| Schedule { spans: spans.clone(), ..hourly(Missed::Once, next) };
         check(&ahead(NextSlot::Slot(WallMs(8 * HOUR))), HOUR + 1, None, 2 * HOUR);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn review_goes_through_all_once_and_again_after_a_change_of_the_clock() {
+    fn review_runs_once_and_again_after_clock_change() {
         let clock = Clock::manual(HOUR);
         let mut review = ScheduleReview::default();
         let schedules = Schedules::default();

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn next_check_comes_with_the_next_deadline() {
+    fn next_check_is_at_next_deadline() {
         let now = EntryClocks { cluster: ClusterMs(10_000), wall: WallMs(50_000) };
         for (cluster, wall, expect_ms) in [
             (None, None, 20),
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn tick_is_wanted_when_due_and_each_second_while_pending() {
+    fn tick_is_needed_when_due_and_each_second_while_pending() {
         check(None, None, 0, false);
         check(Some(10_000), None, 10_000, true);
         check(Some(10_001), None, 9_001, false);

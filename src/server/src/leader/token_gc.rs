@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ended_tokens_make_room_and_those_of_busy_users_stay() {
+    async fn expired_tokens_are_removed_unless_user_is_active() {
         let queue = LeaderHarness::new();
         queue.set_leader(true);
         make(&queue, 0, "idle", Some(1));

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn label_cannot_end_before_its_end() {
+    fn label_value_is_escaped() {
         assert_eq!(PrometheusWriter::label("schedule", "a\"b\\c"), r#"schedule="a\"b\\c""#);
     }
 }

@@ -114,7 +114,7 @@ mod tests {
 
     /// Collectors retain each series for weeks, so the number of series must be bounded.
     #[test]
-    fn large_queues_have_samples_of_their_own() {
+    fn large_queues_get_separate_samples() {
         let mut queue = TestQueue::default();
         let names = (0..120).flat_map(|number| vec![format!("q{number}"); if number < 10 { 3 } else { 1 }]);
         let specs: Vec<_> = names.chain([OTHER.to_owned()]).map(|name| json!({ "kind": "x", "queue": name })).collect();

@@ -137,7 +137,7 @@ mod tests {
     use crate::views::testing::{TestQueue, reader_scope};
 
     #[test]
-    fn ending_tokens_are_told_to_whoever_reads_all_queues() {
+    fn expiring_tokens_are_visible_to_readers_of_all_queues() {
         let mut queue = TestQueue::default();
         let end = WallMs(100 * DAY_MS);
         let token = NewToken {
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_process_takes_is_read() {
+    fn process_cpu_and_memory_parse() {
         let stat = "17 (my (raftq) x) S 1 17 17 0 -1 4194560 1 0 0 0 250 50 7 7 20 0 9 0 1 2 3";
         assert_eq!(cpu_seconds(stat), Some(3.0));
         assert_eq!(cpu_seconds(""), None);

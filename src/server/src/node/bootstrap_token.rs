@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_is_a_token_or_is_named() {
+    fn file_yields_token_or_error_with_path() {
         let directory = tempfile::TempDir::new().expect("a directory");
         let path = directory.path().join("token");
         let secret = Secret::draw();

@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_speak_tls_as_long_as_the_api_does() {
+    fn commands_use_tls_while_api_does() {
         let place = Certificates::new(&[1], now());
         let settings = |mode| place.settings(1, mode);
         let (ports, mut reloader) = CertReloader::open(settings(PortTlsMode::Off), 1, now()).expect("valid");

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn take_twice_is_refused_until_let_go() {
+    fn second_lock_is_rejected_until_release() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
         let first = DataDirLock::acquire(&path).expect("free");
@@ -79,7 +79,7 @@ mod tests {
 
     /// On NFS another host sees only the lock on the file, not the one on the directory.
     #[test]
-    fn take_is_refused_while_only_the_file_is_locked() {
+    fn lock_is_rejected_while_only_file_is_locked() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = File::create(directory.path().join(FILE)).expect("made");
         let _theirs = Flock::lock(file, FlockArg::LockExclusive).expect("free");
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn take_of_a_file_says_what_to_do() {
+    fn lock_on_regular_file_fails_with_hint() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let error = DataDirLock::acquire(file.path()).err().expect("no directory");
         assert_eq!(error.exit_code(), 2);

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_with_port_in_use_says_which_and_what_to_do() {
+    fn open_with_port_in_use_reports_port_and_hint() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("bound").to_string();
         let listen =
@@ -113,7 +113,7 @@ mod tests {
 
     /// 192.0.2.1 is reserved for documentation, so no machine has this address.
     #[test]
-    fn address_that_this_machine_does_not_have_yet_is_worth_another_start() {
+    fn unavailable_address_exits_with_retryable_code() {
         let address = |text: &str| text.parse().expect("an address");
         let listen = Addresses { api: address("192.0.2.1:7401"), peer: address("127.0.0.1:0") };
         let error = Listeners::open(&listen).err().expect("refused");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn localhost_is_both_of_its_addresses() {
+    fn localhost_binds_both_addresses() {
         let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").port();
         let found = resolve_addresses(&format!("localhost:{free}").parse().expect("an address")).expect("found");
         assert!(found.contains(&(Ipv4Addr::LOCALHOST, free).into()), "{found:?}");

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_library_is_not_heard_once_it_was_told_to_end() {
+    fn raft_logs_are_suppressed_after_shutdown() {
         for (ends, heard) in [((|| false) as fn() -> bool, true), (|| true, false)] {
             let lines = CapturedLines::default();
             let writer = lines.clone();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_library_is_quiet_until_it_is_asked_for() {
+    fn raft_logs_are_off_unless_enabled() {
         assert_eq!(with_quiet_raft("debug"), format!("{RAFT_LOG_TARGET}=error,audit=info,debug"));
         let asked = format!("info,{RAFT_LOG_TARGET}=debug,audit=off");
         assert_eq!(with_quiet_raft(&asked), asked);

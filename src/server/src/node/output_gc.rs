@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attempt_older_than_all_records_is_forgotten() {
+    fn attempt_older_than_all_records_is_removed() {
         let recorded: Vec<LeaseId> = (11..=20).map(LeaseId).collect();
         assert_eq!([10, 11, 20, 21].map(|lease| is_superseded(LeaseId(lease), &recorded)), [true, false, false, false]);
         assert!(!is_superseded(LeaseId(10), &recorded[1..]), "no record has been replaced yet");

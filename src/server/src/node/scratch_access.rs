@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_scratch_directory_can_be_reached() {
+    fn only_scratch_directory_is_accessible() {
         let data = tempfile::tempdir().expect("a directory");
         let path = |name: &str| data.path().join(name);
         fs::create_dir(path("scratch")).expect("made");

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn phase_rises_to_now_and_stays() {
+    fn phase_escalates_to_immediate_and_stays() {
         let orderly = ShutdownPhase::default().next();
         assert_eq!(orderly, ShutdownPhase::Graceful);
         assert_eq!(orderly.next().next(), ShutdownPhase::Immediate);

@@ -51,21 +51,21 @@ mod tests {
     }
 
     #[test]
-    fn what_becomes_free_is_taken() {
+    fn retry_acquires_freed_resource() {
         let mut free = [false, false, true].into_iter();
         let take = || if free.next().expect("it ends with the first success") { Ok(7) } else { Err(in_use()) };
         assert_eq!(StartupRetry::new(Duration::from_secs(30)).retry_while_in_use(take).expect("free at last"), 7);
     }
 
     #[test]
-    fn what_stays_taken_is_told_when_the_time_is_up() {
+    fn retry_reports_busy_resource_at_deadline() {
         let error =
             StartupRetry::new(Duration::ZERO).retry_while_in_use(|| Err::<(), _>(in_use())).expect_err("never free");
         assert!(error.is_in_use(), "{error}");
     }
 
     #[test]
-    fn other_errors_end_it_at_once() {
+    fn other_errors_fail_immediately() {
         let mut tries = 0;
         let take = || {
             tries += 1;

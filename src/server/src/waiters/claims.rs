@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_that_is_dropped_wakes_the_next() {
+    fn dropped_claim_wakes_next() {
         let claims = ClaimQueue::default();
         let (first, second) = (register(&claims, false), register(&claims, false));
         claims.offer(&queue(), 1);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_of_a_worker_that_is_passed_over_wakes_the_next() {
+    fn claim_of_skipped_worker_wakes_next() {
         let claims = ClaimQueue::default();
         let (mut passed_over, next) = (register(&claims, false), register(&claims, false));
         claims.offer(&queue(), 1);
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_that_took_jobs_wakes_those_with_its_key() {
+    fn granted_claim_wakes_claims_with_same_key() {
         let claims = ClaimQueue::default();
         let (first, second, other) = (repeat(&claims), repeat(&claims), register(&claims, false));
         claims.offer(&queue(), 1);
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_claims_with_one_key_left_wakes_the_next() {
+    fn job_left_by_claims_with_same_key_wakes_next() {
         let claims = ClaimQueue::default();
         let (first, second, other) = (repeat(&claims), repeat(&claims), register(&claims, false));
         claims.offer(&queue(), 2);
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_comes_while_a_claim_tries_is_not_forgotten() {
+    fn job_arriving_during_claim_attempt_is_not_lost() {
         let claims = ClaimQueue::default();
         let claim = register(&claims, false);
         claims.offer(&queue(), 1);
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_that_took_from_another_queue_wakes_the_next() {
+    fn claim_granted_from_other_queue_wakes_next() {
         let claims = ClaimQueue::default();
         let (mail, sms): (Arc<str>, Arc<str>) = ("mail".into(), "sms".into());
         let both = claims.register(BTreeSet::from([mail.clone(), sms.clone()]), None, false).unwrap();
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_that_was_woken_in_vain_looks_at_its_other_queues() {
+    fn claim_after_spurious_wakeup_checks_other_queues() {
         let claims = ClaimQueue::default();
         let (mail, sms): (Arc<str>, Arc<str>) = ("mail".into(), "sms".into());
         let claim = claims.register(BTreeSet::from([mail.clone(), sms.clone()]), None, false).unwrap();
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn register_beyond_the_limit_is_refused() {
+    fn register_beyond_the_limit_is_rejected() {
         let claims = ClaimQueue::default();
         let all: Vec<_> = (0..WAITING_MAX).map(|_| register(&claims, false)).collect();
         assert!(claims.register(BTreeSet::from([queue()]), None, false).is_none());
@@ -463,7 +463,7 @@ mod tests {
 
     /// A claim that is in flight during a leader change never reports a result.
     #[test]
-    fn claim_that_tries_as_its_leader_falls_takes_no_job_from_later_ones() {
+    fn claim_in_flight_at_failover_does_not_block_later_claims() {
         let claims = ClaimQueue::default();
         let old = register(&claims, false);
         claims.offer(&queue(), 1);
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn end_all_wakes_all_and_leaves_nothing_behind() {
+    fn close_all_wakes_and_removes_every_claim() {
         let claims = ClaimQueue::default();
         let (first, second) = (register(&claims, false), register(&claims, false));
         claims.close_all();

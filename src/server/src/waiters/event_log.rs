@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_goes_on_exactly_after_a_position() {
+    fn stream_resumes_exactly_after_position() {
         let events = EventLog::default();
         events.set_floor(4);
         events.add(&batch(4, 1..3));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_range_is_told_instead_of_passed_over() {
+    fn skipped_range_is_reported() {
         let events = EventLog::default();
         events.set_floor(0);
         events.add(&batch(1, 1..2));
@@ -360,7 +360,7 @@ mod tests {
 
     /// A restarted or new node reapplies entries whose losses were already counted.
     #[test]
-    fn losses_from_before_the_start_do_not_count() {
+    fn losses_before_start_are_ignored() {
         let events = EventLog::default();
         let job = JobId(1);
         let effects = vec![
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_events_make_room() {
+    fn oldest_events_are_evicted() {
         let events = EventLog::default();
         events.set_floor(0);
         for index in 1..=(EVENTS_MAX as u64 + 10) {

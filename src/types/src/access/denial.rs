@@ -109,7 +109,7 @@ mod tests {
 
     /// Users search the documentation for the message that they received.
     #[test]
-    fn page_quotes_what_a_token_lacks() {
+    fn documentation_quotes_denial_messages() {
         let role = Denial::Role { needs: Role::Operate, has: Roles::from_roles([Role::Submit]) };
         let queue = Denial::Queue { queue: "prod".into(), reach: "build".into() };
         for said in [role.to_string(), queue.to_string()] {

@@ -202,7 +202,7 @@ mod tests {
     const PAGE: &str = include_str!("../../../../docs/security.md");
 
     #[test]
-    fn page_says_what_each_act_needs() {
+    fn documentation_lists_permissions_for_each_action() {
         let rows: Vec<Vec<&str>> = PAGE.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
         for act in AccessAction::ALL {
             let Requirement { role, for_all_users, all_queues } = act.requirement();
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn page_says_what_each_role_may() {
+    fn documentation_lists_actions_for_each_role() {
         for role in Role::ALL {
             assert!(PAGE.contains(&format!("| `{}` | {}", role.name(), role.description())), "{role:?}");
         }

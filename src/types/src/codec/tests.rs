@@ -15,14 +15,14 @@ fn decode_round_trip_gives_the_value() {
 }
 
 #[test]
-fn encode_list_of_encoded_members_is_the_encoded_whole() {
+fn encode_list_of_encoded_members_matches_full_encoding() {
     let whole = (7u64, vec!["a".to_owned(), "bc".to_owned()]);
     let members: Vec<Vec<u8>> = whole.1.iter().map(encode_part).collect();
     assert_eq!(encode_list(Format::META, &whole.0, &members), encode(Format::META, &whole));
 }
 
 #[test]
-fn encode_part_within_gives_up_at_its_limit() {
+fn encode_part_stops_at_limit() {
     let texts = vec!["x".repeat(100); 100];
     let whole = encode_part(&texts);
     assert_eq!(encode_part_within(&texts, whole.len()), Some(whole.clone()));
@@ -32,14 +32,14 @@ fn encode_part_within_gives_up_at_its_limit() {
 }
 
 #[test]
-fn decode_stored_old_bytes_still_reads() {
+fn decode_legacy_bytes_succeeds() {
     let stored = [0x01, 0x07, 0x04, b't', b'e', b'x', b't', 0x03, 1, 2, 3];
     let value: (u64, String, Vec<u8>) = decode(Format::META, &stored).unwrap();
     assert_eq!(value, (7, "text".to_owned(), vec![1, 2, 3]));
 }
 
 #[test]
-fn decode_newer_format_is_refused() {
+fn decode_newer_format_is_rejected() {
     let mut bytes = encode(Format::META, &7u64);
     bytes[0] = 9;
     let error = decode::<u64>(Format::META, &bytes).unwrap_err();
@@ -47,7 +47,7 @@ fn decode_newer_format_is_refused() {
 }
 
 #[test]
-fn decode_trailing_or_missing_bytes_are_refused() {
+fn decode_trailing_or_missing_bytes_are_rejected() {
     let mut bytes = encode(Format::META, &7u64);
     bytes.push(0);
     assert!(decode::<u64>(Format::META, &bytes).is_err());
@@ -74,7 +74,7 @@ fn decode_of_small_values_of_wide_types_stays_within_the_budget() {
 
 /// A number is rejected if its encoding is wider than its type, even if the value would fit.
 #[test]
-fn decode_of_a_number_wider_than_its_type_is_refused() {
+fn decode_of_a_number_wider_than_its_type_is_rejected() {
     for wide in [&[1, 252, 44, 1, 0, 0][..], &[1, 253, 44, 1, 0, 0, 0, 0, 0, 0]] {
         assert!(decode::<u16>(Format::META, wide).is_err());
         assert!(decode::<i16>(Format::META, wide).is_err());
@@ -149,7 +149,7 @@ fn of_bincode<T: Serialize>(value: &T) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn encode_writes_what_bincode_writes_and_decode_reads_it(value in everything()) {
+    fn encode_and_decode_match_bincode(value in everything()) {
         let bytes = encode(Format::META, &value);
         prop_assert_eq!(&bytes[1..], &of_bincode(&value)[..]);
         prop_assert_eq!(decode::<Everything>(Format::META, &bytes).expect("it decodes"), value);
@@ -157,7 +157,7 @@ proptest! {
 
     /// The memory budget rejects no input that is otherwise valid, and damaged bytes never cause a panic.
     #[test]
-    fn decode_of_damaged_bytes_gives_what_bincode_gives(value in everything(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
+    fn decode_of_corrupt_bytes_matches_bincode(value in everything(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
         let mut bytes = encode(Format::META, &value);
         let at = 1 + at.index(bytes.len() - 1);
         bytes[at] = byte;

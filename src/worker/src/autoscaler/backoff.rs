@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_double_up_to_five_minutes() {
+    async fn delay_doubles_up_to_five_minutes() {
         let mut backoff = Backoff::default();
         assert!(backoff.has_elapsed());
         let pauses: Vec<u64> = (0..6).map(|_| backoff.record_failure().as_secs()).collect();

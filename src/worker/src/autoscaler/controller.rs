@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn demand_is_summed_up_by_size_in_its_order() {
+    fn demand_is_aggregated_by_size_in_order() {
         let one = |ram_mb, jobs| DemandView {
             needs: NeedsSpec { ram_mb, ..NeedsSpec::default() },
             jobs,
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_are_counted_by_size_and_told() {
+    fn workers_are_counted_by_size_and_reported() {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
         let size: WorkerSize = "c1m1024t0".parse().expect("a size");
         let entry = |state| BatchJob { id: "1".into(), size, state };

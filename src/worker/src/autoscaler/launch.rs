@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn script_becomes_a_worker() {
+    fn script_starts_a_worker() {
         let launch = WorkerTemplate {
             program: "/opt/it's/raftq".into(),
             servers: "n1:7401,n2:7401".into(),

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_is_chosen_by_what_fits() {
+    fn partition_is_selected_by_fit() {
         let all = [
             partition("short", 4, 8, Some(1)),
             partition("day", 4, 8, Some(24)),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_is_unlimited_where_one_is() {
+    fn largest_is_unlimited_if_any_partition_is() {
         let all = [partition("short", 4, 8, Some(1)), partition("big", 64, 2, None)];
         let largest = largest(&all);
         assert_eq!((largest.cores, largest.ram_mb, largest.time_s), (Some(64), Some(8092), None));

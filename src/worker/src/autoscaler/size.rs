@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn size_is_read_as_it_was_written() {
+    fn size_round_trips() {
         let needs = NeedsSpec { cores: Cores { milli: 4000 }, ram_mb: 8192, disk_mb: 5, time_s: 3600 };
         let size = WorkerSize::for_request(&needs);
         assert_eq!((size.to_string().as_str(), size.to_string().parse()), ("c4m8192t60", Ok(size)));
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn size_in_words() {
+    fn size_is_human_readable() {
         for (text, words) in [
             ("c1m1024t0", "1 core and 1 GB"),
             ("c4m8192t120", "4 cores, 8 GB and 2 h"),

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_that_end_at_once_are_submitted_ever_more_rarely() {
+    fn workers_that_exit_immediately_trigger_backoff() {
         let (mut memory, size) = (ControllerState::default(), WorkerSize::default());
         (0..9).for_each(|_| memory.record_submission(size, 0, Ok(0)));
         (1..FAILED_SUBMISSIONS_MAX).for_each(|_| memory.record_submission(size, 0, Ok(1)));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_that_all_wait_have_not_ended() {
+    fn pending_workers_do_not_trigger_backoff() {
         let (mut memory, size) = (ControllerState::default(), WorkerSize::default());
         for before in 0..9 {
             memory.record_submission(size, before, Ok(1));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_that_refuses_the_user_gives_way_to_the_next() {
+    fn partition_that_rejects_user_falls_back_to_next() {
         let one = |name: &str, is_default| Partition { name: name.into(), is_default, ..Partition::default() };
         let (mut memory, size) = (ControllerState::default(), WorkerSize::default());
         memory.set_partitions(vec![one("open", false), one("closed", true), one("closed", true)]);

@@ -178,7 +178,7 @@ mod tests {
     use crate::protocol::CapturedOutput;
 
     #[test]
-    fn checkpoint_survives_the_way_through_json() {
+    fn checkpoint_round_trips_through_json() {
         for bytes in [&b"step 3\n"[..], b"", b"\xff\x00\xfe", br#"{"base64": 3}"#] {
             assert_eq!(checkpoint_to_bytes(&checkpoint_to_json(bytes).0), bytes);
         }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_a_command_writes_keeps_the_limits_of_the_queue() {
+    fn command_data_stays_within_queue_limits() {
         for chunk in ["x", "\u{e9}", "\u{fffd}", "\0", "\u{1b}[1m\"", "\\"] {
             let long = chunk.repeat(5_000);
             let updates = TaskUpdates {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_an_array_with_a_place_for_each_op() {
+    fn results_have_one_element_per_op() {
         let json = |text: &str| Some(RawValue::from_string(text.into()).expect("JSON"));
         assert_eq!(encode_earlier_results(&[]), None);
         assert_eq!(
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn touch_carries_lines_dropped_ones_and_progress() {
+    fn touch_includes_lines_dropped_count_and_progress() {
         let updates = TaskUpdates {
             log: vec!["b".into()],
             dropped: 2,

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_costs_the_refused_part_only() {
+    fn rejection_drops_only_rejected_part() {
         for (call, field, left) in [
             (touch(), Some("checkpoint"), "own, raftq did not take all of the checkpoint: because, progress"),
             (touch(), Some("items[3].checkpoint"), "own, raftq did not take all of the checkpoint: because, progress"),
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn success_with_more_jobs_than_a_request_may_have_fails_and_says_why() {
+    fn success_with_too_many_child_jobs_fails_with_cause() {
         let many = LeaseCall { children: vec!["{}".into(); limits::JOBS_PER_REQUEST_MAX + 1], ..success() };
         let told = "invalid_exit: the jobs that the command left were refused: jobs: at most 10000 are allowed";
         assert_eq!(parts(Some(&many.truncate_to_limits())), told);
@@ -339,7 +339,7 @@ mod tests {
     /// A call that is rejected repeatedly eventually loses all of its parts. An outcome degrades to a form that the
     /// queue can accept.
     #[test]
-    fn calls_refused_for_ever_run_out_of_parts() {
+    fn repeatedly_rejected_calls_degrade_to_minimal_form() {
         for (call, last) in [(touch(), "Touch"), (success(), "Bury { reason: None }")] {
             let lessers = std::iter::successors(Some(call), |call| {
                 call.clone().without_rejected_part(&refused("too_large", None))
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_above_a_limit_are_fitted_before_they_are_sent() {
+    fn oversized_calls_are_trimmed_before_sending() {
         let long = "\u{e4}".repeat(limits::LOG_LINE_BYTES_MAX);
         let progress = Some(Json("1".repeat(limits::TEXT_BYTES_MAX + 1).into()));
         let call = call(LeaseAction::Touch { log: vec![line(&long)], log_seq: Some(1), progress, checkpoint: None });
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_tell_a_lost_lease_from_everything_else() {
+    fn error_codes_distinguish_lost_lease() {
         for (code, meaning) in [
             ("stale_lease", RejectionKind::LeaseLost),
             ("not_claimed", RejectionKind::LeaseLost),

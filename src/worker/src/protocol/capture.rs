@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_long_output_counts_what_is_omitted() {
+    fn head_and_tail_of_long_output_count_omitted_bytes() {
         let output: String = (1..=60).map(|line| format!("{}p\n", line.to_string().repeat(130))).collect();
         let capture = captured(&output.as_bytes().chunks(1000).collect::<Vec<_>>());
         assert_eq!(output.len(), 14_550);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_short_output_is_all_of_it() {
+    fn head_and_tail_of_short_output_are_complete() {
         for length in [0, 1, 4096, 4097, 8192] {
             assert_eq!(captured(&[&vec![b'x'; length]]).head_and_tail().text, "x".repeat(length));
         }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn report_holds_what_is_short_and_text() {
+    fn report_includes_short_text_output() {
         for (written, more, fits) in [
             ("a", &b"b"[..], true),
             ("", "\u{e4}".as_bytes(), true),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn text_says_how_many_bytes_it_stands_for() {
+    fn text_reports_original_byte_count() {
         for (bytes, text) in [
             (&b"plain\n"[..], "plain\n"),
             ("häßlich".as_bytes(), "häßlich"),
@@ -256,13 +256,13 @@ mod tests {
     }
 
     #[test]
-    fn directives_keep_no_endless_line() {
+    fn directives_discard_endless_line() {
         let long = format!("::raftq {}\n::raftq log b\n", "x".repeat(100_000));
         assert_eq!(directives(&[&long]), ["x".repeat(LINE_BYTES), "log b".into()]);
     }
 
     #[test]
-    fn directives_are_found_beside_progress_bars_and_windows_line_ends() {
+    fn directives_are_found_with_progress_bars_and_crlf() {
         let chunks =
             ["::raftq progress 0.5\r\n", " 10% [=    ]\r 20% [==   ]\r::raftq log a\n", "::raftq progress 1\r50%\n"];
         assert_eq!(directives(&chunks), ["progress 0.5", "log a", "progress 1"]);

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_the_api() {
+    fn names_match_api() {
         for reason in
             [FailureReason::ExitNonzero, FailureReason::CwdMissing, FailureReason::LostContact, FailureReason::Ram]
         {

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_read_however_they_are_cut() {
+    fn messages_decode_across_any_split() {
         let mut written = Vec::new();
         (1..=3).for_each(|lease| encode(&extend(lease), &mut written));
         for chunk in 1..written.len() {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_message_is_rejected() {
         assert!(decode::<ToSupervisor>(&mut vec![2, 0, 0, 0, 1, 99]).is_err());
     }
 

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_are_read_as_they_were_written() {
+    fn headers_round_trip() {
         let run = AttemptId { job: JobId(7), lease: LeaseId(1 << 52) };
         for what in [FrameKind::Chunk { stream: Stream::Stderr, offset: 1 << 40, bytes: 65_536 }, FrameKind::End] {
             let head = FrameHeader { run, what };

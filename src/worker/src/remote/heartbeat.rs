@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_space_is_told_anew_after_it_has_changed_by_more_than_a_tenth() {
+    fn disk_space_is_reported_again_after_ten_percent_change() {
         let disk = ReportedDiskSpace::new(1_000);
         for (now_mb, told_mb) in [(1_000, 1_000), (900, 1_000), (899, 899), (980, 899), (1_000, 1_000), (0, 0), (1, 1)]
         {

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_is_touched_each_third_and_ends_early_for_its_command() {
+    fn lease_renews_each_third_and_command_deadline_is_earlier() {
         let (lease, at) = (LeaseId(1), Boottime::from_ms);
         let mut renewals = LeaseRenewals::default();
         assert_eq!(renewals.insert(lease, 60_000, at(0)), at(58_500));

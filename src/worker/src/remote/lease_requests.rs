@@ -49,7 +49,7 @@ mod tests {
     use crate::{Progress, TaskUpdates, leases::actions};
 
     #[test]
-    fn touch_carries_lines_dropped_ones_and_progress() {
+    fn touch_includes_lines_dropped_count_and_progress() {
         let progress = Some(Progress { fraction: 0.5, text: "half".into() });
         let updates = TaskUpdates { log: vec!["b".into()], dropped: 2, progress, checkpoint: Some(b"c".to_vec()) };
         let action = actions::touch(updates, 7);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_the_field_at_fault() {
+    fn rejection_identifies_faulty_field() {
         let error = ErrorBody::new("invalid", "because").with("field", "items[1].log");
         let result = LeaseResult { error: Some(error), ..LeaseResult::default() };
         assert_eq!(to_lease_result(&result).map_err(|refused| refused.item_index()), Err(Some(1)));

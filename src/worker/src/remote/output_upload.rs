@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_forgotten_for_a_job_that_is_gone_and_for_no_old_node() {
+    fn output_is_dropped_for_missing_job_but_not_for_old_node() {
         let refusal = |code| ErrorBody::new(code, "as refused");
         for (error, gone, unknown) in [
             (refusal("stale_lease"), true, false),

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parse_accepts_what_the_design_shows() {
+    fn parse_accepts_documented_forms() {
         for (kind, args) in [
             ("exec", r#"{"argv": ["./extract", "--day", "2026-11-20"], "cwd": "/srv/etl", "env": {"LANG": "C"}}"#),
             ("exec", r#"{"shell": "sort out.csv | uniq > clean.csv", "timeout_s": 0.5, "max_ram_mb": 100}"#),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn parse_names_what_is_wrong() {
+    fn parse_error_identifies_problem() {
         for (kind, args, because) in [
             ("exec", r#"{"argv": ["a"], "shel": "x"}"#, "shel"),
             ("exec", r#"{"argv": ["a"], "env": {"A": 1}}"#, "expected a string"),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_is_the_job_s_own_or_that_of_its_submitter() {
+    fn directory_comes_from_job_or_submitter() {
         let cwd = |args: &str| match BuiltinOp::parse("exec", args) {
             Ok(BuiltinOp::Exec(exec)) => exec.cwd,
             other => panic!("{other:?}"),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn shell_uses_pipefail_where_it_is_known() {
+    fn shell_uses_pipefail_where_supported() {
         assert_eq!(Shell::from_path("/bin/bash").argv("a | b"), ["/bin/bash", "-o", "pipefail", "-c", "a | b"]);
         assert_eq!(Shell::from_path("/bin/sh").argv("a | b"), ["/bin/sh", "-c", "a | b"]);
         assert_eq!(Shell::from_path("/bin/sh").argv("-x/run"), ["/bin/sh", "-c", "--", "-x/run"]);

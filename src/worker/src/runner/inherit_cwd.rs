@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_without_a_directory_get_that_of_their_parent() {
+    fn commands_without_directory_inherit_from_parent() {
         let here = r#""env":{"RAFTQ_SUBMIT_DIR":"/srv"}"#;
         for (spec, expected) in [
             (r#"{"argv": ["./part", "1"]}"#, format!(r#"{{"argv":["./part", "1"],{here}}}"#)),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_stay_with_the_user_of_their_parent() {
+    fn commands_inherit_parent_user() {
         let root = Path::new("/");
         for (spec, expected) in [
             (r#"{"shell":"a"}"#, r#"{"shell":"a","run_as":"etl"}"#),
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn other_jobs_and_what_is_none_stay_as_they_are() {
+    fn other_jobs_and_invalid_specs_are_unchanged() {
         for spec in [
             r#"{"argv":["a"],"cwd":"/etc"}"#,
             r#"{"sleep":1}"#,

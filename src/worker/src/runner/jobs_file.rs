@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn specs_are_read_in_every_form() {
+    fn specs_parse_in_every_format() {
         for (text, expect) in [
             ("{}\n\n{\"a\":1}\r\n", &["{}", "{\"a\":1}"][..]),
             ("{\n  \"a\": 1\n}\n{}\n", &["{\n  \"a\": 1\n}", "{}"]),
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_by_line() {
+    fn errors_report_line_number() {
         for (text, expect) in [
             ("{}\n{\"a\":1,}\n", "line 2: this is not JSON: there is a comma behind the last entry"),
             ("{}\nls -l\n", "line 2: this is not JSON: `ls` is no value"),

@@ -111,7 +111,7 @@ mod tests {
     use crate::{ClusterAccess, RunPermit};
 
     #[test]
-    fn what_is_missing_here_is_named() {
+    fn missing_paths_are_reported() {
         let task = |args: &str| Task {
             job: JobId(7),
             op: 0,

@@ -261,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn written_reads_what_keeps_the_contract() {
+    fn read_accepts_valid_scratch_files() {
         let expected = ScratchResults { result: Some("{\"a\": 1}\n".into()), jobs: vec!["{}".into(), "7".into()] };
         assert_eq!(written(b"{\"a\": 1}\n", b"{}\n\n7\n"), Ok(expected));
         assert_eq!(written(b" \n", b""), Ok(ScratchResults::default()));
     }
 
     #[test]
-    fn written_reads_files_as_other_systems_save_them() {
+    fn read_accepts_foreign_encodings() {
         let expected =
             |result: &str| ScratchResults { result: Some(result.into()), jobs: vec!["{}".into(), "{}".into()] };
         assert_eq!(written(b"\xef\xbb\xbf7", b"\xef\xbb\xbf{}\r\n\r\n{}\r\n"), Ok(expected("7")));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_scratch_that_was_tidied_away_is_made_anew() {
+    fn deleted_idle_scratch_is_recreated() {
         let (all, scratches) = scratches();
         scratches.release(scratches.create().unwrap());
         fs::remove_dir_all(all.path()).unwrap();
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn written_refuses_what_breaks_it() {
+    fn read_rejects_invalid_scratch_files() {
         for (result, jobs, because) in [
             (&b"{"[..], &b""[..], "result file: line 1: this is not JSON: it ends too early"),
             (b"1e400", b"", "result file: number out of range"),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn scratch_is_private_and_empty_for_the_next() {
+    fn scratch_is_private_and_emptied_between_jobs() {
         let (_all, scratches) = scratches();
         let scratch = scratches.create().unwrap();
         assert_eq!(scratch.directory.metadata().unwrap().permissions().mode() & 0o777, 0o700);

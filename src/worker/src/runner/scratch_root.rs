@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_whose_owners_have_gone_are_removed_and_no_others() {
+    fn only_orphaned_directories_are_removed() {
         let all = tempfile::tempdir().expect("a directory");
         let elsewhere = tempfile::tempdir().expect("a directory");
         fs::write(elsewhere.path().join(LOCK), "").expect("writes");
@@ -195,7 +195,7 @@ mod tests {
 
     /// A file system may not show the locks of other machines.
     #[test]
-    fn directory_of_another_machine_stays_until_its_owner_is_silent() {
+    fn directory_of_other_machine_stays_until_owner_is_inactive() {
         let all = tempfile::tempdir().expect("a directory");
         let theirs = left_behind(all.path());
         fs::write(theirs.join(LOCK), "another machine").expect("writes");
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_an_older_version_are_removed_once_it_has_ended() {
+    fn files_of_older_version_are_removed_after_it_exits() {
         let all = tempfile::tempdir().expect("a directory");
         let (slot, other) = (all.path().join("slot-0"), all.path().join("other"));
         fs::create_dir_all(&slot).expect("new");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_is_locked_as_long_as_it_is_used() {
+    fn directory_is_locked_while_in_use() {
         let all = tempfile::tempdir().expect("a directory");
         let own = ScratchRoot::create_in(all.path()).expect("makes one");
         let cleaner = File::open(own.path()).expect("there");

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_is_interrupted_by_a_signal_that_all_got() {
+    fn broadcast_signal_marks_command_as_interrupted() {
         let at = |ms: u64| Some(Boottime::from_ms(ms));
         let term = || ExitKind::Signaled(SIGTERM);
         for (end, handled_term, node, supervisor, is_interrupted) in [

@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn more_than_the_socket_holds_arrives_whole() {
+    async fn message_larger_than_socket_buffer_arrives_intact() {
         let (own, mut theirs) = UnixStream::pair().expect("a pair");
         own.set_nonblocking(true).expect("set");
         let bytes: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn output_that_was_dropped_is_told_once_at_the_end() {
+    fn dropped_output_is_reported_once_at_end() {
         let run = TaskState::new(None, None, oneshot::channel().0);
         [5, 7].into_iter().for_each(|bytes| run.deliver(FromSupervisor::Dropped { lease: 1, bytes }));
         assert!(run.take_updates().is_empty());
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_read_as_people_and_programs_write_it() {
+    fn progress_parses_in_common_formats() {
         for (told, fraction, text) in [
             ("0.5", 0.5, ""),
             (".5 half", 0.5, "half"),
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoint_that_cannot_be_kept_is_told_once() {
+    fn unstorable_checkpoint_is_reported_once() {
         let run = TaskState::new(None, None, oneshot::channel().0);
         let too_large = || Err("checkpoint file: too large".to_owned());
         [too_large(), too_large(), Ok(None)].into_iter().for_each(|read| run.record_checkpoint(read));

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_read_as_people_write_them() {
+    fn variables_parse_in_common_formats() {
         let text = "\u{feff}# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\nD=\nA=it's\nE=\"\n";
         let expected = [("B", "two words"), ("C", "x=y"), ("D", ""), ("A", "it's"), ("E", "\"")];
         assert_eq!(parse_variables(text).unwrap(), expected);

@@ -340,7 +340,7 @@ mod tests {
 
     /// Simulates a kernel that has run out of epoll watches.
     #[test]
-    fn output_that_cannot_be_watched_is_sent_and_stops_nothing() {
+    fn output_is_sent_when_epoll_registration_fails() {
         let pair = || {
             let (own, of_node) = UnixStream::pair().expect("a pair");
             own.set_nonblocking(true).expect("set");

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_that_stands_still_has_no_room_for_is_counted() {
+    fn output_dropped_for_stalled_node_is_counted() {
         let (mut end, mut node) = full();
         assert!(end.should_pause(run(1)) && end.take_dropped().is_empty());
         end.stuck_since = Some(Boottime::ZERO);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn command_that_has_waited_long_enough_goes_on_and_others_still_wait() {
+    fn command_resumes_after_wait_budget_while_others_wait() {
         let (mut end, mut node) = full();
         assert!(end.should_pause(run(1)) && end.should_pause(run(2)));
         end.waits.get_mut(&run(1)).expect("it waits").waited_ms = u64::MAX / 2;
@@ -243,14 +243,14 @@ mod tests {
     }
 
     #[test]
-    fn service_may_wait_for_a_part_of_its_time() {
+    fn wait_budget_grows_with_run_time() {
         let wait = BackpressureWait { first: Boottime::ZERO, waited_ms: WAIT_MS_MAX + 6_000, since: None };
         assert!(wait.is_exhausted(Boottime::from_ms(59_000)));
         assert!(!wait.is_exhausted(Boottime::from_ms(61_000)));
     }
 
     #[test]
-    fn what_nobody_takes_any_more_is_counted() {
+    fn output_without_receiver_is_counted() {
         let (mut end, node) = full();
         let unsent: usize = end.outbox.iter().map(|frame| frame.bytes.len() - HEADER_BYTES).sum();
         drop(node);

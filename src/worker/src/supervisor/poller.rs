@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_survive_packing() {
+    fn sources_round_trip_through_packing() {
         let leases = [PollToken::Stdout { lease: 1 }, PollToken::Stderr { lease: LEASE_MAX }];
         for source in leases.into_iter().chain([PollToken::Node, PollToken::Children, PollToken::Outputs]) {
             assert_eq!(PollToken::unpack(source.pack()), source);

@@ -256,7 +256,7 @@ mod tests {
 
     /// A process that cannot be attributed to a single job is killed as a stray.
     #[test]
-    fn orphan_that_shows_nothing_belongs_to_the_only_job_of_its_user() {
+    fn unidentified_orphan_belongs_to_only_job_of_its_user() {
         let (etl, web, nobody) = (1001, 1002, 1003);
         let jobs = [(etl, 7), (web, 8), (web, 9)];
         let lease_of = |user| only_lease_of(user, jobs.into_iter());

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interpreters_are_named() {
+    fn errors_identify_interpreter() {
         let directory = tempfile::tempdir().unwrap();
         let fault = |text: &[u8]| {
             let program = directory.path().join("program");
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn loader_of_a_program_is_found() {
+    fn program_loader_is_found() {
         let own = read_header(Path::new("/proc/self/exe")).unwrap();
         let loader = elf_interpreter(&own).expect("tests are linked dynamically");
         assert!(loader.starts_with('/') && Path::new(&loader).exists(), "{loader}");

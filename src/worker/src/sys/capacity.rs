@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_beside_jobs_is_room_less_their_needs() {
+    fn free_capacity_subtracts_job_requests() {
         let room = Capacity { slots: 2, cores_milli: 2000, ram_mb: 1000, disk_mb: 10 };
         let needs = Needs { cores_milli: 1500, ram_mb: 400, disk_mb: 9, time_s: 60 };
         let left = room.remaining_after([needs].into_iter());
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_has_what_is_free_now_and_what_running_jobs_have_used_of_it() {
+    fn disk_capacity_is_free_space_plus_job_usage() {
         let room = |disk_mb| Capacity { slots: 1, cores_milli: 1000, ram_mb: 1, disk_mb };
         let held = || [Needs { disk_mb: 30, ..Needs::default() }; 2].into_iter();
         for (first, now, jobs, expected) in
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn cores_are_counted_with_the_part_that_a_cgroup_allows() {
+    fn core_count_respects_cgroup_quota() {
         for (whole, limit, expected) in
             [(2000, None, 2000), (1000, Some(1500), 1500), (2000, Some(8000), 2000), (1000, Some(500), 1000)]
         {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_has_something_of_everything() {
+    fn machine_has_nonzero_capacity() {
         let room = Capacity::detect(Path::new("/"));
         assert!(room.slots > 0 && room.cores_milli >= 1000 && room.ram_mb > 0 && room.disk_mb > 0, "{room:?}");
     }

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn place_is_found_beside_the_first_version() {
+    fn cgroup_v2_is_found_alongside_v1() {
         let first = "31 23 0:26 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n";
         let both = format!("{first}36 25 0:30 / /sys/fs/cgroup/unified rw,nosuid shared:4 - cgroup2 cgroup2 rw\n");
         let place = |mounts: &str, own: &str| cgroups(mounts, own, None).into_iter().next();

@@ -181,7 +181,7 @@ mod tests {
         "25 1 0:5 / / rw - ext4 /dev/sda rw\n36 25 0:30 / MOUNT rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
 
     #[test]
-    fn smallest_limit_on_the_way_up_holds() {
+    fn smallest_ancestor_limit_applies() {
         let own = "0::/a.slice/b.service\n";
         check(SECOND, own, &[("a.slice/b.service/memory.max", "4294967296\n")], Some(4096), None);
         check(
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn first_version_has_a_hierarchy_for_each_controller() {
+    fn cgroup_v1_has_hierarchy_per_controller() {
         let mount = "31 23 0:26 / MOUNT rw - cgroup cgroup rw,memory\n32 23 0:27 / MOUNT/cpu rw - cgroup cgroup rw,cpu,cpuacct\n";
         let own = "8:memory:/a\n4:cpu,cpuacct:/b\n0::/\n";
         let files = [

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_read_as_the_kernel_writes_it() {
+    fn meminfo_parses_kernel_format() {
         let text = "MemTotal:       33554432 kB\nMemFree:          100 kB\nMemAvailable:    1048575 kB\n";
         let memory = MemInfo::parse(text);
         assert_eq!(memory, Some(MemInfo { total_mb: 32_768, available_mb: 1_023 }));
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_is_short_below_a_part_of_its_memory() {
+    fn memory_is_low_below_threshold_fraction() {
         let lacking = |available_mb| MemInfo { total_mb: 3200, available_mb }.shortfall_mb();
         assert_eq!([lacking(101), lacking(100), lacking(99), lacking(0)], [0, 0, 1, 100]);
     }

@@ -102,7 +102,7 @@ mod tests {
     const MB: u64 = 1 << 20;
 
     #[test]
-    fn cgroup_is_short_when_it_is_nearly_full_or_will_be_soon() {
+    fn cgroup_is_under_pressure_when_nearly_full_or_filling() {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |file: &str, text: String| fs::write(directory.path().join(file), text).expect("writable");
         let meminfo = directory.path().join("meminfo");
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn glances_are_rare_while_there_is_much_room() {
+    fn polling_slows_with_ample_memory() {
         let mut watch = PressureMonitor::from_sources("/nonexistent".into(), Vec::new());
         assert!(!watch.sample(Boottime::from_ms(1000)) && !watch.is_under_pressure());
         assert_eq!(watch.next_sample_at(), Boottime::from_ms(1000 + SAMPLE_INTERVAL_MS_MAX));

@@ -209,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn all_processes_lists_this_one() {
+    fn all_processes_includes_current_process() {
         let own = std::process::id() as i32;
         let found = all_processes().into_iter().find(|process| process.pid == own).unwrap();
         assert!(found.resident_bytes > 0 && !found.is_zombie);
     }
 
     #[test]
-    fn descendants_are_found_whichever_thread_started_them() {
+    fn descendants_are_found_across_threads() {
         use std::{io::BufRead, process::Stdio};
 
         // Each test runs on a separate thread.
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn proportional_bytes_are_no_more_than_resident_ones() {
+    fn proportional_bytes_do_not_exceed_resident_bytes() {
         let own = [process_of(std::process::id() as i32)];
         let (exact, quick) = (proportional_bytes(&own), approximate_memory(&own).bytes);
         // Other threads of these tests change the memory in between.
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn mapped_files_are_no_memory_of_the_process() {
+    fn mapped_files_are_excluded_from_process_memory() {
         let program = std::env::current_exe().unwrap();
         let size = fs::metadata(&program).unwrap().len();
         let before = approximate_memory(&[process_of(std::process::id() as i32)]);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn process_that_has_ended_has_no_memory() {
+    fn exited_process_has_no_memory() {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = child.id() as i32;
         while !process_of(pid).is_zombie {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn by_lease_ends_on_a_circle() {
+    fn by_lease_terminates_on_cycle() {
         let processes = [process(10, 1), process(11, 12), process(12, 11), process(10, 10)];
         assert_eq!(group_by_lease(&processes, 1, |_| Some(1))[&1].len(), 2);
     }

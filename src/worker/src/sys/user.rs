@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_users_that_are_configured_are_chosen() {
+    fn only_configured_users_are_selected() {
         let users = RunAsPolicy { default: Some("job".into()), others: vec!["etl".into()] };
         assert_eq!(users.choose(None), Ok(Some("job")));
         assert_eq!((users.choose(Some("job")), users.choose(Some("etl"))), (Ok(Some("job")), Ok(Some("etl"))));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn users_that_are_no_wall_are_refused() {
+    fn root_and_unknown_users_are_rejected() {
         assert!(OsUser::lookup("root").unwrap_err().contains("can read all"));
         assert!(OsUser::lookup("nobody-of-this-name").unwrap_err().contains("there is no user"));
     }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_only_if_they_are_the_user_s_own() {
+    fn files_are_read_only_if_owned_by_user() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let own = OsUser { name: "me".into(), uid: geteuid().as_raw(), gid: 0, groups: vec![], home: "/".into() };

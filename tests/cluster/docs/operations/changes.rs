@@ -77,7 +77,7 @@ fn node_moves_to_another_machine() {
 }
 
 #[test]
-fn node_whose_disk_is_lost_says_how_it_is_replaced() {
+fn start_with_lost_disk_prints_working_replace_command() {
     let [replace] = commands("Replace a node");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);

@@ -26,7 +26,7 @@ fn is_sent_to(site: &Site, command: &str, heading: &str) {
 }
 
 #[test]
-fn one_machine_is_down_and_then_another() {
+fn status_with_machines_down_points_to_procedure() {
     let [status] = commands("In an emergency");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -78,7 +78,7 @@ pub fn add_two(site: &Site, commands: [&String; 2]) {
 }
 
 #[test]
-fn two_of_three_are_gone_for_good() {
+fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
     let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -103,7 +103,7 @@ fn two_of_three_are_gone_for_good() {
 }
 
 #[test]
-fn disks_are_full() {
+fn full_disk_procedure_restores_service() {
     const LOW: Fault = Fault::LittleSpace(256 << 20);
     const FULL: Fault = Fault::LittleSpace(64 << 20);
     let [status, policy, snapshot] = commands("A disk is full");
@@ -139,7 +139,7 @@ fn disks_are_full() {
 }
 
 #[test]
-fn clock_of_the_leader_is_wrong() {
+fn wrong_leader_clock_procedure_restores_timed_jobs() {
     const HOUR_S: u64 = 3600;
     let [status, transfer] = commands("A clock is wrong");
     let Some(cluster) = Cluster::failing() else { return };
@@ -164,7 +164,7 @@ fn clock_of_the_leader_is_wrong() {
 }
 
 #[test]
-fn damaged_file_costs_its_node_and_nothing_else() {
+fn corrupt_file_procedure_replaces_node_without_loss() {
     let [] = commands("A file is damaged");
     let [replace] = commands("Replace a node");
     let mut site = Site::new(Cluster::start());
@@ -193,7 +193,7 @@ fn damaged_file_costs_its_node_and_nothing_else() {
 
 /// After a node has moved, its old machine restarts while the members still use the old address.
 #[test]
-fn copy_of_a_node_runs_where_the_members_look_for_it() {
+fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     let [add, status] = commands("A copy of a node runs");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -231,7 +231,7 @@ fn copy_of_a_node_runs_where_the_members_look_for_it() {
 
 /// Members of two versions panic on a request, so they exit. The operator then decides to skip the entry.
 #[test]
-fn request_that_two_versions_fail_on_is_left_out_by_hand() {
+fn request_that_panics_on_two_versions_is_skipped_manually() {
     let [status, why, folder, leave_out] = commands("A request that raftq fails on");
     let cluster = Cluster::builder().lay_out();
     let runs =

@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[test]
-fn machines_are_restarted_one_after_the_other_and_another_node_leads() {
+fn rolling_restart_and_transfer_interrupt_no_job() {
     let [restart, status, transfer] = commands("Restart");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -33,7 +33,7 @@ fn machines_are_restarted_one_after_the_other_and_another_node_leads() {
 }
 
 #[test]
-fn site_is_stopped_and_started_again() {
+fn full_shutdown_and_restart_lose_no_job() {
     let [drain, pause, backup, stop, resume, open] = commands("Shut down all machines");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -61,7 +61,7 @@ fn site_is_stopped_and_started_again() {
 }
 
 #[test]
-fn drains_and_pauses_do_what_the_table_says() {
+fn drain_and_pause_match_documented_table() {
     let [drain, open, pause_one, pause_all, resume_one, resume_all, quiesce, deactivate, activate] =
         commands("Drain and pause");
     let site = Site::new(Cluster::of_one());
@@ -100,7 +100,7 @@ fn drains_and_pauses_do_what_the_table_says() {
 }
 
 #[test]
-fn what_is_to_be_watched_can_be_seen() {
+fn monitoring_commands_succeed() {
     let [status, members, why, workers, _again, failed] = commands("What to watch");
     let [table, json, verify] = commands("The cluster at a glance");
     let site = Site::without_worker(Cluster::of_one());

@@ -63,7 +63,7 @@ fn text() -> String {
 
 /// Fails if a section with commands has no test.
 #[test]
-fn each_command_of_the_page_is_played() {
+fn every_documented_command_has_a_test() {
     let tests = TESTS.concat();
     let page = text();
     let headings = page.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());

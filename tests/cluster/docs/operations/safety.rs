@@ -23,7 +23,7 @@ fn backup(site: &Site) -> PathBuf {
 }
 
 #[test]
-fn timer_makes_backups_also_where_everybody_needs_a_token() {
+fn backup_timer_works_with_required_tokens() {
     let [enable, first, token, keep] = commands("Automatic backups");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);

@@ -32,7 +32,7 @@ fn jobs(site: &Site) -> Vec<u64> {
 }
 
 #[test]
-fn node_is_added_to_a_guarded_cluster_and_two_of_three_are_lost() {
+fn add_node_and_recover_work_with_tls_and_tokens() {
     let [certificate, add_node, _promote] = commands("Add a node");
     let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
     let [remove] = commands("Remove a node");

@@ -57,7 +57,7 @@ pub fn run(cluster: &Cluster, command: &str) -> Output {
 }
 
 #[test]
-fn tasks_of_the_command_line_run_as_they_stand() {
+fn command_line_examples_run_as_written() {
     let cluster = Cluster::of_one();
     let examples: Vec<Example> = blocks("docs/command-line.md", "").into_iter().flatten().collect();
     assert!(examples.len() > 50, "{} are left", examples.len());
@@ -67,7 +67,7 @@ fn tasks_of_the_command_line_run_as_they_stand() {
 }
 
 #[test]
-fn examples_of_other_pages_run_as_they_stand() {
+fn job_command_and_schedule_examples_run_as_written() {
     let cluster = Cluster::of_one();
     for page in ["docs/jobs.md", "docs/commands.md", "docs/schedules.md"] {
         let blocks = blocks(page, "");
@@ -82,7 +82,7 @@ fn examples_of_other_pages_run_as_they_stand() {
 
 /// Checks the documented outcome of the jobs, in addition to the exit codes of the commands.
 #[test]
-fn what_to_do_after_a_failure_mends_it() {
+fn failure_examples_have_documented_outcomes() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let examples: Vec<Example> = blocks("docs/failures.md", "").into_iter().flatten().collect();
@@ -98,7 +98,7 @@ fn what_to_do_after_a_failure_mends_it() {
 }
 
 #[test]
-fn http_examples_run_as_they_stand() {
+fn http_examples_run_as_written() {
     if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
         println!("curl is not installed: its examples were not run");
         return;

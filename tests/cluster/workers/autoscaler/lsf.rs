@@ -66,7 +66,7 @@ impl Drop for Lsf {
 }
 
 #[test]
-fn runners_of_lsf_run_jobs_and_withdraw_what_is_too_much() {
+fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
     let cluster = Cluster::of_one();
     let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 1));
     let _runners = lsf.runners(&cluster, "runners", &["--max", "3", "--", "-P", "lab"]);
@@ -88,7 +88,7 @@ fn runners_of_lsf_run_jobs_and_withdraw_what_is_too_much() {
 /// Simulates a site that measures memory in GB, reserves memory per core, and has hosts of different speeds. Time
 /// limits are relative to a slow host, and LSF sends SIGUSR2 to all processes when a limit expires.
 #[test]
-fn runners_ask_for_what_lsf_understands_at_another_site() {
+fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
     let cluster = Cluster::of_one();
     let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 1));
     lsf.write("unit", "GB");
@@ -113,7 +113,7 @@ fn runners_ask_for_what_lsf_understands_at_another_site() {
 }
 
 #[test]
-fn runners_say_what_lsf_refuses() {
+fn autoscale_with_lsf_rejection_reports_the_cause() {
     let cluster = Cluster::of_one();
     let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 4));
     lsf.write("refuses", "");
@@ -131,7 +131,7 @@ fn runners_say_what_lsf_refuses() {
 
 /// A killed autoscaler may or may not have submitted workers, so its successor must query LSF.
 #[test]
-fn runners_that_are_killed_again_and_again_never_start_too_many() {
+fn autoscale_after_repeated_crashes_respects_max_workers() {
     let cluster = Cluster::of_one();
     let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 2));
     world.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 300"}); 20]);

@@ -50,7 +50,7 @@ fn jobs(shell: &str, count: usize) -> Vec<Value> {
 }
 
 #[test]
-fn runners_on_this_machine_come_with_jobs_and_outlive_the_leader() {
+fn autoscale_locally_starts_workers_and_survives_failover() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "etl");
     let runners = local(&cluster, "runners");
@@ -69,7 +69,7 @@ fn runners_on_this_machine_come_with_jobs_and_outlive_the_leader() {
 }
 
 #[test]
-fn only_one_of_several_runners_acts_and_the_next_takes_over() {
+fn standby_autoscaler_takes_over_after_crash() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "etl");
     let first = local(&cluster, "first");

@@ -151,7 +151,7 @@ fn job(needs: Value) -> Value {
 }
 
 #[test]
-fn runners_of_slurm_run_jobs_of_all_sizes_and_go_when_there_are_none() {
+fn autoscale_on_slurm_runs_all_sizes_and_cancels_surplus_workers() {
     let cluster = Cluster::of_one();
     let slurm = match Slurm::start(cluster.directory(), |site| site) {
         Ok(slurm) => slurm,
@@ -190,7 +190,7 @@ fn difficult(site: String) -> String {
 }
 
 #[test]
-fn runners_of_slurm_work_at_a_difficult_site_and_replace_what_it_holds() {
+fn autoscale_on_restricted_slurm_replaces_held_workers() {
     let cluster = Cluster::of_one();
     let slurm = match Slurm::start(cluster.directory(), difficult) {
         Ok(slurm) => slurm,

@@ -5,7 +5,7 @@ use raftq_worker::Progress;
 use super::*;
 
 #[tokio::test]
-async fn exit_codes_have_their_reasons() {
+async fn exit_codes_map_to_failure_reasons() {
     let bench = Bench::new();
     for (line, reason, exit_code) in [
         ("exit 1", FailureReason::ExitNonzero, 1),
@@ -38,7 +38,7 @@ async fn failure_within_a_pipeline_is_a_failure() {
 }
 
 #[tokio::test]
-async fn signal_that_nobody_sent_is_a_failure_by_signal() {
+async fn unexpected_signal_fails_with_signal_reason() {
     let bench = Bench::new();
     let report = bench.shell("kill -SEGV $$").await;
     failed(&report, FailureReason::Signal);
@@ -47,7 +47,7 @@ async fn signal_that_nobody_sent_is_a_failure_by_signal() {
 }
 
 #[tokio::test]
-async fn programs_that_cannot_run_have_the_reasons_a_shell_gives() {
+async fn start_unrunnable_program_reports_shell_exit_code() {
     let bench = Bench::new();
     let directory = bench.directory.path();
     fs::write(directory.join("plain"), "#!/bin/sh\n").unwrap();
@@ -68,7 +68,7 @@ async fn programs_that_cannot_run_have_the_reasons_a_shell_gives() {
 
 /// Scenario 24.
 #[tokio::test]
-async fn what_prevents_a_start_is_no_attempt() {
+async fn setup_failure_is_not_an_attempt() {
     let bench = Bench::new();
     for (args, reason) in [
         (json!({"argv": ["true"], "cwd": "/no/such/directory"}), FailureReason::CwdMissing),
@@ -89,7 +89,7 @@ async fn what_prevents_a_start_is_no_attempt() {
 
 /// Scenario 27.
 #[tokio::test]
-async fn long_output_of_a_failure_keeps_both_ends() {
+async fn long_output_of_failure_retains_head_and_tail() {
     let bench = Bench::new();
     let line = "for n in $(seq 60); do for i in $(seq 130); do printf %s $n; done; echo p; done";
     let report = bench.shell(&format!("{line}; exit 1")).await;
@@ -107,7 +107,7 @@ async fn long_output_of_a_failure_keeps_both_ends() {
 }
 
 #[tokio::test]
-async fn output_streams_are_kept_apart() {
+async fn output_streams_are_captured_separately() {
     let bench = Bench::new();
     let report = bench.shell("echo out; echo err >&2; printf '\\377'").await;
     assert_eq!((report.stdout.text.as_str(), report.stderr.text.as_str()), ("out\n\u{fffd}", "err\n"));
@@ -115,7 +115,7 @@ async fn output_streams_are_kept_apart() {
 }
 
 #[tokio::test]
-async fn endless_output_without_newline_costs_no_memory() {
+async fn long_output_without_newline_uses_bounded_memory() {
     let bench = Bench::new();
     let report =
         bench.shell("head -c 100000000 /dev/zero | tr '\\0' x; echo; grep VmHWM /proc/$PPID/status; exit 1").await;
@@ -128,7 +128,7 @@ async fn endless_output_without_newline_costs_no_memory() {
 }
 
 #[tokio::test]
-async fn command_sees_a_clean_environment_and_its_own() {
+async fn command_gets_clean_environment_plus_job_variables() {
     let bench = Bench::new();
     let names = bench.run(json!({"argv": ["env"], "env": {"MINE": "1", "RAFTQ_JOB_ID": "forged"}})).await;
     let mut names: Vec<&str> = names.stdout.text.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
@@ -145,7 +145,7 @@ async fn command_sees_a_clean_environment_and_its_own() {
 }
 
 #[tokio::test]
-async fn command_yields_to_the_node() {
+async fn command_has_lower_priority_than_node() {
     let bench = Bench::new();
     let own = |file: &str| fs::read_to_string(format!("/proc/self/{file}")).unwrap().trim().parse::<i32>().unwrap();
     let report = bench.shell("cat /proc/self/oom_score_adj; nice; cat /proc/self/stat | cut -d' ' -f5").await;
@@ -157,7 +157,7 @@ async fn command_yields_to_the_node() {
 }
 
 #[tokio::test]
-async fn stdin_comes_from_the_file_it_names() {
+async fn stdin_file_is_passed_to_command() {
     let bench = Bench::new();
     fs::write(bench.directory.path().join("input"), "hello").unwrap();
     let report = bench.run(json!({"argv": ["cat"], "cwd": bench.directory.path(), "stdin_file": "input"})).await;
@@ -167,7 +167,7 @@ async fn stdin_comes_from_the_file_it_names() {
 
 /// Scenario 15, for the worker alone.
 #[tokio::test]
-async fn files_of_a_success_become_result_and_jobs() {
+async fn result_and_jobs_files_are_read_only_on_success() {
     let bench = Bench::new();
     let line =
         r#"echo '{"a": 1}' > $RAFTQ_RESULT_FILE; printf '{"sleep": 1}\n\n{"sleep": 2}\n' > $RAFTQ_JOBS_FILE; exit "#;
@@ -187,7 +187,7 @@ async fn files_of_a_success_become_result_and_jobs() {
 }
 
 #[tokio::test]
-async fn checkpoint_is_given_on() {
+async fn checkpoint_is_passed_in_and_returned() {
     let bench = Bench::new();
     let mut task =
         bench.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE; echo next > $RAFTQ_CHECKPOINT_FILE; exit 1"}));
@@ -199,7 +199,7 @@ async fn checkpoint_is_given_on() {
 }
 
 #[tokio::test]
-async fn lines_to_raftq_and_live_output_are_there_while_it_runs() {
+async fn directives_and_output_are_available_while_running() {
     let bench = Bench::new();
     let line = "echo visible; echo '::raftq log one'; echo '::raftq progress 0.4 half'; echo bad >&2; \
                 echo cp > $RAFTQ_CHECKPOINT_FILE; sleep 1000";
@@ -226,7 +226,7 @@ async fn lines_to_raftq_and_live_output_are_there_while_it_runs() {
 }
 
 #[tokio::test]
-async fn work_of_the_whole_tree_is_measured() {
+async fn resource_usage_covers_entire_process_tree() {
     let bench = Bench::new();
     let burn = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done";
     let report = bench.shell(&format!("(bash -c '{burn}') & ({burn}) & wait")).await;
@@ -244,7 +244,7 @@ async fn work_of_the_whole_tree_is_measured() {
 
 /// Detects a busy loop on an event that the supervisor does not handle, such as EOF on a closed pipe.
 #[tokio::test]
-async fn command_that_says_nothing_costs_nothing() {
+async fn silent_command_causes_no_busy_loop() {
     let bench = Bench::new();
     let ticks = || {
         let stat = fs::read_to_string(format!("/proc/{}/stat", bench.supervisor)).unwrap();
@@ -263,7 +263,7 @@ async fn command_that_says_nothing_costs_nothing() {
 }
 
 #[tokio::test]
-async fn a_hundred_commands_at_once_mix_nothing_up() {
+async fn concurrent_commands_get_their_own_reports() {
     let bench = Bench::new();
     let handles: Vec<TaskHandle> =
         (0..100).map(|n| bench.start(json!({"shell": format!("sleep 0.2; echo {n}; exit {}", n % 2)}))).collect();
@@ -276,7 +276,7 @@ async fn a_hundred_commands_at_once_mix_nothing_up() {
 }
 
 #[tokio::test]
-async fn sleep_takes_its_time_and_no_process() {
+async fn sleep_op_waits_without_a_process() {
     let bench = Bench::new();
     let started = Instant::now();
     let report = report_of(&bench.runner.run(bench.task("sleep", json!({"seconds": 0.2})))).await;
@@ -287,7 +287,7 @@ async fn sleep_takes_its_time_and_no_process() {
 }
 
 #[tokio::test]
-async fn lease_that_runs_already_is_refused() {
+async fn run_with_duplicate_lease_is_rejected() {
     let bench = Bench::new();
     let first = bench.runner.run(task(5, "sleep", json!({"seconds": 1000})));
     let second = bench.runner.run(task(5, "exec", json!({"argv": ["true"]})));

@@ -135,7 +135,7 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
 /// Processes that are fully detached from their parent remain in the supervisor's cgroup. The test needs Linux 5.14 or
 /// later, and root or a delegated cgroup.
 #[tokio::test]
-async fn killed_supervisor_leaves_nothing_that_hides() {
+async fn killed_supervisor_leaves_no_detached_process() {
     let bench = Bench::new();
     let token = unique();
     let handle = bench.start(json!({"shell": format!("env -i /usr/bin/setsid sleep {token} & sleep {token}")}));
@@ -162,7 +162,7 @@ async fn supervisor_that_hangs_is_replaced() {
 }
 
 #[tokio::test]
-async fn supervisor_ignores_signals_for_the_whole_service() {
+async fn supervisor_ignores_service_wide_signals() {
     let bench = Bench::new();
     let report = bench.shell("kill -TERM $PPID; kill -INT $PPID; kill -HUP $PPID; sleep 0.1; echo alive").await;
     succeeded(&report);

@@ -117,7 +117,7 @@ async fn cancel_during_stuck_start_kills_without_grace() {
 }
 
 #[tokio::test]
-async fn time_limit_during_stuck_start_names_the_cause() {
+async fn time_limit_during_stuck_start_reports_the_cause() {
     let bench = Bench::new();
     let slow = SlowFile::new(&bench, "argv");
     // The supervisor's memory, which the child still shares, must not count toward the RAM limit.

@@ -7,7 +7,7 @@ use super::*;
 
 /// Each of these processes outlives its shell. The report must wait until the processes have exited.
 #[tokio::test]
-async fn report_is_made_when_the_whole_tree_is_gone() {
+async fn report_waits_for_entire_process_tree() {
     let bench = Bench::new();
     for (name, line, _) in escapes(&unique()) {
         let token = unique();
@@ -38,7 +38,7 @@ async fn daemon_lives_as_long_as_its_job() {
 }
 
 #[tokio::test]
-async fn orphans_of_one_job_do_not_hold_up_another() {
+async fn orphans_of_one_job_do_not_delay_another() {
     // The grace period outlasts the test, so a job that waited for another job's orphans would never be reported.
     let bench = Bench::with(|options| options.grace_ms = 600_000);
     let token = unique();
@@ -56,7 +56,7 @@ async fn orphans_of_one_job_do_not_hold_up_another() {
 
 /// Scenario 31, for the worker alone.
 #[tokio::test]
-async fn cancel_asks_first() {
+async fn cancel_sends_sigterm_first() {
     let bench = Bench::with(|options| options.grace_ms = 600_000);
     let line = "trap 'echo bye; exit 0' TERM; sleep 1000 & echo ready; wait";
     let handle = bench.start(json!({ "shell": line }));
@@ -69,7 +69,7 @@ async fn cancel_asks_first() {
 }
 
 #[tokio::test]
-async fn cancel_kills_after_the_grace() {
+async fn cancel_kills_after_grace_period() {
     let bench = Bench::with(|options| options.grace_ms = 700);
     let deaf = bench.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
@@ -81,7 +81,7 @@ async fn cancel_kills_after_the_grace() {
 }
 
 #[tokio::test]
-async fn cancel_is_sharpened_by_kill() {
+async fn cancel_with_kill_skips_remaining_grace_period() {
     let bench = Bench::with(|options| options.grace_ms = 600_000);
     let deaf = bench.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
@@ -103,7 +103,7 @@ async fn cancel_right_after_run_is_not_lost() {
 }
 
 #[tokio::test]
-async fn time_limit_ends_it_with_its_children() {
+async fn time_limit_terminates_command_and_children() {
     let bench = Bench::new();
     let token = unique();
     let report = bench.run(json!({"shell": format!("sleep {token} | sleep {token}"), "timeout_s": 0.3})).await;
@@ -116,7 +116,7 @@ async fn time_limit_ends_it_with_its_children() {
 }
 
 #[tokio::test]
-async fn memory_limit_counts_the_whole_tree() {
+async fn memory_limit_covers_entire_process_tree() {
     let bench = Bench::new();
     // A command must follow `sleep`, because the shell would otherwise exec its last command and free the memory.
     let hold = "x=$(head -c 40000000 /dev/zero | tr '\\0' x); sleep 1000; echo $x";
@@ -128,7 +128,7 @@ async fn memory_limit_counts_the_whole_tree() {
 
 /// Commands can exceed their memory requests while the machine has enough memory.
 #[tokio::test]
-async fn machine_short_of_memory_ends_who_is_furthest_over_its_needs() {
+async fn memory_pressure_kills_command_furthest_over_its_request() {
     let directory = tempfile::tempdir().unwrap();
     let meminfo = directory.path().join("meminfo");
     let available = |kb: u64| fs::write(&meminfo, format!("MemTotal: 32000000 kB\nMemAvailable: {kb} kB\n")).unwrap();
@@ -158,7 +158,7 @@ async fn machine_short_of_memory_ends_who_is_furthest_over_its_needs() {
 }
 
 #[tokio::test]
-async fn fork_bomb_is_ended() {
+async fn cancel_fork_bomb_kills_all_processes() {
     let bench = Bench::new();
     let token = unique();
     // The number of generations is limited, so that a failure of this test does not overload the machine.
@@ -176,7 +176,7 @@ async fn fork_bomb_is_ended() {
 
 /// All commands run concurrently and are stopped in different ways, which keeps the machine busy.
 #[tokio::test]
-async fn many_that_are_stopped_in_every_way_leave_nothing() {
+async fn concurrent_cancels_and_timeouts_leave_no_process() {
     let bench = Bench::with(|options| options.grace_ms = 300);
     let token = unique();
     let escapes = escapes(&token);
@@ -209,7 +209,7 @@ async fn many_that_are_stopped_in_every_way_leave_nothing() {
 }
 
 #[tokio::test]
-async fn kill_everything_returns_when_all_is_gone() {
+async fn kill_everything_returns_after_all_processes_exit() {
     let bench = Bench::new();
     let tokens: Vec<String> = (0..10).map(|_| unique()).collect();
     let mut handles: Vec<TaskHandle> = tokens
@@ -231,7 +231,7 @@ async fn kill_everything_returns_when_all_is_gone() {
 
 /// Scenario 20, for the worker alone: the supervisor acts without the node.
 #[tokio::test]
-async fn commands_end_when_the_proof_of_leadership_runs_out() {
+async fn leadership_permit_expiry_interrupts_commands() {
     let directory = tempfile::tempdir().unwrap();
     let runner = Runner::new(SupervisorHandle::start(options(directory.path().into())).unwrap());
     let early = |lease| runner.run(task(lease, "exec", json!({"argv": ["true"]})));
@@ -263,7 +263,7 @@ async fn commands_end_when_the_proof_of_leadership_runs_out() {
 
 /// This happens when a second voter joins a single-node cluster.
 #[tokio::test]
-async fn commands_that_had_no_time_limit_get_one() {
+async fn deadline_after_unlimited_permit_interrupts_commands() {
     let bench = Bench::new();
     let unlimited = bench.runner.set_leadership_deadline(Boottime::NEVER);
     let handle = bench.start(json!({"argv": ["sleep", "1000"]}));
@@ -277,7 +277,7 @@ async fn commands_that_had_no_time_limit_get_one() {
 
 /// If only the supervisor stalls, commands keep running as long as the node renewed their permit during the stall.
 #[tokio::test]
-async fn proof_that_waited_in_the_socket_counts() {
+async fn permit_renewed_during_supervisor_stall_keeps_commands_running() {
     let directory = tempfile::tempdir().unwrap();
     let supervisor = SupervisorHandle::start(options(directory.path().into())).unwrap();
     let pid = nix::unistd::Pid::from_raw(supervisor.pid() as i32);
@@ -301,7 +301,7 @@ async fn proof_that_waited_in_the_socket_counts() {
 
 /// Scenario 19, for the worker alone.
 #[tokio::test]
-async fn command_ends_with_its_own_lease() {
+async fn lease_expiry_interrupts_only_its_command() {
     let bench = Bench::new();
     let leased = |lease, ms| {
         let mut task = task(lease, "exec", json!({"argv": ["sleep", "1000"]}));

@@ -8,7 +8,7 @@ const MB: usize = 1_000_000;
 
 /// If the supervisor mistook any exit status for "no process has exited", it would miss the exits of later commands.
 #[tokio::test]
-async fn commands_that_die_of_any_signal_are_noticed() {
+async fn death_by_any_signal_is_detected() {
     let bench = Bench::new();
     for signal in [9, 11, 34, 40, 64] {
         let report = bench.shell(&format!("kill -{signal} $$; sleep 1000")).await;
@@ -23,7 +23,7 @@ async fn commands_that_die_of_any_signal_are_noticed() {
 
 /// Parents often ignore or block signals, and both settings survive `execve`.
 #[tokio::test]
-async fn commands_start_with_signals_as_they_are_by_default() {
+async fn commands_start_with_default_signal_handling() {
     let directory = tempfile::tempdir().unwrap();
     let parent = directory.path().join("parent");
     let raftq = env!("CARGO_BIN_EXE_raftq");
@@ -72,7 +72,7 @@ async fn programs_run_as_a_shell_would_run_them() {
 }
 
 #[tokio::test]
-async fn shell_lines_run_however_they_begin_and_however_long_they_are() {
+async fn shell_command_of_any_length_or_prefix_runs() {
     let bench = Bench::new();
     let long = format!("{}\nread line; echo $0 $line; false | true", ": a comment of some length\n".repeat(10_000));
     let report = bench.shell(&long).await;
@@ -85,7 +85,7 @@ async fn shell_lines_run_however_they_begin_and_however_long_they_are() {
 }
 
 #[tokio::test]
-async fn pipeline_whose_reader_ends_first_says_sigpipe() {
+async fn pipeline_with_early_reader_exit_reports_sigpipe() {
     let bench = Bench::new();
     let report = bench.shell("yes | head -3").await;
     assert_eq!(report.exit_code, Some(141));
@@ -95,7 +95,7 @@ async fn pipeline_whose_reader_ends_first_says_sigpipe() {
 
 /// Memory that four forked processes share with their parent is counted once.
 #[tokio::test]
-async fn memory_that_forked_processes_share_counts_once() {
+async fn memory_shared_by_forks_is_counted_once() {
     let bench = Bench::new();
     let forks = "$x = 'x' x 100_000_000; for (1..4) { if (!fork) { sleep 1; exit } } 1 while wait() > 0;";
     let report = bench.run(json!({"argv": ["perl", "-e", forks], "max_ram_mb": 250})).await;
@@ -124,7 +124,7 @@ async fn ram_limit_with_non_ascii_program_name_is_enforced() {
 /// Search tools map and read entire index files. The kernel can evict those pages, so they do not count toward the
 /// limit.
 #[tokio::test]
-async fn mapped_file_is_no_memory_of_the_command() {
+async fn mapped_file_does_not_count_toward_memory_limit() {
     let bench = Bench::new();
     // Avoid a tmpfs, whose files do count as memory.
     let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -144,7 +144,7 @@ async fn mapped_file_is_no_memory_of_the_command() {
 
 /// The supervisor can stall, especially under memory pressure.
 #[tokio::test]
-async fn memory_limit_holds_after_a_measurement_that_took_long() {
+async fn memory_limit_after_slow_measurement_is_enforced() {
     let directory = tempfile::tempdir().unwrap();
     let [meminfo, plain, go] = ["meminfo", "plain", "go"].map(|name| directory.path().join(name));
     nix::unistd::mkfifo(&meminfo, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -166,7 +166,7 @@ async fn memory_limit_holds_after_a_measurement_that_took_long() {
 }
 
 #[tokio::test]
-async fn command_runs_where_its_job_was_submitted_if_it_can() {
+async fn command_runs_in_submit_directory_if_it_exists() {
     let bench = Bench::new();
     let home = bench.directory.path().canonicalize().unwrap();
     let line = r#"pwd; echo '{"argv": ["./part"]}' > $RAFTQ_JOBS_FILE"#;
@@ -190,7 +190,7 @@ async fn command_runs_where_its_job_was_submitted_if_it_can() {
 }
 
 #[tokio::test]
-async fn checkpoint_that_is_too_large_is_told_and_the_one_before_stays() {
+async fn oversized_checkpoint_is_logged_and_ignored() {
     let bench = Bench::new();
     let line = |bytes| format!("head -c {bytes} /dev/urandom > $RAFTQ_CHECKPOINT_FILE");
     let kept = bench.start(json!({"shell": line(MB / 5)}));
@@ -205,7 +205,7 @@ async fn checkpoint_that_is_too_large_is_told_and_the_one_before_stays() {
 
 /// systemd-tmpfiles deletes unused files in `/tmp`.
 #[tokio::test]
-async fn files_of_commands_survive_whoever_tidies_up() {
+async fn deleted_scratch_directory_is_recreated() {
     let bench = Bench::new();
     succeeded(&bench.shell("true").await);
     fs::remove_dir_all(bench.directory.path().join("scratch")).unwrap();

@@ -45,7 +45,7 @@ fn key(directory: &Path) -> String {
 }
 
 #[tokio::test]
-async fn command_of_another_user_has_his_rights_and_no_more() {
+async fn command_as_other_user_has_only_that_users_permissions() {
     if skipped() {
         return;
     }
@@ -69,7 +69,7 @@ async fn command_of_another_user_has_his_rights_and_no_more() {
 }
 
 #[tokio::test]
-async fn files_go_to_the_user_and_come_back() {
+async fn command_as_other_user_can_use_job_files() {
     if skipped() {
         return;
     }
@@ -85,7 +85,7 @@ async fn files_go_to_the_user_and_come_back() {
 }
 
 #[tokio::test]
-async fn files_of_others_are_not_read_for_a_command() {
+async fn command_as_other_user_cannot_access_foreign_files() {
     if skipped() {
         return;
     }
@@ -113,7 +113,7 @@ async fn files_of_others_are_not_read_for_a_command() {
 }
 
 #[tokio::test]
-async fn what_cannot_start_says_why() {
+async fn start_failure_as_other_user_reports_the_cause() {
     if skipped() {
         return;
     }
@@ -157,7 +157,7 @@ fn tree(token: &str) -> String {
 }
 
 #[tokio::test]
-async fn trees_of_another_user_end_as_a_whole() {
+async fn cancel_as_other_user_kills_entire_process_tree() {
     if skipped() {
         return;
     }
@@ -177,7 +177,7 @@ async fn trees_of_another_user_end_as_a_whole() {
 }
 
 #[tokio::test]
-async fn trees_of_another_user_die_with_their_supervisor() {
+async fn supervisor_crash_kills_process_tree_of_other_user() {
     if skipped() {
         return;
     }

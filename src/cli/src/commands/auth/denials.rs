@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn same_request_to_two_nodes_is_one_entry() {
+    fn same_denial_on_two_nodes_is_merged() {
         let entry = |user: &str, count: u64, last: u64| json!({ "request": { "user": user }, "times": { "count": count, "last_at": last } });
         let lists = [json!([entry("ann", 2, 7), entry("bob", 1, 1)]), Value::Null, json!([entry("ann", 3, 5)])];
         assert_eq!(merge_denials(&lists), json!([entry("ann", 5, 7), entry("bob", 1, 1)]));

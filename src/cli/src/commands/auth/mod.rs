@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn role_that_its_queues_narrow_is_told() {
+    fn queue_restricted_role_is_detected() {
         for (role, queues, expected) in [
             ("operate", &["build"][..], true),
             ("admin", &["build"], true),

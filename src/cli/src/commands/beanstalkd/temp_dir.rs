@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_that_start_together_leave_each_others_directories_alone() {
+    fn concurrent_processes_preserve_each_others_directories() {
         let parent = tempfile::tempdir().expect("a directory");
         let start = || {
             for _ in 0..200 {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_are_kept_where_there_is_room_until_the_process_ends() {
+    fn job_directory_uses_free_space_and_lasts_until_exit() {
         let no_place = || Err(io::ErrorKind::NotFound.into());
         for (memory, disk, logs_out, expected) in [
             (Ok(8 << 30), Ok(100 << 30), false, "memory"),

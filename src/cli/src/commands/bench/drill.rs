@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn median_is_the_middle() {
+    fn median_returns_middle_value() {
         assert_eq!(median(&[]), 0);
         assert_eq!(median(&[7]), 7);
         assert_eq!(median(&[9, 1, 5]), 5);

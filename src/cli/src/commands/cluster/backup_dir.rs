@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn kept_are_the_newest_of_the_last_hours_and_days_that_have_any() {
+    fn retention_keeps_newest_hourly_and_daily_backups() {
         let times = [
             "2026-12-01T23:00",
             "2026-12-18T22:00",
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn only_files_with_the_whole_name_of_a_backup_are_deleted() {
+    fn prune_deletes_only_exact_backup_file_names() {
         let place = tempfile::tempdir().expect("a directory");
         let old = "raftq-2026-12-01T000000Z.raftq";
         let others = [
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_of_the_same_second_get_names_of_their_own() {
+    fn backups_in_same_second_get_unique_names() {
         let place = tempfile::tempdir().expect("a directory");
         let mut directory = directory(place.path(), 1, 0, "2026-12-23T23:59:59");
         let first = directory.begin().expect("begins");
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn space_is_made_of_hours_before_days_and_never_of_the_last_week() {
+    fn low_space_prunes_hourly_first_and_spares_last_week() {
         let days = (1..=9).map(|day| at(&format!("2026-12-{day:02}T23:00")));
         let backups = days.chain([at("2026-12-09T21:00"), at("2026-12-03T05:00")]).collect();
         let expect = ["2026-12-03T05:00", "2026-12-09T21:00", "2026-12-01T23:00", "2026-12-02T23:00"];
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_that_can_never_fit_deletes_nothing() {
+    fn oversized_backup_deletes_nothing() {
         let place = tempfile::tempdir().expect("a directory");
         for name in ["raftq-2026-12-01T000000Z.raftq", "raftq-2026-12-01T010000Z.raftq"] {
             fs::write(place.path().join(name), "old").expect("written");

@@ -26,7 +26,7 @@ mod tests {
     }
 
     #[test]
-    fn hold_says_what_would_be_possible() {
+    fn pin_summary_shows_available_level() {
         let told = |in_force: u64, max: u64, possible: Option<u64>| {
             let hold = json!({ "max": max, "nodes": [2, 3], "possible": possible });
             describe(json!({ "feature_level": in_force, "feature_level_hold": hold })).expect("somebody holds it")

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_emergency_has_its_part_of_the_page() {
+    fn each_emergency_links_to_a_runbook_section() {
         let well = json!({ "role": "leader", "leader": { "id": 1 }, "space": "plenty", "clock_problem": null,
                            "members": [{ "id": 1, "reachable": true }, { "id": 2, "reachable": null }] });
         for (field, value, parts) in [

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cluster_looks_protected_only_with_tls_and_tokens() {
+    fn cluster_is_secure_only_with_tls_and_tokens() {
         let status = |insecure: bool, auth: &str| {
             let address = |is: bool| is.then_some("10.0.0.1:7401");
             let tls = (!insecure).then(|| json!({}));

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn most_informed_is_the_leader_that_a_majority_follows() {
+    fn status_prefers_leader_with_a_majority() {
         for (nodes, expect) in [
             (vec![view("a:1", 1, "pristine", 0, None), view("b:2", 2, "leader", 5, Some(2))], 2),
             (vec![view("a:1", 1, "leader", 4, Some(1)), view("b:2", 2, "leader", 5, Some(2))], 2),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn remarks_name_the_nodes_that_differ_and_say_why() {
+    fn warnings_identify_differing_nodes_and_cause() {
         let leader = view("a:1", 1, "leader", 5, Some(1));
         let status = &leader.answer.as_ref().expect("it answered").status;
         let gone = NodeResponse { server: "c:3".into(), answer: Err("Connection refused".into()) };

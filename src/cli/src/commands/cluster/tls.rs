@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remarks_name_who_is_plain_and_what_ends() {
+    fn warnings_list_plaintext_peers_and_expiring_certificates() {
         let status = json!({ "id": 2, "tls": {
             "api": { "mode": "optional", "plain_from": ["10.0.0.9"] },
             "peer": { "mode": "require", "plain_from": ["10.0.0.8"] },

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn error_of_the_last_attempt_is_a_column() {
+    fn last_error_is_available_as_column() {
         let fields = ["id", "exit_code", "error"].map(str::to_owned);
         assert_eq!(api_fields(&fields), ["id", "exit_code", "ops"]);
         let job: JobJson = sample(
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_joined_with_the_filter() {
+    fn time_flags_are_combined_with_filter() {
         let mut query = vec![("filter", "id = 1 or id = 2".to_owned()), ("status", "error".to_owned())];
         let args = crate::tests::list_args("raftq list --since 1000000000001 --until 2000000000002");
         args.add_time_filters(&mut query);
@@ -350,13 +350,13 @@ mod tests {
     }
 
     #[test]
-    fn failed_jobs_are_found_by_the_usual_word() {
+    fn failed_alias_selects_failed_jobs() {
         let query = |line: &str| crate::tests::list_args(line).query();
         assert_eq!(query("raftq list --failed"), query("raftq list --error"));
     }
 
     #[test]
-    fn command_is_a_column() {
+    fn command_is_available_as_column() {
         assert_eq!(api_fields(&["command", "error", "ops"].map(str::to_owned)), ["ops"]);
         let job: JobJson = sample(json!({ "id": 17, "ops": [{ "kind": "exec", "args": { "argv": ["sort", "a"] } }] }));
         assert_eq!(column("command", &job), "sort a");

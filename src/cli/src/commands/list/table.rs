@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn listing_is_as_drawn() {
+    fn table_matches_expected_layout() {
         for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
             let drawn = render_table(&jobs(), RenderContext { width, color: false, now: NOW });
             assert!(drawn == golden, "at {width} columns:\n{drawn}");
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn buried_job_is_told_by_why_it_is_there() {
+    fn buried_job_shows_bury_cause() {
         let told = |reason: &str| {
             let job: JobJson = sample(json!({ "status": "buried", "changed_at": NOW, "held_by": [reason] }));
             (display_status(&job).to_owned(), time_or_wait_reason(&job, NOW).text)
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_are_around_states_and_users_have_none() {
+    fn color_applies_to_states_but_not_users() {
         let look = RenderContext { width: 80, color: true, now: NOW };
         let drawn = render_table(&jobs(), look);
         assert!(drawn.contains("\x1b[31mfailed\x1b[0m") && drawn.contains("\x1b[32msuccess\x1b[0m"), "{drawn}");

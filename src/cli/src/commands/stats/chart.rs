@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hour_is_drawn_on_80_columns() {
+    fn hourly_chart_fits_80_columns() {
         let now = 1_797_710_700_000;
         let points: Vec<u64> = (0..240).collect();
         let history = HistoryResponse {

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_nodes_are_not_taken_for_well() {
+    fn older_nodes_are_not_reported_as_healthy() {
         let cluster =
             ClusterStatus { clock_problem: Some("node 2 is 9 s ahead".to_owned()), ..ClusterStatus::default() };
         let health: HealthResponse = serde_json::from_value(legacy_health(&cluster)).unwrap();

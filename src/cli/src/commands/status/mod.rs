@@ -264,7 +264,7 @@ mod tests {
     use crate::requests::decoded::sample;
 
     #[test]
-    fn failures_are_added_up_and_sorted() {
+    fn failures_are_aggregated_and_sorted() {
         let job = |id: u64, code: u64, similar: u64| -> JobJson {
             sample(json!({ "id": id, "status": "buried", "exit_code": code, "similar": similar }))
         };

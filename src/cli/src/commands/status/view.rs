@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn pool_without_queues_in_reach_names_none() {
+    fn pool_summary_without_queues_in_scope_lists_none() {
         let pool = sample(json!({ "active": true, "timeout_ms": 0, "size": 2, "running": 0, "queues": [] }));
         assert_eq!(super::pool_summary(&StatusSnapshot { pool, ..quiet() }), "0 of 2 slots busy");
     }
@@ -334,14 +334,14 @@ mod tests {
     }
 
     #[test]
-    fn odd_job_is_named_and_its_queue_is_not_blamed() {
+    fn wait_reason_blames_oversized_job_instead_of_queue() {
         let job: JobJson = sample(json!({ "id": 20, "held_by": ["no known worker has what it needs"] }));
         assert_eq!(wait_reason(&job, "failed").as_deref(), Some("job 20 is too large"));
         assert_eq!(wait_reason(&job, BURIED).as_deref(), Some("no known worker has what it needs"));
     }
 
     #[test]
-    fn screen_is_as_drawn() {
+    fn status_screen_matches_expected_layout() {
         for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
             let look = RenderContext { width, color: false, now: NOW };
             let health = sample(

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines_are_read_as_a_shell_does() {
+    fn command_lines_are_parsed_with_shell_rules() {
         let text = "\u{feff}sort a\r\n\n# sort b\n  sort c | uniq \\\n  -c\n# no \\\necho '\\\\'\\\\\n";
         let mut lines = CommandLineReader { source: Box::new(Cursor::new(text)), line: 0 };
         let mut read = Vec::new();

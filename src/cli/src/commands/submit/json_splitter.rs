@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn specs_are_read_in_every_form() {
+    fn specs_parse_in_every_format() {
         for (text, expect) in [
             ("{\"a\":1}\n\n  \r\n{\"a\":2}\r\n{\"a\":3}", "1:{\"a\":1} 4:{\"a\":2} 5:{\"a\":3}"),
             ("{\n  \"a\": 1,\n  \"b\": [\n    2\n  ]\n}\n", "1:{\"a\":1,\"b\":[2]}"),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_by_the_files_own_line() {
+    fn errors_report_line_number_in_file() {
         for (text, expect) in [
             ("{\"a\":1}\n{\"a\":1,}\n", "1:{\"a\":1} line 2: this is not JSON: there is a comma behind the last entry"),
             ("{\"a\":1}\n\n{\n\"a\":1,\n}\n", "1:{\"a\":1} line 4: this is not JSON: there is a comma behind"),

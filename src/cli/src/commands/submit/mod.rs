@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn file_takes_no_fields_from_flags() {
+    fn job_file_rejects_spec_flags() {
         for line in ["submit --file jobs.jsonl -q etl", "submit --file jobs.jsonl -- ls", "submit -f - --retries 2"] {
             assert!(TestCli::try_parse_from(line.split(' ')).is_err(), "{line}");
         }
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn help_fits_on_a_screen_and_names_every_flag() {
+    fn help_fits_one_screen_and_lists_every_flag() {
         // 24 lines of 80 characters, and a line for the prompt.
         assert!(HELP.lines().count() < 24, "{} lines", HELP.lines().count());
         let too_long = HELP.lines().find(|line| line.chars().count() > 80);

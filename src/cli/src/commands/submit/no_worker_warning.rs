@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queue_without_workers_is_told_with_the_one_that_may_be_meant() {
+    fn queue_without_workers_warns_with_suggestion() {
         let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
         let reason = "the pool takes no jobs of its queue and kind, and no worker is known that may";
         let unserved = JobView { held_by: vec![reason.to_owned()], ..JobView::default() };

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn script_runs_as_it_lies_here() {
+    fn local_script_resolves_to_runnable_command() {
         let place = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str, mode: u32| {
             let path = place.path().join(name);

@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn command_becomes_argv_in_its_directory() {
+    fn command_sets_argv_and_working_directory() {
         check(
             "--cwd /srv -- ./extract --day 2026-11-20",
             r#"{"argv":["./extract","--day","2026-11-20"],"cwd":"/srv"}"#,
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_work_is_written() {
+    fn every_job_kind_builds_a_spec() {
         check("--sleep 90", r#"{"sleep":90}"#);
         check("--sleep 250ms", r#"{"sleep":0.25}"#);
         check("--kind resize --args {\"w\":10}", r#"{"kind":"resize","args":{"w":10}}"#);
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_slurm_mean_the_same() {
+    fn slurm_flags_are_equivalent_aliases() {
         let slurm = parse("--partition etl --job-name load --chdir /srv --cpus-per-task 2 --wrap ls").expect("flags");
         let ours = parse("--queue etl --name load --cwd /srv --cores 2 --shell ls").expect("flags");
         let text = |spec: &Spec| serde_json::to_string(spec).expect("specs encode");
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_and_times_are_written_in_the_units_of_the_api() {
+    fn labels_and_times_convert_to_api_units() {
         check(
             "-q etl -n nightly -g a -g b -p high --limit db:2 --unique k --until-start --delay 5m --sleep 1",
             r#"{"queue":"etl","name":"nightly","groups":["a","b"],"priority":-10,"unique":"k","unique_until":"start","limits":["db:2"],"delay_ms":300000,"sleep":1}"#,
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn unique_command_is_the_same_for_the_same_command_only() {
+    fn unique_key_matches_only_identical_command() {
         let key = |line: &str| parse(line).expect(line).unique.expect("a key");
         assert_eq!(key("--unique-command --cwd /a -- ls"), key("--unique-command --cwd /a -p 3 -- ls"));
         assert_ne!(key("--unique-command --cwd /a -- ls"), key("--unique-command --cwd /b -- ls"));
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn conflicting_flags_are_rejected() {
         for line in [
             "--shell ls -- ls",
             "--args {} --sleep 1",

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_jobs_that_a_list_has_left_in_its_groups_are_named() {
+    fn stale_failed_jobs_in_submitted_groups_are_reported() {
         let groups = SubmittedGroups(["parts".to_owned()].into());
         let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
         let told = |jobs: Vec<Value>| {

@@ -184,7 +184,7 @@ mod tests {
     use crate::requests::decoded::sample;
 
     #[test]
-    fn groups_without_live_jobs_are_named() {
+    fn groups_without_live_jobs_are_reported() {
         let groups = ["night", "nihgt"];
         let job = |status: &str| -> JobJson {
             sample(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }))
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_keep_their_fields_are_told_together() {
+    fn unchanged_jobs_are_reported_together() {
         let mut kept = UnchangedJobs::default();
         for (id, differs) in [(17, &["retries"][..]), (18, &["retries"]), (19, &[]), (20, &["cwd", "env"])] {
             kept.add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_jobs_and_unknown_limits_are_named() {
+    fn failed_jobs_and_unknown_limits_are_reported() {
         let awaited = |status: &str, accept| {
             dependency_warning(&sample(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
         };
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_a_shell_are_told_from_programs() {
+    fn shell_commands_are_distinguished_from_programs() {
         for (command, part) in [
             (&["ls -l"][..], "use --shell 'ls -l'"),
             (&["hostname && pwd"], "use --shell 'hostname && pwd'"),

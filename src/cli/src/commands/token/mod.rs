@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn token_ends_after_a_year_unless_something_else_is_said() {
+    fn token_expires_after_one_year_by_default() {
         for (said, days) in
             [(&[][..], Some(365)), (&["--expires", "90d"][..], Some(90)), (&["--expires", "never"][..], None)]
         {
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_named_whose_queues_narrow_their_role() {
+    fn queue_restricted_tokens_are_reported() {
         let token = |id: &str, role: &str, queue: &str| -> TokenView {
             let token = json!({
                 "id": id, "name": "n", "user": "u", "roles": [role], "queues": [queue], "speaks_for_others": false,
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn no_token_is_made_that_ends_at_once() {
+    fn immediately_expiring_token_is_rejected() {
         for (text, is_life) in [("0", false), ("0d", false), ("1s", true), ("never", true)] {
             assert_eq!(parse_lifetime(text).is_ok(), is_life, "{text}");
         }

@@ -89,7 +89,7 @@ mod tests {
     use crate::requests::decoded::sample;
 
     #[test]
-    fn jobs_are_told_together_that_wait_for_the_same() {
+    fn jobs_with_same_blocker_are_reported_together() {
         let held = |id: u64, reasons: &[&str]| -> JobJson {
             sample(json!({ "id": id, "status": "queued", "held_by": reasons }))
         };

@@ -51,7 +51,7 @@ mod tests {
     use crate::requests::decoded::sample;
 
     #[test]
-    fn each_way_of_a_job_is_told() {
+    fn describe_child_jobs_covers_each_outcome() {
         let job = |jobs: Value| -> JobJson { sample(json!({ "id": 7, "ops": [{ "result": { "jobs": jobs } }] })) };
         assert_eq!(describe_child_jobs(&job(json!([]))), None);
         assert_eq!(describe_child_jobs(&job(json!([[true, 8]]))).unwrap(), "job 7: it submitted job 8");

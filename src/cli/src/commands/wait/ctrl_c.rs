@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_that_go_on_are_named_as_cancel_takes_them() {
+    fn remaining_jobs_are_listed_as_cancel_arguments() {
         for (ids, told) in [
             (vec![], None),
             (vec![17], Some("job 17 is still active; to stop it: raftq cancel --kill 17")),

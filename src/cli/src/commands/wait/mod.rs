@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_is_that_of_the_command() {
+    fn exit_code_matches_command() {
         for (job, code) in [
             (job("success", json!([{ "exit_code": 0 }])), 0),
             (job("buried", json!([{ "exit_code": 1 }, { "exit_code": 77 }])), 77),
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn failure_of_an_op_is_the_jobs_and_not_that_of_those_behind_it() {
+    fn outcome_reports_failed_op_instead_of_later_ops() {
         let ops = json!([
             { "history": [{ "exit_code": 0 }] },
             { "history": [{ "exit_code": 3, "fail_reason": "exit_nonzero" }] },
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_end_with_the_last_words() {
+    fn failure_message_ends_with_last_output() {
         let attempt = json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "one\n\u{1b}[31mno such table\u{1b}[0m\n\n" }]);
         assert_eq!(
             describe_failure(&job("buried", attempt)),
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn endings_say_what_to_do() {
+    fn outcome_messages_include_a_hint() {
         let buried = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
         assert_eq!(
             describe_outcome(&buried),
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn command_that_did_not_start_is_explained() {
+    fn start_failure_is_explained() {
         let error = "./part: its interpreter /bin/sh\\r is not there; convert it with dos2unix";
         let attempt = json!([{ "exit_code": 127, "fail_reason": "not_found", "error": error }]);
         let told = "job 17 has failed (not_found, exit code 127): ./part: its interpreter /bin/sh\\r is not there; convert it \

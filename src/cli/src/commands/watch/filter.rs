@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matching_lines_pass_however_they_come() {
+    fn filter_matches_lines_across_chunks() {
         let text = b"error: a\nfine\n\xff error\nlast error";
         let pattern = Regex::new("error$|^error").expect("valid");
         for size in [1, 3, 100] {

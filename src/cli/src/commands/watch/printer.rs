@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_that_nobody_has_counted_is_printed_at_its_end() {
+    fn output_without_total_is_printed_on_completion() {
         let mut stream = StreamProgress::default();
         for (window, is_complete, new_part) in
             [("one\n", false, ""), ("two\n", false, ""), ("one\ntwo\n", true, "one\ntwo\n"), ("one\ntwo\n", true, "")]
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_counted_and_gaps_are_marked() {
+    fn output_tracks_offsets_and_marks_gaps() {
         let mut stream = StreamProgress::default();
         for (window, total, new_part) in [
             ("y\ny\n", 4, "y\ny\n"),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_for_what_the_window_does_not_say() {
+    fn gap_before_window_requires_reading_files() {
         let mut stream = StreamProgress::default();
         for (window, total, lacks) in [
             ("one\n", Some(4), false),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_for_the_log_are_not_shown_again_however_they_come() {
+    fn log_directives_are_hidden_across_chunks() {
         let text = "::raftq log one\na\n::raftq lo\n::raftq progress 0.5\nb ::raftq log no\n::raftq log two\n::raf";
         for size in [1, 2, 7, text.len()] {
             let mut unlogged = LogLineFilter::default();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn end_says_how_the_command_ended() {
+    fn finish_line_reports_command_outcome() {
         let told = |item: Value| outcome(&serde_json::from_value::<LeaseItem>(item).expect("an item"));
         assert_eq!(told(json!({"job": 1, "lease": 1, "do": "finish", "outcome": "success"})), "succeeded");
         let failed = json!({"job": 1, "lease": 1, "do": "finish", "outcome": "failure", "exit_code": 3});

@@ -9,7 +9,7 @@ fn is_denied(answer: &CommandResponse) -> bool {
 }
 
 #[test]
-fn what_belongs_to_all_queues_asks_for_a_token_that_reaches_all() {
+fn global_operations_require_token_for_all_queues() {
     let mut bench = bench();
     token(&mut bench, "oooooooo", &[Role::Operate], &["build"]);
     token(&mut bench, "aaaaaaaa", &[Role::Admin], &["build"]);
@@ -34,7 +34,7 @@ fn what_belongs_to_all_queues_asks_for_a_token_that_reaches_all() {
 }
 
 #[test]
-fn rights_change_in_place_and_never_to_more_than_they_seem() {
+fn token_edit_applies_in_place_without_hidden_escalation() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let edit = |edit: TokenEdit| Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) });
@@ -55,7 +55,7 @@ fn rights_change_in_place_and_never_to_more_than_they_seem() {
 
 /// Denials are recorded separately for the worker's token and the submitter's token.
 #[test]
-fn observing_tells_of_leases_of_others_and_of_jobs_that_a_job_submits() {
+fn observe_mode_records_lease_and_child_job_denials() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     for worker in ["wwwwwwww", "vvvvvvvv"] {

@@ -42,7 +42,7 @@ fn told(bench: &TestReplica, parent: JobId) -> Vec<&str> {
 
 /// Otherwise the user would learn the outcome of the hidden job.
 #[test]
-fn kept_job_waits_for_none_out_of_reach() {
+fn deferred_child_cannot_depend_on_out_of_scope_job() {
     let mut bench = bench();
     let hidden = submitted(ask(&mut bench, submission("prod")));
     let held = held(&mut bench);
@@ -58,7 +58,7 @@ fn kept_job_waits_for_none_out_of_reach() {
 }
 
 #[test]
-fn kept_job_goes_only_where_its_user_still_reaches() {
+fn deferred_child_requires_current_queue_access() {
     let mut bench = bench();
     let held = held(&mut bench);
     ask(&mut bench, Command::Drain { drained: true, reason: None });

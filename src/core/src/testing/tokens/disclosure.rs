@@ -45,7 +45,7 @@ fn asked(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
 }
 
 #[test]
-fn refusal_names_no_job_that_the_token_does_not_see() {
+fn rejection_does_not_reveal_hidden_job() {
     let mut bench = bench();
     let taken = Refusal::Conflict { message: "another job has this unique key".into() };
     let [kick, edit, claim] = asked(&mut bench);
@@ -56,7 +56,7 @@ fn refusal_names_no_job_that_the_token_does_not_see() {
 }
 
 #[test]
-fn older_levels_name_the_job_as_before() {
+fn older_levels_reveal_job_as_before() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     let mut bench = TestReplica::at_level(FeatureLevel(6), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
     assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);

@@ -120,7 +120,7 @@ fn role_missing(needs: Role, has: &[Role]) -> Refusal {
 }
 
 #[test]
-fn submitter_has_his_own_jobs_in_his_own_queues() {
+fn submitter_accesses_own_jobs_in_own_queues() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
     token(&mut bench, "bbbbbbbb", &[Role::Submit], &[]);
@@ -139,7 +139,7 @@ fn submitter_has_his_own_jobs_in_his_own_queues() {
 }
 
 #[test]
-fn worker_reports_about_its_own_leases_only() {
+fn worker_reports_only_on_own_leases() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     for worker in ["wwwwwwww", "vvvvvvvv"] {
@@ -155,7 +155,7 @@ fn worker_reports_about_its_own_leases_only() {
 }
 
 #[test]
-fn ended_token_finishes_its_work_and_begins_none() {
+fn expired_token_finishes_work_but_starts_none() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
     submit(&mut bench, "wwwwwwww", "q").expect("submitted");
@@ -172,7 +172,7 @@ fn ended_token_finishes_its_work_and_begins_none() {
 }
 
 #[test]
-fn unique_key_tells_nothing_about_jobs_out_of_reach() {
+fn unique_key_reveals_nothing_about_out_of_scope_jobs() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     assert!(matches!(ask(&mut bench, submission_of(keyed("prod"))), CommandResponse::Submitted(_)));
@@ -183,7 +183,7 @@ fn unique_key_tells_nothing_about_jobs_out_of_reach() {
 }
 
 #[test]
-fn only_administrators_make_tokens_and_a_repeat_is_answered_alike() {
+fn only_admins_create_tokens_and_retry_is_idempotent() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Operate], &[]);
     let off = Command::AuthMode(AuthMode::Off);
@@ -200,7 +200,7 @@ fn only_administrators_make_tokens_and_a_repeat_is_answered_alike() {
 }
 
 #[test]
-fn faulty_tokens_are_refused_by_field() {
+fn invalid_tokens_are_rejected_by_field() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Admin], &[]);
     let good = || NewToken {
@@ -232,7 +232,7 @@ fn faulty_tokens_are_refused_by_field() {
 }
 
 #[test]
-fn key_of_a_job_out_of_reach_is_taken_whatever_brings_it() {
+fn key_of_out_of_scope_job_conflicts_for_every_command() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let taken = Refusal::Conflict { message: "another job has this unique key".into() };
@@ -254,7 +254,7 @@ fn key_of_a_job_out_of_reach_is_taken_whatever_brings_it() {
 }
 
 #[test]
-fn submission_of_what_has_not_succeeded_yet_kicks_only_jobs_that_the_token_may_change() {
+fn resubmission_kicks_only_jobs_that_token_can_modify() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "cccccccc", &[Role::Operate], &[]);
@@ -271,7 +271,7 @@ fn submission_of_what_has_not_succeeded_yet_kicks_only_jobs_that_the_token_may_c
 }
 
 #[test]
-fn list_that_is_given_again_changes_and_replaces_only_jobs_that_the_token_may_change() {
+fn resubmitted_list_changes_only_jobs_that_token_can_modify() {
     let list = |first: &str, name: &str| {
         let mut behind = Spec { unique: Some("behind".into()), ..spec("build") };
         behind.ops[0].depends = vec![Depends { on: JobRef::Back(1), accept: FinalStatuses::default() }];
@@ -301,7 +301,7 @@ fn list_that_is_given_again_changes_and_replaces_only_jobs_that_the_token_may_ch
 }
 
 #[test]
-fn operator_of_one_queue_does_not_reach_schedules_and_history_of_others() {
+fn queue_operator_cannot_access_other_schedules_or_history() {
     let mut bench = bench();
     token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
     let put = |name: &str, queue: &str| {
@@ -328,7 +328,7 @@ fn operator_of_one_queue_does_not_reach_schedules_and_history_of_others() {
 }
 
 #[test]
-fn worker_keeps_no_job_for_a_queue_out_of_its_reach() {
+fn worker_cannot_defer_child_to_out_of_scope_queue() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work, Role::Submit], &["build"]);
     submit(&mut bench, "wwwwwwww", "build").expect("in reach");
@@ -363,7 +363,7 @@ fn finish_with(
 }
 
 #[test]
-fn jobs_of_a_job_are_judged_as_its_submitter_whoever_runs_it() {
+fn child_jobs_are_authorized_as_parent_submitter() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
@@ -393,7 +393,7 @@ fn jobs_of_a_job_are_judged_as_its_submitter_whoever_runs_it() {
 }
 
 #[test]
-fn jobs_from_before_tokens_submit_as_they_did() {
+fn jobs_predating_tokens_submit_as_before() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
     ask(&mut bench, submission("build"));
@@ -405,7 +405,7 @@ fn jobs_from_before_tokens_submit_as_they_did() {
 }
 
 #[test]
-fn other_users_learn_nothing_about_a_lease_and_leave_workers_alone() {
+fn other_users_cannot_inspect_leases_or_modify_workers() {
     let mut bench = bench();
     for worker in ["wwwwwwww", "vvvvvvvv"] {
         token(&mut bench, worker, &[Role::Work], &[]);
@@ -434,7 +434,7 @@ fn other_users_learn_nothing_about_a_lease_and_leave_workers_alone() {
 
 /// Responses and stored rows must match an older member's until that member is upgraded.
 #[test]
-fn older_levels_judge_as_they_did() {
+fn older_levels_authorize_as_before() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     let mut bench = TestReplica::at_level(FeatureLevel(4), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
     assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
@@ -459,7 +459,7 @@ fn older_levels_judge_as_they_did() {
 }
 
 #[test]
-fn observing_changes_nothing_and_tells_what_would_be_refused() {
+fn observe_mode_allows_requests_and_records_denials() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let far = submitted(ask(&mut bench, submission("prod")));
@@ -482,7 +482,7 @@ fn observing_changes_nothing_and_tells_what_would_be_refused() {
 }
 
 #[test]
-fn chosen_job_of_somebody_else_is_refused_and_not_called_changed() {
+fn selected_job_of_other_user_is_denied_not_changed() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit, Role::Read], &[]);
     let job = submitted(ask(&mut bench, submission("build")));

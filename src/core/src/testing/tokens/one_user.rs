@@ -44,7 +44,7 @@ fn revoke(bench: &mut TestReplica, id: &str) {
 }
 
 #[test]
-fn tokens_of_a_user_share_his_jobs_leases_and_keys() {
+fn tokens_of_one_user_share_jobs_leases_and_keys() {
     let mut bench = bench();
     token_of_ann(&mut bench, "aaaaaaaa", &[Role::Submit, Role::Work], &[]);
     token_of_ann(&mut bench, "bbbbbbbb", &[Role::Submit, Role::Work], &["build"]);
@@ -66,7 +66,7 @@ fn tokens_of_a_user_share_his_jobs_leases_and_keys() {
 }
 
 #[test]
-fn worker_loses_the_jobs_of_a_queue_that_is_taken_from_its_token() {
+fn worker_loses_jobs_when_queue_leaves_token_scope() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
     ask(&mut bench, submission("build"));
@@ -89,7 +89,7 @@ fn child(bench: &mut TestReplica, queue: &str) -> Result<(), Refusal> {
 }
 
 #[test]
-fn jobs_submit_others_where_a_valid_token_of_their_user_reaches() {
+fn child_jobs_use_scope_of_valid_user_token() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &[]);
     token_of_ann(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
@@ -110,7 +110,7 @@ fn jobs_submit_others_where_a_valid_token_of_their_user_reaches() {
 }
 
 #[test]
-fn jobs_of_people_without_tokens_submit_where_their_gateway_reaches() {
+fn child_jobs_of_tokenless_users_use_gateway_scope() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &[]);
     token_of(&mut bench, "gateway", "gggggggg", &[Role::Submit], &["build", "test"]);
@@ -132,7 +132,7 @@ fn fail(bench: &mut TestReplica, job: JobId) {
 }
 
 #[test]
-fn command_that_a_failed_job_names_goes_only_where_its_submitter_reaches() {
+fn failure_hook_is_limited_to_submitter_scope() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     for (queue, is_run) in [("default", false), ("build", true)] {
@@ -148,7 +148,7 @@ fn command_that_a_failed_job_names_goes_only_where_its_submitter_reaches() {
 }
 
 #[test]
-fn pattern_covers_what_begins_so_and_a_name_itself_alone() {
+fn pattern_matches_prefix_and_name_matches_exactly() {
     for (reach, queue, is_covered) in [
         ("build", "build", true),
         ("build", "build-2", false),
@@ -193,7 +193,7 @@ fn kept_holders(bench: &TestReplica) -> Vec<(RowKey, Row)> {
 
 /// Output can arrive after the lease has terminated, but only from the user who held the lease.
 #[test]
-fn ended_lease_keeps_its_user_as_long_as_its_attempt() {
+fn finished_lease_retains_user_as_long_as_its_attempt() {
     const FORGOTTEN: usize = 3;
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     for level in [FeatureLevel(7), FeatureLevel(8)] {

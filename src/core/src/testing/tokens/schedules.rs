@@ -36,7 +36,7 @@ fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
 }
 
 #[test]
-fn slot_of_a_schedule_gets_the_job_with_its_key_wherever_that_is() {
+fn scheduled_run_matches_unique_key_in_any_queue() {
     let mut bench = bench();
     let far = submitted(ask(&mut bench, submission_of(keyed("prod"))));
     define(&mut bench, keyed("build"));
@@ -47,7 +47,7 @@ fn slot_of_a_schedule_gets_the_job_with_its_key_wherever_that_is() {
 }
 
 #[test]
-fn schedule_goes_on_whatever_becomes_of_the_token_that_defined_it() {
+fn schedule_outlives_defining_token() {
     let edit = TokenEdit { queues: Some(vec!["test".into()]), ..TokenEdit::default() };
     for change in [
         TokenChange::Edit { id: "cccccccc".into(), edit: Box::new(edit) },
@@ -62,7 +62,7 @@ fn schedule_goes_on_whatever_becomes_of_the_token_that_defined_it() {
 
 /// The children of a schedule's jobs are authorized as the schedule's owner.
 #[test]
-fn schedule_that_is_replaced_with_less_reach_changes_its_user() {
+fn replacing_schedule_with_narrower_scope_changes_user() {
     for (reach, user) in [(&[][..], "cccccccc"), (&["build", "prod"], "cccccccc"), (&["build"], "aaaaaaaa")] {
         let mut bench = bench();
         token(&mut bench, "aaaaaaaa", &[Role::Operate], reach);

@@ -43,7 +43,7 @@ fn rows(bench: &TestReplica) -> MemoryRows {
 }
 
 #[test]
-fn verbs_refuse_jobs_out_of_reach_and_change_nothing() {
+fn actions_reject_out_of_scope_jobs_without_changes() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "bbbbbbbb", &[Role::Submit, Role::Read], &[]);
@@ -64,7 +64,7 @@ fn verbs_refuse_jobs_out_of_reach_and_change_nothing() {
 
 /// A worker may claim all of these jobs.
 #[test]
-fn worker_learns_the_statuses_of_jobs_in_its_queues_and_of_no_others() {
+fn worker_sees_job_statuses_only_in_its_queues() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
@@ -79,7 +79,7 @@ fn worker_learns_the_statuses_of_jobs_in_its_queues_and_of_no_others() {
 
 /// Older members respond the same way, except for the canceled job, on which they panic.
 #[test]
-fn archive_out_of_reach_answers_at_older_levels_as_before() {
+fn out_of_scope_archive_is_unchanged_at_older_levels() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     let mut bench = TestReplica::at_level(FeatureLevel(5), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
     assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
@@ -101,7 +101,7 @@ fn archive_out_of_reach_answers_at_older_levels_as_before() {
 
 /// The job's children are authorized as the job's user.
 #[test]
-fn operator_of_one_queue_puts_no_command_into_the_job_of_who_reaches_more() {
+fn operator_cannot_edit_command_of_user_with_wider_scope() {
     for (reach, may) in [(&[][..], false), (&["build", "prod"], false), (&["build"], true)] {
         let mut bench = bench();
         token(&mut bench, "aaaaaaaa", &[Role::Submit], reach);

@@ -11,7 +11,7 @@ use super::*;
 use crate::rows::{Row, RowKey, RowReader};
 
 #[test]
-fn submission_creates_a_limit_for_all_queues_and_changes_none() {
+fn submission_creates_global_limit_but_changes_none() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(&mut bench, "wwwwwwww", &[Role::Work], &[]);
@@ -27,7 +27,7 @@ fn submission_creates_a_limit_for_all_queues_and_changes_none() {
 }
 
 #[test]
-fn job_waits_for_a_group_with_jobs_out_of_reach_and_learns_when_they_have_ended() {
+fn job_waits_for_group_with_out_of_scope_jobs() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let far = submitted(ask(&mut bench, submission_of(Spec { groups: ["night".into()].into(), ..spec("prod") })));
@@ -41,7 +41,7 @@ fn job_waits_for_a_group_with_jobs_out_of_reach_and_learns_when_they_have_ended(
 }
 
 #[test]
-fn key_of_a_colleagues_job_leads_to_it_and_adds_groups() {
+fn key_of_other_users_job_returns_it_and_adds_groups() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let job = submitted(ask(&mut bench, submission_of(keyed("build"))));
@@ -67,7 +67,7 @@ fn fail_as_known(bench: &mut TestReplica, name: &str) {
 /// A worker that fails to start several jobs is throttled. Any user can claim under the worker's name, even with access
 /// to only one queue.
 #[test]
-fn worker_answers_for_nothing_that_others_do_under_its_name() {
+fn worker_is_not_throttled_for_impersonated_claims() {
     for (name, failed) in [("wwwwwwww", Some(3)), ("vvvvvvvv", None)] {
         let mut bench = bench();
         for worker in ["wwwwwwww", "vvvvvvvv"] {
@@ -91,7 +91,7 @@ fn worker_answers_for_nothing_that_others_do_under_its_name() {
 
 /// Otherwise jobs that are too large for all other workers would wait for this worker.
 #[test]
-fn worker_counts_for_no_queue_out_of_its_reach() {
+fn worker_is_not_counted_for_out_of_scope_queue() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
     for (named, counts_for) in [(&["prod", "build"][..], "build"), (&["prod"], "")] {

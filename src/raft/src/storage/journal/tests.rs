@@ -144,7 +144,7 @@ impl JournalFixture {
 }
 
 #[test]
-fn journal_holds_what_a_map_would_through_restarts() {
+fn journal_matches_model_across_restarts() {
     for seed in 0..40 {
         let mut stage = JournalFixture::new(seed);
         let (mut journal, mut model) = (stage.open().expect("opens"), Model::default());
@@ -163,7 +163,7 @@ fn journal_holds_what_a_map_would_through_restarts() {
 /// A power failure can leave any part of a write on disk. The journal then opens either without the write or with all
 /// of it. The outcome can change until the journal is settled, but not afterward.
 #[test]
-fn write_that_a_crash_tears_is_whole_or_gone() {
+fn torn_write_is_atomic() {
     for seed in 0..400 {
         let mut stage = JournalFixture::new(seed);
         let (mut model, mut torn) = (Model::default(), Model::default());
@@ -186,7 +186,7 @@ fn write_that_a_crash_tears_is_whole_or_gone() {
 
 /// Only corruption of the last frame can go undetected, because it looks like a torn, unacknowledged write.
 #[test]
-fn damage_is_refused_wherever_something_would_be_missing() {
+fn corruption_that_loses_data_is_rejected() {
     let mut refused = 0;
     for seed in 0..150 {
         let mut stage = JournalFixture::new(seed);
@@ -230,7 +230,7 @@ fn logged(act: impl FnOnce()) -> String {
 }
 
 #[test]
-fn damaged_last_record_is_told_and_what_an_earlier_use_left_is_not() {
+fn corrupt_last_record_is_reported_but_stale_data_is_not() {
     for seed in 0..60 {
         let mut stage = JournalFixture::new(seed);
         stage.written(40);
@@ -254,7 +254,7 @@ fn damaged_last_record_is_told_and_what_an_earlier_use_left_is_not() {
 /// A crash can occur after the first frame of a new file is written, but before the previous file is marked as
 /// continued.
 #[test]
-fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
+fn corrupt_start_is_rejected_even_if_unreferenced() {
     let stage = JournalFixture::new(1);
     let write = |journal: &Journal, number| {
         let mut frame = Frame::default();
@@ -277,7 +277,7 @@ fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
 
 /// A truncated file is missing acknowledged records, although the remainder looks like a normal end of the log.
 #[test]
-fn file_that_was_cut_is_refused_unless_nothing_is_missing() {
+fn truncated_file_is_rejected_unless_no_data_is_lost() {
     let mut refused = 0;
     for seed in 0..100 {
         let mut stage = JournalFixture::new(seed);
@@ -297,7 +297,7 @@ fn file_that_was_cut_is_refused_unless_nothing_is_missing() {
 }
 
 #[test]
-fn file_that_is_missing_is_refused() {
+fn missing_file_is_rejected() {
     for seed in 0..60 {
         let mut stage = JournalFixture::new(seed);
         let model = stage.written(40);
@@ -310,7 +310,7 @@ fn file_that_is_missing_is_refused() {
 }
 
 #[test]
-fn log_of_a_rocksdb_is_refused_as_older() {
+fn rocksdb_log_is_rejected_as_older_format() {
     let stage = JournalFixture::new(1);
     fs::write(stage.directory.path().join("CURRENT"), "MANIFEST-000004").expect("writes");
     fs::write(stage.directory.path().join("000005.log"), [7; 9000]).expect("writes");
@@ -320,7 +320,7 @@ fn log_of_a_rocksdb_is_refused_as_older() {
 
 /// A frame as version 1 wrote it.
 #[test]
-fn frame_of_version_1_reads() {
+fn version_1_frame_decodes() {
     const STORED: &str = "72716c67010000000700000000000000030000000000000000000000000000000020000000000000000000005f0000009efdccb3094b860f020300000000\
         00000005020000000000000003000000000000000500000000000000001000000000000004050000000000000003010000000000000004000000766f7465\
         01050000000000000000050000000000000005000000656e747279";
@@ -347,7 +347,7 @@ fn frame_of_version_1_reads() {
 }
 
 #[test]
-fn log_of_a_newer_format_is_refused_as_that() {
+fn log_is_rejected_as_newer_format() {
     let mut stage = JournalFixture::new(1);
     stage.written(3);
     let path = &stage.files()[0];
@@ -357,7 +357,7 @@ fn log_of_a_newer_format_is_refused_as_that() {
 }
 
 #[test]
-fn frame_larger_than_a_file_has_one_of_its_own() {
+fn oversized_frame_gets_dedicated_file() {
     let stage = JournalFixture::new(1);
     let journal = stage.open().expect("opens");
     let large = 3 * SEGMENT_BYTES as usize;
@@ -373,7 +373,7 @@ fn frame_larger_than_a_file_has_one_of_its_own() {
 
 /// A slow reader can still be active when its records are released and files are reused.
 #[test]
-fn file_that_is_read_is_not_written_over() {
+fn file_being_read_is_not_overwritten() {
     let stage = JournalFixture::new(1);
     let journal = stage.open().expect("opens");
     let write = |number: u64, released: u64| {

@@ -113,7 +113,7 @@ async fn life_without_a_repair() {
 }
 
 #[test]
-fn nemesis_finds_known_faults_again_without_their_repairs() {
+fn nemesis_detects_known_bugs_with_fixes_reverted() {
     let lives: Vec<Child> = KNOWN_BUGS.iter().map(KnownBug::spawn_without_fix).collect();
     for (known, life) in KNOWN_BUGS.iter().zip(lives) {
         let ended = life.wait_with_output().expect("ends");
@@ -122,7 +122,7 @@ fn nemesis_finds_known_faults_again_without_their_repairs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nemesis_finds_no_known_fault_where_all_is_repaired() {
+async fn nemesis_detects_no_known_bug_with_fixes_applied() {
     if BugFix::disabled().is_some() {
         return;
     }

@@ -14,7 +14,7 @@ const REGRESSIONS: &[(u64, &[NemesisAction])] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nemesis_has_found_stays_away() {
+async fn nemesis_regressions_pass() {
     for (seed, acts) in REGRESSIONS {
         run(RunConfig::from_seed(*seed), acts).await.unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
     }

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_names_what_the_path_does_and_tells_little_of_the_answer() {
+    fn audit_line_has_path_parameters_and_few_response_fields() {
         assert_eq!(path_parameters("/v1/queues/{queue}", "/v1/queues/build"), "build");
         assert_eq!(path_parameters("/v1/drain", "/v1/drain"), "");
         let answer =
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn further_refusals_of_a_second_have_no_line() {
+    fn denials_beyond_rate_limit_are_not_logged() {
         let (refusals, began) = (DenialRateLimiter::default(), Instant::now());
         let told = |at| (0..30).filter(|_| refusals.should_log(at)).count();
         assert_eq!((told(began), told(began + Duration::from_millis(900))), (10, 0));

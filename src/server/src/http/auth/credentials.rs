@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_is_found_in_either_place() {
+    fn token_is_read_from_either_source() {
         let secret = Secret::draw();
         let token = secret.reveal();
         for (value, found) in [("Bearer ", true), ("bearer  ", true), ("Basic ", false)] {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn cookie_counts_for_no_write_of_another_page() {
+    fn cookie_is_ignored_for_cross_origin_write() {
         let secret = Secret::draw();
         for (site, method, counts) in [
             ("same-origin", Method::POST, true),

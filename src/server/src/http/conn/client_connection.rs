@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn oldest_stranger_goes_for_a_new_one_and_who_shows_a_token_stays() {
+    async fn oldest_anonymous_client_is_evicted_but_authenticated_stays() {
         let strangers = Arc::<AnonymousLimiter>::default();
         let (known, (silent, silent_task)) = (stranger(&strangers), stranger(&strangers));
         known.0.mark_authenticated(None);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stranger_who_asks_in_time_may_go_on() {
+    async fn anonymous_client_with_timely_request_stays_connected() {
         let strangers = Arc::<AnonymousLimiter>::default();
         let ((_silent, silent), (asking, other)) = (stranger(&strangers), stranger(&strangers));
         let began = Instant::now();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_of_this_machine_are_no_strangers() {
+    fn local_clients_are_not_limited_as_anonymous() {
         let strangers = Arc::<AnonymousLimiter>::default();
         for (address, is_stranger) in [
             ("127.0.0.1:1", false),

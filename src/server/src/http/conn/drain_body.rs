@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_rest_is_read_and_a_large_one_is_not() {
+    async fn small_remainder_is_drained_but_large_is_not() {
         assert_eq!(taken(1_000, 20).await, 20);
         assert!(taken(40_000, 20).await < 5);
     }

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn protocol_is_told_by_its_first_bytes_in_however_many_chunks() {
+    async fn protocol_is_detected_across_chunks() {
         assert_eq!(made_of(&HTTP2_PREFACE[..1], &HTTP2_PREFACE[1..]).await, DetectedProtocol::Http2);
         assert_eq!(made_of(&HTTP2_PREFACE[..23], &HTTP2_PREFACE[23..]).await, DetectedProtocol::Http2);
         assert_eq!(made_of(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, DetectedProtocol::FastPath);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connection_without_a_byte_is_no_plain_client() {
+    async fn empty_connection_is_not_counted_as_plaintext_client() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         drop(TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected"));
         let (stream, _) = listener.accept().await.expect("accepted");

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_request_is_seen_once_its_last_byte_is_there() {
+    fn simple_request_parses_once_complete() {
         for end in 0..PLAIN.len() {
             let parsed = parse(&PLAIN.as_bytes()[..end], &NAMES);
             assert!(matches!(parsed, ParseResult::Incomplete), "{end}: {parsed:?}");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn last_request_of_a_connection_says_so() {
+    fn connection_close_is_detected() {
         for (connection, ends) in [("Keep-Alive", false), ("close", true), ("Close", true)] {
             let request = PLAIN.replacen("Keep-Alive", connection, 1);
             let ParseResult::Fast(plain) = parse(request.as_bytes(), &NAMES) else { panic!("it is plain") };
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_hyper_the_guard_or_a_follower_would_see_to_is_unusual() {
+    fn unusual_requests_bypass_fast_path() {
         assert!(!is_unusual(PLAIN));
         assert!(!is_unusual(&PLAIN.replacen("X-Else: 1", "Authorization: Bearer x\r\nraftq-forward: 0", 1)));
         for (from, to) in [

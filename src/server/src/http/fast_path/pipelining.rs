@@ -40,20 +40,20 @@ mod tests {
     }
 
     #[test]
-    fn commands_enter_the_log_in_the_order_of_their_requests() {
+    fn commands_enter_log_in_request_order() {
         assert!(!write(false).allows_next(false), "the next command could overtake this one");
         assert!(write(false).allows_next(true));
         assert!(write(true).allows_next(false), "a refused command never comes into the log");
     }
 
     #[test]
-    fn at_most_one_answer_with_a_job_is_in_memory() {
+    fn at_most_one_job_response_is_in_memory() {
         assert!(!read(true).allows_next(false));
         assert!(read(false).allows_next(false));
     }
 
     #[test]
-    fn a_read_sees_the_writes_before_it_and_none_behind_it() {
+    fn pipelined_read_sees_only_earlier_writes() {
         assert!(write(true).can_overlap_with(false) && read(true).can_overlap_with(true));
         assert!(!write(true).can_overlap_with(true) && !read(true).can_overlap_with(false));
     }

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_in_the_document_and_nothing_else() {
+    fn openapi_lists_exactly_the_routes() {
         let document: Value = serde_json::from_str(OPENAPI).expect("JSON");
         let paths = document["paths"].as_object().expect("paths");
         let routes = routes();
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_of_a_job_is_described() {
+    fn every_job_field_is_documented() {
         let document: Value = serde_json::from_str(OPENAPI).expect("JSON");
         let described = &document["components"]["schemas"]["Job"]["properties"];
         for field in raftq_api::Field::ALL {

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_of_the_page_is_served() {
+    fn every_ui_file_is_served() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
         let entries = fs::read_dir(folder).expect("the folder");
         let mut names: Vec<_> =
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_asked_for_again_only_if_it_is_old() {
+    fn matching_etag_returns_not_modified() {
         let status = |tags: &str| {
             let asked = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().expect("a value"))]);
             INDEX.respond(&asked).status()

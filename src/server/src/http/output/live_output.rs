@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lease_has_its_own_and_long_output_keeps_its_end() {
+    fn output_is_per_lease_and_retains_tail() {
         let live_output = LiveOutputCache::default();
         live_output.put(JobId(1), LeaseId(2), output("old"));
         live_output.put(JobId(1), LeaseId(3), output(&format!("{}end", "ä".repeat(STREAM_BYTES_MAX))));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn output_of_the_last_that_ended_is_still_there() {
+    fn recently_finished_output_is_retained() {
         let live_output = LiveOutputCache::default();
         for lease in 0..=FINISHED_MAX as u64 {
             live_output.put(JobId(lease), LeaseId(lease), output("x"));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_leases_make_room() {
+    fn oldest_leases_are_evicted() {
         let live_output = LiveOutputCache::default();
         for lease in 0..=LEASES_MAX as u64 {
             live_output.put(JobId(lease), LeaseId(lease), output("x"));

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn skip_removes_only_what_the_reader_has() {
+    fn skip_removes_only_received_bytes() {
         assert_eq!(bytes("abc").skip(1), Some(bytes("bc")));
         assert_eq!(bytes("abc").skip(3), None);
         assert_eq!(StreamContent::Gap(5).skip(2), Some(StreamContent::Gap(3)));

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_understood() {
+    fn common_headers_parse() {
         let context = read(&[(KEY, "me/7"), (MIN_INDEX, "c1.42"), (CONSISTENCY, "local"), (FORWARD, "1")]).unwrap();
         assert_eq!((context.consistency, context.if_not_leader), (Consistency::Local, FollowerPolicy::Forward));
         assert_eq!(context.min_index, Some(IndexToken { cluster: "c1".to_owned(), index: 42 }));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_headers_are_refused_by_name() {
+    fn bad_headers_are_rejected_by_name() {
         for (name, value) in [
             (TIMEOUT, "soon"),
             (MIN_INDEX, "42"),

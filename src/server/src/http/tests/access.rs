@@ -151,7 +151,7 @@ impl SecuredCluster {
 }
 
 #[tokio::test]
-async fn each_route_asks_for_its_role() {
+async fn each_route_requires_its_role() {
     let guarded = SecuredCluster::start(1).await;
     let mut tokens = Vec::new();
     for role in Role::ALL {
@@ -215,7 +215,7 @@ async fn every_route_of_the_router_is_listed_here() {
 }
 
 #[test]
-fn every_documented_route_says_what_it_needs() {
+fn every_documented_route_lists_required_permissions() {
     let document: Value = serde_json::from_str(include_str!("../../../../api/openapi.json")).expect("JSON");
     let listed = listed();
     for (path, methods) in document["paths"].as_object().expect("paths") {
@@ -227,7 +227,7 @@ fn every_documented_route_says_what_it_needs() {
 }
 
 #[tokio::test]
-async fn token_sees_and_changes_what_it_reaches() {
+async fn token_reads_and_modifies_only_within_scope() {
     let guarded = SecuredCluster::start(3).await;
     let follower = guarded.stage.follower();
     let build = guarded.token("build", &["submit", "read"], &["build"]).await;
@@ -270,7 +270,7 @@ async fn token_sees_and_changes_what_it_reaches() {
 }
 
 #[tokio::test]
-async fn revoked_token_ends_what_waits_and_wrong_ones_are_named() {
+async fn revocation_ends_waits_and_invalid_tokens_are_identified() {
     let guarded = SecuredCluster::start(1).await;
     let worker = guarded.token("w", &["work", "read"], &[]).await;
     let waiting = guarded.request(&worker, Method::GET, "/v1/jobs?wait_ms=60000", "");
@@ -298,7 +298,7 @@ async fn revoked_token_ends_what_waits_and_wrong_ones_are_named() {
 }
 
 #[tokio::test]
-async fn revoked_worker_loses_his_streams_and_waits_and_his_job_goes_on() {
+async fn revoked_worker_loses_streams_and_waits_but_job_continues() {
     let guarded = SecuredCluster::start(1).await;
     let hands = guarded.token("hands", &["work", "read"], &[]).await;
     let submitted = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
@@ -339,7 +339,7 @@ async fn revoked_worker_loses_his_streams_and_waits_and_his_job_goes_on() {
 }
 
 #[tokio::test]
-async fn observing_refuses_nobody_and_tells_who_would_be() {
+async fn observe_mode_allows_all_and_records_denials() {
     let stage = TestCluster::formed(1).await;
     stage
         .until("the newest level", async || stage.put(0, "/v1/auth", r#"{"mode":"observe"}"#).await.status == 200)
@@ -356,7 +356,7 @@ async fn observing_refuses_nobody_and_tells_who_would_be() {
 }
 
 #[tokio::test]
-async fn browser_shows_its_token_as_a_cookie() {
+async fn browser_authenticates_with_cookie() {
     let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
@@ -373,7 +373,7 @@ async fn browser_shows_its_token_as_a_cookie() {
 }
 
 #[tokio::test]
-async fn whoever_logs_in_is_whom_the_token_names() {
+async fn login_identity_comes_from_token() {
     let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
@@ -385,7 +385,7 @@ async fn whoever_logs_in_is_whom_the_token_names() {
 
 /// A read-only user can see the names of variables, but no route reveals their values.
 #[tokio::test]
-async fn values_of_variables_are_for_their_owner_and_operators() {
+async fn variable_values_are_visible_to_owner_and_operators() {
     let guarded = SecuredCluster::start(1).await;
     let ci = guarded.token("ci", &["submit"], &[]).await;
     let reader = guarded.token("reader", &["read", "submit"], &[]).await;
@@ -438,7 +438,7 @@ async fn values_of_variables_are_for_their_owner_and_operators() {
 }
 
 #[tokio::test]
-async fn nobody_learns_more_of_the_cluster_than_his_token_allows() {
+async fn cluster_details_are_limited_by_token() {
     let guarded = SecuredCluster::start(1).await;
     let stage = &guarded.stage;
     for queue in ["build", "hushed"] {
@@ -498,7 +498,7 @@ pub async fn read_response(connection: &mut TcpStream, head: &str) -> String {
 }
 
 #[tokio::test]
-async fn answers_say_when_a_token_ends_soon() {
+async fn responses_warn_of_token_expiry() {
     let guarded = SecuredCluster::start(1).await;
     let (soon, late) = (guarded.token("soon", &["admin"], &[]).await, guarded.token("late", &["admin"], &[]).await);
     let day = 86_400_000;
@@ -520,7 +520,7 @@ async fn answers_say_when_a_token_ends_soon() {
 }
 
 #[tokio::test]
-async fn observing_tells_what_the_log_would_refuse_and_whose_token_it_was() {
+async fn observe_mode_records_state_machine_denials_with_token() {
     let guarded = SecuredCluster::start(3).await;
     let ci = guarded.token("ci", &["submit"], &["build"]).await;
     guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
@@ -548,7 +548,7 @@ async fn observing_tells_what_the_log_would_refuse_and_whose_token_it_was() {
 }
 
 #[tokio::test]
-async fn health_and_why_say_that_the_pool_runs_no_commands() {
+async fn health_and_why_report_pool_commands_disabled() {
     let guarded = SecuredCluster::start(1).await;
     let (stage, admin) = (&guarded.stage, &guarded.admin);
     let pool = PoolChange { active: Some(true), size: Some(2), queues: Some(vec!["default".into()]) };

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {
+async fn bulk_processes_bounded_chunk_and_returns_cursor() {
     let stage = TestCluster::formed(1).await;
     let specs: Vec<_> = (0..10).map(|n| format!(r#"{{"kind": "x", "queue": "q{}"}}"#, n % 2)).collect();
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
@@ -48,7 +48,7 @@ async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bulk_without_a_status_means_what_the_verb_can_be_done_to() {
+async fn bulk_without_status_selects_eligible_jobs() {
     let stage = TestCluster::formed(1).await;
     let specs = [r#"{"kind": "x", "queue": "q"}"#; 4].join(",");
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{specs}]}}"#)).await.ok();
@@ -73,7 +73,7 @@ async fn bulk_without_a_status_means_what_the_verb_can_be_done_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bulk_repeated_under_its_key_gives_the_first_answer_again() {
+async fn bulk_retry_returns_first_response() {
     let stage = TestCluster::formed(1).await;
     stage.post(0, "/v1/jobs", r#"{"jobs": [{"kind": "x"}, {"kind": "x"}, {"kind": "x"}, {"kind": "x"}]}"#).await.ok();
     stage.post(0, "/v1/jobs/4/bury", "").await.ok();
@@ -97,7 +97,7 @@ async fn bulk_repeated_under_its_key_gives_the_first_answer_again() {
 
 /// There are more finished jobs than one call examines.
 #[tokio::test(flavor = "multi_thread")]
-async fn listing_finds_the_one_job_of_a_queue_behind_thousands_that_ended() {
+async fn list_finds_one_job_among_thousands_of_finished_jobs() {
     let stage = TestCluster::formed(1).await;
     let specs = vec![r#"{"kind": "x", "queue": "many"}"#; 5_000];
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
@@ -112,7 +112,7 @@ async fn listing_finds_the_one_job_of_a_queue_behind_thousands_that_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edit_changes_fields_of_a_job_that_nobody_holds() {
+async fn edit_changes_fields_of_unleased_job() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"argv": ["true"], "cwd": "/a", "name": "n"}"#).await;
     let path = format!("/v1/jobs/{id}");
@@ -142,7 +142,7 @@ async fn edit_changes_fields_of_a_job_that_nobody_holds() {
 
 /// Each edit is made from the spec that was read shortly before its log entry.
 #[tokio::test(flavor = "multi_thread")]
-async fn edits_at_once_do_not_undo_each_other() {
+async fn concurrent_edits_do_not_overwrite_each_other() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "unique": "u"}"#).await;
     let path = format!("/v1/jobs/{id}");
@@ -163,7 +163,7 @@ async fn edits_at_once_do_not_undo_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edit_repeated_under_its_key_gives_the_first_answer_whatever_the_job_is_by_now() {
+async fn edit_retry_returns_first_response_after_job_changes() {
     let stage = TestCluster::formed(1).await;
     let path = format!("/v1/jobs/{}", stage.submit(r#"{"argv": ["a"]}"#).await);
     let edit =
@@ -178,7 +178,7 @@ async fn edit_repeated_under_its_key_gives_the_first_answer_whatever_the_job_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn setting_repeated_under_its_key_says_what_was_set_then() {
+async fn setting_retry_returns_original_value() {
     let stage = TestCluster::formed(1).await;
     for (path, first, second) in [
         ("/v1/limits/etl", r#"{"max": 2}"#, r#"{"max": 9}"#),
@@ -197,7 +197,7 @@ async fn setting_repeated_under_its_key_says_what_was_set_then() {
 
 /// A job that a worker claims during the selection no longer matches it.
 #[tokio::test(flavor = "multi_thread")]
-async fn bulk_leaves_alone_what_has_changed_since_it_was_chosen() {
+async fn bulk_skips_jobs_changed_since_selection() {
     let stage = TestCluster::formed(1).await;
     let specs = vec![r#"{"kind": "x", "queue": "q"}"#; 300].join(",");
     for round in 0..20 {
@@ -230,7 +230,7 @@ async fn bulk_leaves_alone_what_has_changed_since_it_was_chosen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limits_pauses_policy_and_why() {
+async fn limits_pauses_and_policy_apply_and_are_explained() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "limits": ["etl:1"]}"#).await;
     assert_eq!(stage.get(0, "/v1/limits/etl").await.ok(), json!({ "name": "etl", "max": 1, "running": 0 }));
@@ -261,7 +261,7 @@ async fn limits_pauses_policy_and_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_say_how_their_jobs_have_ended() {
+async fn queues_report_job_outcomes() {
     let stage = TestCluster::formed(1).await;
     let ids =
         [stage.submit(r#"{"kind": "x", "queue": "a"}"#).await, stage.submit(r#"{"kind": "x", "queue": "a"}"#).await];
@@ -284,7 +284,7 @@ async fn queues_say_how_their_jobs_have_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failures_are_those_of_the_time_that_is_asked_for() {
+async fn failures_are_limited_to_requested_period() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
@@ -349,7 +349,7 @@ pub async fn events(stage: &TestCluster, at: usize, path: &str, enough: impl Fn(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_go_on_at_another_node_without_gap_or_double() {
+async fn events_resume_on_other_node_without_gap_or_duplicate() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     let subscribed = tokio::sync::Notify::new();
@@ -379,7 +379,7 @@ async fn events_go_on_at_another_node_without_gap_or_double() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn listings_filter_order_group_and_wait() {
+async fn lists_filter_order_group_and_wait() {
     let stage = TestCluster::formed(1).await;
     for (name, priority) in [("a1", 5), ("b1", -5), ("a2", 0), ("b2", 0)] {
         stage
@@ -437,7 +437,7 @@ async fn listings_filter_order_group_and_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_are_asked_of_another_node_where_there_is_no_cluster() {
+async fn events_without_cluster_direct_client_to_other_node() {
     let stage = TestCluster::of(1).await;
     let refused = stage.get(0, "/v1/events").await;
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
@@ -446,7 +446,7 @@ async fn events_are_asked_of_another_node_where_there_is_no_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeated_chunk_of_a_kick_goes_on_as_the_first_would_have() {
+async fn retried_kick_chunk_returns_same_cursor() {
     let stage = TestCluster::formed(1).await;
     let node = stage.nodes[0].node.as_ref().expect("it runs");
     stage.until("holds are told from failures", async || node.feature_level() == FeatureLevel::NEWEST).await;

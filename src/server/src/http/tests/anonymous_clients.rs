@@ -23,7 +23,7 @@ async fn stranger(node: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn strangers_keep_nobody_out() {
+async fn anonymous_clients_cannot_block_others() {
     rlimit::raise_limit();
     let guarded = SecuredCluster::start(1).await;
     let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
@@ -45,7 +45,7 @@ async fn strangers_keep_nobody_out() {
 
 /// HAProxy and Nagios send health checks like this. Browsers always send a host.
 #[tokio::test]
-async fn load_balancer_may_check_a_node_without_naming_a_host() {
+async fn health_check_without_host_header_is_allowed() {
     let stage = TestCluster::formed(1).await;
     let node: SocketAddr = stage.nodes[0].api.parse().expect("an address");
     for (request, status) in [
@@ -62,7 +62,7 @@ async fn load_balancer_may_check_a_node_without_naming_a_host() {
 }
 
 #[tokio::test]
-async fn login_of_a_stranger_takes_no_large_body() {
+async fn anonymous_login_rejects_large_body() {
     let guarded = SecuredCluster::start(1).await;
     let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
     let mut connection = TcpStream::connect(node).await.expect("connected");
@@ -74,7 +74,7 @@ async fn login_of_a_stranger_takes_no_large_body() {
 }
 
 #[tokio::test]
-async fn stranger_makes_no_token_while_nobody_needs_one() {
+async fn anonymous_client_cannot_create_token_with_auth_off() {
     let stage = TestCluster::formed(1).await;
     let made = request_for(&Secret::draw(), "mallory", &["admin"], &[]);
     let refused = stage.post(0, "/v1/tokens", &made).await;
@@ -85,7 +85,7 @@ async fn stranger_makes_no_token_while_nobody_needs_one() {
 
 /// Bytes that are not HTTP, TLS or a peer frame are harmless.
 #[tokio::test]
-async fn any_first_bytes_leave_both_ports_as_they_were() {
+async fn arbitrary_first_bytes_do_not_disrupt_either_port() {
     let guarded = SecuredCluster::start(1).await;
     let status = guarded.request(&guarded.admin, Method::GET, "/v1/cluster", "").await.json();
     let peer = status["members"][0]["peer"].as_str().expect("an address").to_owned();

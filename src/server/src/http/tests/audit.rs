@@ -43,7 +43,7 @@ impl CapturedLog {
 }
 
 #[tokio::test]
-async fn act_that_a_node_passes_on_has_two_lines_and_a_job_out_of_reach_none() {
+async fn forwarded_action_logs_twice_and_out_of_scope_read_never() {
     let (log, _guard) = CapturedLog::listens();
     let guarded = SecuredCluster::start(3).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
@@ -59,7 +59,7 @@ async fn act_that_a_node_passes_on_has_two_lines_and_a_job_out_of_reach_none() {
 }
 
 #[tokio::test]
-async fn act_is_unknown_if_its_client_goes_before_the_answer() {
+async fn disconnect_before_response_logs_unknown_outcome() {
     let (log, _guard) = CapturedLog::listens();
     let mut guarded = SecuredCluster::start(3).await;
     let leader = guarded.stage.leader().expect("there is a leader");
@@ -82,7 +82,7 @@ async fn act_is_unknown_if_its_client_goes_before_the_answer() {
 }
 
 #[tokio::test]
-async fn log_says_who_did_what_and_keeps_secrets() {
+async fn audit_log_records_user_and_action_without_secrets() {
     let (log, _guard) = CapturedLog::listens();
     let guarded = SecuredCluster::start(1).await;
     let ci = guarded.token("ci", &["submit"], &["build"]).await;

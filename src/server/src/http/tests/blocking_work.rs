@@ -18,7 +18,7 @@ async fn mostly_elsewhere(stage: &TestCluster, path: &str, body: &Value) -> Test
 }
 
 #[tokio::test]
-async fn jobs_of_many_finishes_are_read_on_another_thread() {
+async fn large_finish_batch_is_decoded_on_blocking_thread() {
     let stage = TestCluster::formed(1).await;
     let finish = json!({ "job": 1, "lease": 1, "do": "finish", "outcome": "success", "jobs": vec![json!({}); 10_000] });
     let answer = mostly_elsewhere(&stage, "/v1/leases", &json!({ "items": vec![finish; 10] })).await.ok();
@@ -27,7 +27,7 @@ async fn jobs_of_many_finishes_are_read_on_another_thread() {
 }
 
 #[tokio::test]
-async fn many_granted_jobs_are_described_on_another_thread() {
+async fn large_grant_is_rendered_on_blocking_thread() {
     let stage = TestCluster::formed(1).await;
     let environment = Value::Object((0..4_000).map(|number| (format!("V{number}"), "".into())).collect());
     let jobs = json!({ "jobs": vec![json!({ "kind": "x" }); 100], "environment": environment });

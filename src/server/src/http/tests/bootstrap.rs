@@ -34,7 +34,7 @@ impl TestCluster {
 }
 
 #[tokio::test]
-async fn new_cluster_serves_nobody_until_it_requires_tokens() {
+async fn new_cluster_serves_no_requests_until_tokens_are_required() {
     let stage = TestCluster::beginning(1, BEGINNING).await;
     let submit = async || stage.post(0, "/v1/jobs", r#"{"sleep": 1}"#).await;
     assert_eq!(submit().await.code(), "no_leader");
@@ -58,7 +58,7 @@ async fn new_cluster_serves_nobody_until_it_requires_tokens() {
 }
 
 #[tokio::test]
-async fn cluster_is_formed_and_restored_only_from_its_own_machine() {
+async fn bootstrap_and_restore_require_local_client() {
     let stage = TestCluster::beginning(1, BEGINNING).await;
     for path in ["/v1/cluster/init", "/v1/cluster/restore?paused=true"] {
         let refused = stage.asked_from_outside(path).await;

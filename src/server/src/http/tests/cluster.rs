@@ -5,7 +5,7 @@ use raftq_raft::FeatureLevel;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_redirects_writes_forwards_on_request_and_answers_reads() {
+async fn follower_redirects_or_forwards_writes_and_serves_reads() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     let away = stage.post(follower, "/v1/jobs", r#"{"sleep": 1}"#).await;
@@ -33,7 +33,7 @@ async fn follower_redirects_writes_forwards_on_request_and_answers_reads() {
 
 /// A waiting claim has its own limit. The request's timeout applies to each step only.
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_claim_is_forwarded_for_as_long_as_it_waits() {
+async fn long_poll_claim_is_forwarded_for_entire_wait() {
     let stage = TestCluster::formed(3).await;
     let headers = [("raftq-forward", "1"), ("raftq-timeout-ms", "500")];
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 1000}"#;
@@ -43,7 +43,7 @@ async fn waiting_claim_is_forwarded_for_as_long_as_it_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wait_on_a_follower_hears_what_the_leader_did() {
+async fn wait_on_follower_observes_leader_changes() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     let id = stage.submit(r#"{"kind": "x"}"#).await;
@@ -62,7 +62,7 @@ async fn wait_on_a_follower_hears_what_the_leader_did() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_49_minority_refuses_in_time_and_local_reads_answer() {
+async fn scenario_49_minority_rejects_requests_but_serves_local_reads() {
     let mut stage = TestCluster::formed(3).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let last = stage.follower();
@@ -87,7 +87,7 @@ async fn scenario_49_minority_refuses_in_time_and_local_reads_answer() {
 
 /// A load balancer must not send work to a leader that can't do any.
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_without_a_majority_lives_and_is_not_ready() {
+async fn leader_without_majority_is_live_but_not_ready() {
     let mut stage = TestCluster::formed(3).await;
     let leader = stage.leader().expect("leads");
     for at in (0..3).filter(|at| *at != leader) {
@@ -102,7 +102,7 @@ async fn leader_without_a_majority_lives_and_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transfer_to_who_leads_already_interrupts_nothing() {
+async fn transfer_to_current_leader_interrupts_nothing() {
     let stage = TestCluster::formed(3).await;
     let (leader, heir) = (stage.leader().expect("leads"), stage.follower());
     let to = format!(r#"{{"to": {}}}"#, heir + 1);
@@ -116,7 +116,7 @@ async fn transfer_to_who_leads_already_interrupts_nothing() {
 
 /// These calls bypass the log, so a retry is executed again.
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_of_the_cluster_offer_no_idempotency_key() {
+async fn cluster_changes_accept_no_idempotency_key() {
     let stage = TestCluster::of(1).await;
     let contract = stage.get(0, "/v1/openapi.json").await.ok();
     for (path, verbs) in contract["paths"].as_object().expect("paths") {
@@ -127,7 +127,7 @@ async fn changes_of_the_cluster_offer_no_idempotency_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_claim_is_sent_on_when_leadership_goes() {
+async fn waiting_claim_is_redirected_on_leadership_loss() {
     let stage = TestCluster::formed(3).await;
     let (leader, heir) = (stage.leader().expect("leads"), stage.follower());
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 60000}"#;

@@ -56,7 +56,7 @@ async fn bulk_delete_of_a_long_chain_deletes_every_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bulk_delete_after_an_id_keeps_the_jobs_up_to_it() {
+async fn bulk_delete_after_id_keeps_earlier_jobs() {
     let stage = TestCluster::formed(1).await;
     for _ in 0..7 {
         stage.submit(r#"{"kind": "x"}"#).await;
@@ -91,7 +91,7 @@ async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bulk_delete_with_a_limit_takes_the_oldest_jobs() {
+async fn bulk_delete_with_limit_deletes_oldest_jobs() {
     let stage = TestCluster::formed(1).await;
     for _ in 0..7 {
         stage.submit(r#"{"kind": "x"}"#).await;

@@ -76,7 +76,7 @@ fn read(path: &str, headers: &str) -> String {
 const CLAIM: &str = r#"{"worker": {"id": "w"}, "queues": ["default"], "max": 5, "start": true}"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_sent_without_waiting_have_their_effects_in_order() {
+async fn pipelined_requests_apply_in_order() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     assert_eq!(plain_requests(&stage).await, 0);
@@ -106,7 +106,7 @@ async fn plain_requests(stage: &TestCluster) -> u64 {
 
 /// If a request after a waiting claim were started, the claim could be granted the job that the later request submits.
 #[tokio::test(flavor = "multi_thread")]
-async fn claim_that_waits_holds_up_what_was_sent_behind_it() {
+async fn waiting_claim_blocks_later_pipelined_requests() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     let claim = request("/v1/claim", "", &CLAIM.replace("\"max\": 5", "\"wait_ms\": 300"));
@@ -118,7 +118,7 @@ async fn claim_that_waits_holds_up_what_was_sent_behind_it() {
 
 /// A read must not start while earlier writes are in flight, because the read would miss them.
 #[tokio::test(flavor = "multi_thread")]
-async fn read_sees_what_was_sent_before_it_and_not_what_comes_behind() {
+async fn pipelined_read_sees_only_earlier_requests() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"sleep": 1}"#).await;
     let mut wire = TestConnection::to(&stage, 0).await;
@@ -134,7 +134,7 @@ async fn read_sees_what_was_sent_before_it_and_not_what_comes_behind() {
 
 /// Each request is sent twice: as it is, and with a header that makes hyper read it.
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
+async fn fast_path_responses_match_regular_path() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
     let long = format!(r#"{{"sleep": 1, "name": "{}"}}"#, "x".repeat(100_000));
@@ -184,7 +184,7 @@ async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
 
 /// Programs that open a connection for each request behave like this.
 #[tokio::test(flavor = "multi_thread")]
-async fn request_that_ends_its_connection_is_answered_as_by_hyper() {
+async fn connection_close_response_matches_hyper() {
     let stage = TestCluster::formed(1).await;
     let shown = format!("/v1/jobs/{}", stage.submit(r#"{"sleep": 1}"#).await);
     let before = plain_requests(&stage).await;
@@ -209,7 +209,7 @@ async fn request_that_ends_its_connection_is_answered_as_by_hyper() {
 
 /// The node was the leader when the request arrived, but no longer when the request was proposed.
 #[tokio::test(flavor = "multi_thread")]
-async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
+async fn request_after_transfer_gets_full_response_from_new_leader() {
     let stage = TestCluster::formed(3).await;
     for _ in 0..3 {
         stage.until("a leader", async || stage.leader().is_some()).await;
@@ -232,7 +232,7 @@ async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
 
 /// The responses total 15 MB, which exceeds all buffers between the node and the client.
 #[tokio::test(flavor = "multi_thread")]
-async fn client_that_reads_late_gets_all_its_answers() {
+async fn slow_reader_receives_all_responses() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     let refused = vec!["{}"; 100].join(",");
@@ -245,7 +245,7 @@ async fn client_that_reads_late_gets_all_its_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn request_may_come_in_chunks() {
+async fn request_can_arrive_in_chunks() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     let jobs: Vec<_> = (0..400).map(|_| serde_json::json!({ "kind": "k", "body": "x".repeat(200) })).collect();
@@ -260,7 +260,7 @@ async fn request_may_come_in_chunks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn body_that_does_not_come_is_not_awaited_beyond_the_deadline() {
+async fn missing_body_times_out_at_deadline() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     let whole = request("/v1/jobs", "raftq-timeout-ms: 100\r\n", r#"{"sleep": 1}"#);
@@ -272,7 +272,7 @@ async fn body_that_does_not_come_is_not_awaited_beyond_the_deadline() {
 
 /// `printf ... | nc -N` closes its sending side like this.
 #[tokio::test(flavor = "multi_thread")]
-async fn client_that_sends_no_more_gets_its_answers() {
+async fn half_closed_client_receives_responses() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
@@ -287,7 +287,7 @@ async fn client_that_sends_no_more_gets_its_answers() {
 
 /// A client that closes its sending side may have disconnected, in which case the granted jobs would not run.
 #[tokio::test(flavor = "multi_thread")]
-async fn claim_of_who_sends_no_more_does_not_wait() {
+async fn claim_from_half_closed_client_does_not_wait() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
     let waits = CLAIM.replace("default", "none").replace("\"max\": 5", "\"wait_ms\": 60000");
@@ -304,7 +304,7 @@ async fn claim_of_who_sends_no_more_does_not_wait() {
 
 /// The job is one megabyte. A node builds at most one response ahead of what the client has read.
 #[tokio::test(flavor = "multi_thread")]
-async fn large_answers_are_made_as_they_are_taken() {
+async fn large_responses_are_generated_on_demand() {
     let stage = TestCluster::formed(1).await;
     let body = "x".repeat(1_000_000);
     let id = stage.submit(&serde_json::json!({ "kind": "k", "body": body }).to_string()).await;
@@ -321,7 +321,7 @@ async fn large_answers_are_made_as_they_are_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_gone_waits_no_more() {
+async fn disconnect_cancels_waiting_claim() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
     let waiting = async |count: u64| {
@@ -341,7 +341,7 @@ async fn who_is_gone_waits_no_more() {
 
 /// Within the first second the client may have closed only its sending side.
 #[tokio::test(flavor = "multi_thread")]
-async fn forwarded_claim_ends_with_its_client() {
+async fn disconnect_cancels_forwarded_claim() {
     let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
     let mut wire = TestConnection::to(&stage, follower).await;
@@ -362,7 +362,7 @@ async fn forwarded_claim_ends_with_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_ends_lets_connections_go() {
+async fn shutdown_closes_connections() {
     let mut stage = TestCluster::formed(1).await;
     let mut idle = TestConnection::to(&stage, 0).await;
     idle.send(&request("/v1/jobs", "", r#"{"sleep": 1}"#)).await;

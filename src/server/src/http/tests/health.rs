@@ -15,7 +15,7 @@ fn codes(health: &Value) -> Vec<&str> {
 
 /// Only the leader knows which members are reachable, so followers forward the request.
 #[tokio::test(flavor = "multi_thread")]
-async fn health_is_the_same_on_every_node_and_never_ok_unasked() {
+async fn health_matches_across_nodes_and_is_unknown_without_leader() {
     let mut stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     stage.until("all is well", async || health(&stage, follower).await["level"] == "ok").await;

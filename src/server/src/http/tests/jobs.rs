@@ -13,7 +13,7 @@ async fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_02_and_03_batches_answer_per_job() {
+async fn scenario_02_and_03_batches_return_result_per_job() {
     let stage = TestCluster::formed(1).await;
     assert_eq!(stage.post(0, "/v1/jobs", r#"{"jobs": []}"#).await.ok()["results"].as_array().map(Vec::len), Some(0));
     let jobs = r#"[{"sleep": 1}, {"sleep": 1, "priority": "urgent"}, {"sleep": 1}]"#;
@@ -72,7 +72,7 @@ async fn job_is_shown_as_it_was_submitted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn listing_pages_are_stable_and_select() {
+async fn list_pages_are_stable_and_filtered() {
     let stage = TestCluster::formed(1).await;
     let specs: Vec<_> = (0..25).map(|n| format!(r#"{{"sleep": 1, "queue": "q{}", "name": "n{n}"}}"#, n % 2)).collect();
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
@@ -105,7 +105,7 @@ async fn listing_pages_are_stable_and_select() {
 
 /// The field types for filters are defined separately from the job fields, and the two must match.
 #[tokio::test(flavor = "multi_thread")]
-async fn filters_know_every_field_and_what_it_holds() {
+async fn filters_support_every_field_and_type() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"shell": "false"}"#).await;
     let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
@@ -148,7 +148,7 @@ fn encoded(text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_32_and_38_verbs_refuse_with_their_codes() {
+async fn scenario_32_and_38_actions_reject_with_error_codes() {
     let stage = TestCluster::formed(1).await;
     let (canceled, queued) = (stage.submit(r#"{"sleep": 1}"#).await, stage.submit(r#"{"sleep": 1}"#).await);
     let done = stage.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await.ok();
@@ -173,7 +173,7 @@ async fn scenario_32_and_38_verbs_refuse_with_their_codes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drained_queue_refuses_the_whole_call() {
+async fn drained_queue_rejects_entire_request() {
     let stage = TestCluster::formed(1).await;
     let headers = [("raftq-user", "ops")];
     let drained =
@@ -188,7 +188,7 @@ async fn drained_queue_refuses_the_whole_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeat_under_a_key_has_one_effect_and_the_first_answer() {
+async fn retry_with_key_applies_once_and_returns_first_response() {
     let stage = TestCluster::formed(1).await;
     let key = [("idempotency-key", "client/1")];
     let first = stage.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
@@ -202,7 +202,7 @@ async fn repeat_under_a_key_has_one_effect_and_the_first_answer() {
 
 /// Listing the newest fifty of a million jobs should cost no more than listing fifty jobs.
 #[tokio::test(flavor = "multi_thread")]
-async fn newest_jobs_come_first_and_pages_go_both_ways() {
+async fn list_sorts_newest_first_and_pages_both_ways() {
     let stage = TestCluster::formed(1).await;
     let spec = |n: u64| {
         let (queue, line) = if n.is_multiple_of(3) { ("few", "./merge all") } else { ("many", "./load") };
@@ -243,7 +243,7 @@ async fn newest_jobs_come_first_and_pages_go_both_ways() {
 /// The first job has finished in the meantime, so a fresh submission of the list creates a different job in that
 /// position.
 #[tokio::test]
-async fn list_that_is_repeated_under_its_key_replaces_no_job() {
+async fn list_retry_with_key_replaces_no_job() {
     let stage = TestCluster::formed(1).await;
     let list = r#"{"once": true, "jobs": [{"kind": "x", "unique": "a"}, {"kind": "x", "unique": "b"},
         {"kind": "x", "unique": "c", "depends": [[-2, ["canceled"]], [-1, ["success"]]]}]}"#;

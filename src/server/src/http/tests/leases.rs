@@ -7,7 +7,7 @@ use super::*;
 const CLAIM: &str = r#"{"worker": {"id": "w1", "host": "h"}, "queues": ["default"], "start": true}"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn life_of_a_job_under_a_lease() {
+async fn leased_job_completes_lifecycle() {
     let stage = TestCluster::formed(1).await;
     let id = stage
         .submit(r#"{"name": "n", "meta": {"k": 1}, "ops": [{"kind": "a", "body": "x"}, {"kind": "b", "args": [1]}]}"#)
@@ -44,7 +44,7 @@ async fn life_of_a_job_under_a_lease() {
 
 /// The leader caches specs as they were submitted. A claim must give the edited spec.
 #[tokio::test(flavor = "multi_thread")]
-async fn claim_tells_what_an_edit_has_made_of_a_job() {
+async fn claim_returns_edited_job() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"argv": ["first"], "name": "n"}"#).await;
     stage.send(0, Method::PATCH, &format!("/v1/jobs/{id}"), &[], r#"{"argv": ["second"], "name": "m"}"#).await.ok();
@@ -56,7 +56,7 @@ async fn claim_tells_what_an_edit_has_made_of_a_job() {
 
 /// A first lease has no checkpoint to look for. A job that was released before it started may have one.
 #[tokio::test(flavor = "multi_thread")]
-async fn claim_tells_the_checkpoint_of_any_earlier_lease() {
+async fn claim_returns_checkpoint_from_earlier_lease() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let reserve = r#"{"worker": {"id": "w"}, "queues": ["default"]}"#;
@@ -72,7 +72,7 @@ async fn claim_tells_the_checkpoint_of_any_earlier_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_16_made_up_leases_change_nothing() {
+async fn scenario_16_forged_leases_change_nothing() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let calls = async |lease: u64| {
@@ -108,7 +108,7 @@ async fn scenario_16_made_up_leases_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
+async fn scenario_08_job_goes_to_oldest_waiting_claim_only() {
     let stage = TestCluster::formed(1).await;
     let wait =
         |worker: &str| json!({ "worker": { "id": worker }, "queues": ["default"], "wait_ms": 60_000 }).to_string();
@@ -139,7 +139,7 @@ async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
 /// A client that lost its connection retries the claim with the same idempotency key while the first claim may still be
 /// waiting.
 #[tokio::test(flavor = "multi_thread")]
-async fn promise_07_claim_repeated_while_the_first_waits_gets_its_answer() {
+async fn promise_07_claim_retried_during_wait_gets_same_response() {
     let stage = TestCluster::formed(1).await;
     let claim = async || {
         let wait = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 60000}"#;
@@ -159,7 +159,7 @@ async fn promise_07_claim_repeated_while_the_first_waits_gets_its_answer() {
 const MANY: usize = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_waiters_cost_little_and_all_hear() {
+async fn many_waiters_are_cheap_and_all_are_notified() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "queue": "aside"}"#).await;
     let version = stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["version"].clone();
@@ -191,7 +191,7 @@ async fn in_line(stage: &TestCluster, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_claim_ends_empty_without_an_error() {
+async fn waiting_claim_times_out_with_empty_response() {
     let stage = TestCluster::formed(1).await;
     let began = Instant::now();
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 50}"#;
@@ -201,7 +201,7 @@ async fn waiting_claim_ends_empty_without_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_claim_under_a_key_is_answered_once() {
+async fn waiting_claim_with_key_gets_one_response() {
     let stage = TestCluster::formed(1).await;
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 10000}"#;
     let key = [("idempotency-key", "w/1")];
@@ -267,7 +267,7 @@ async fn output_of_a_remote_worker_is_shown_while_it_runs() {
 /// A touch also carries the total number of bytes written. The tail of the output remains readable after the command
 /// has finished.
 #[tokio::test(flavor = "multi_thread")]
-async fn output_that_a_report_leaves_out_is_still_shown() {
+async fn output_omitted_from_report_is_still_shown() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
@@ -293,7 +293,7 @@ async fn output_that_a_report_leaves_out_is_still_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_of_an_attempt_that_has_written_nothing_is_empty() {
+async fn attempt_without_output_returns_empty() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "retries": 1}"#).await;
     let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
@@ -311,7 +311,7 @@ async fn output_of_an_attempt_that_has_written_nothing_is_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_carry_their_environment_where_no_more_are_kept() {
+async fn environment_is_inlined_when_store_is_full() {
     let stage = TestCluster::formed(1).await;
     let job =
         |build: u32| json!({ "queue": "hold", "shell": "true", "environment": { "BUILD_ID": build.to_string() } });
@@ -329,7 +329,7 @@ async fn commands_carry_their_environment_where_no_more_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn environment_is_kept_once_and_given_to_the_worker() {
+async fn environment_is_stored_once_and_sent_to_worker() {
     let stage = TestCluster::formed(1).await;
     let batch =
         json!({ "environment": { "A": "1" }, "jobs": [{ "kind": "x" }, { "kind": "x", "environment": { "B": "2" } }] });
@@ -347,7 +347,7 @@ async fn environment_is_kept_once_and_given_to_the_worker() {
 
 /// Attempts that never had a lease are in the list too. It is a ring buffer of the last ten.
 #[tokio::test(flavor = "multi_thread")]
-async fn attempts_stand_in_the_order_in_which_they_happened() {
+async fn attempts_are_in_chronological_order() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "needs": {"cores": 1}, "retries": 20}"#).await;
     for _ in 0..12 {
@@ -374,7 +374,7 @@ async fn attempts_stand_in_the_order_in_which_they_happened() {
 /// A worker packs jobs by these resource values, so they must be the learned or raised values, not the requested
 /// values.
 #[tokio::test(flavor = "multi_thread")]
-async fn needs_of_a_granted_job_are_those_that_count() {
+async fn granted_job_has_effective_resource_requests() {
     let stage = TestCluster::formed(1).await;
     let spec = r#"{"kind": "x", "resource_group": "g", "needs": {"ram_mb": 5000, "cores": 0.5}}"#;
     let teacher = stage.submit(spec).await;
@@ -393,7 +393,7 @@ async fn needs_of_a_granted_job_are_those_that_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn resource_group_that_is_forgotten_leaves_what_was_asked_for() {
+async fn deleting_resource_group_restores_requested_resources() {
     let stage = TestCluster::formed(1).await;
     let spec = r#"{"kind": "x", "resource_group": "a/b", "needs": {"ram_mb": 5000}}"#;
     let id = stage.submit(spec).await;
@@ -414,7 +414,7 @@ async fn resource_group_that_is_forgotten_leaves_what_was_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn claim_by_ids_answers_for_each_in_order_with_the_fields_of_the_contract() {
+async fn claim_by_ids_returns_documented_results_in_order() {
     let stage = TestCluster::formed(1).await;
     let (free, held) = (stage.submit(r#"{"kind": "x"}"#).await, stage.submit(r#"{"kind": "x"}"#).await);
     let claim = async |ids: [u64; 3]| {

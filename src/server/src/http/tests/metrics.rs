@@ -20,7 +20,7 @@ async fn metrics(stage: &TestCluster, at: usize) -> BTreeMap<String, f64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_tells_which_members_answer() {
+async fn leader_reports_reachable_members() {
     let mut stage = TestCluster::formed(3).await;
     let (leader, lost) = (stage.leader().expect("there is a leader"), stage.follower());
     let reachable = |at: usize| format!("raftq_member_reachable{{member=\"{}\"}}", at + 1);
@@ -40,7 +40,7 @@ async fn leader_tells_which_members_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn given_up_jobs_are_counted_by_reason() {
+async fn abandoned_jobs_are_counted_by_reason() {
     let stage = TestCluster::formed(1).await;
     let count = |reason: &str| format!("raftq_jobs_given_up_total{{reason=\"{reason}\"}}");
     let first = metrics(&stage, 0).await[&count("lost_contact")];
@@ -64,7 +64,7 @@ async fn given_up_jobs_are_counted_by_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_metric_that_a_page_names_is_told() {
+async fn every_documented_metric_is_exported() {
     let stage = TestCluster::formed(1).await;
     // The backup metric is reported only after a backup has been confirmed.
     assert_eq!(stage.post(0, "/v1/cluster/backup/confirm", "").await.status, StatusCode::OK);

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_is_wrong_with_a_request_is_said_in_json() {
+async fn request_errors_are_json() {
     let stage = TestCluster::formed(1).await;
     let check = async |method: Method, path: &str, headers: &[(&str, &str)], body: &str, status: u16, code: &str| {
         let answer = stage.send(0, method, path, headers, body).await;
@@ -51,7 +51,7 @@ async fn whatever_is_wrong_with_a_request_is_said_in_json() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn browsers_keep_files_of_the_page_and_no_answer() {
+async fn ui_files_are_cacheable_but_responses_are_not() {
     let stage = TestCluster::formed(1).await;
     stage.submit(r#"{"sleep": 1}"#).await;
     for (path, expected) in [
@@ -69,7 +69,7 @@ async fn browsers_keep_files_of_the_page_and_no_answer() {
 
 /// With two Host headers it is unknown which one a proxy before the node has checked.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_host_is_asked_and_no_other_number() {
+async fn request_requires_exactly_one_host_header() {
     let stage = TestCluster::formed(1).await;
     let ours = "host: localhost\r\n";
     for (hosts, status) in [(ours.repeat(2), "400"), (String::new(), "400"), (ours.to_owned(), "200")] {
@@ -100,7 +100,7 @@ async fn raw(stage: &TestCluster, request: &str) -> String {
 /// `printf ... | nc -N` closes its sending side like this. A disconnected client looks the same, so the node does not
 /// wait.
 #[tokio::test(flavor = "multi_thread")]
-async fn client_that_sends_no_more_is_answered_at_once() {
+async fn half_closed_client_gets_immediate_response() {
     let stage = TestCluster::formed(1).await;
     let large = format!(r#"{{"kind": "k", "queue": "large", "body": "{}"}}"#, "x".repeat(1_000_000));
     for _ in 0..5 {
@@ -139,7 +139,7 @@ async fn client_that_sends_no_more_is_answered_at_once() {
 /// Bytes that are not a request never reach the middleware. hyper responds with only a status and closes the
 /// connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_request_is_answered_by_a_status_and_closed() {
+async fn malformed_request_gets_status_and_close() {
     let stage = TestCluster::formed(1).await;
     let headers: String = (0..150).map(|number| format!("x-{number}: 1\r\n")).collect();
     for (request, status) in [
@@ -161,7 +161,7 @@ async fn what_is_no_request_is_answered_by_a_status_and_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn token_that_lies_ahead_is_awaited_until_the_deadline() {
+async fn future_index_token_waits_until_deadline() {
     let stage = TestCluster::formed(1).await;
     let index = stage.get(0, "/v1/jobs").await;
     let (cluster, at) = index.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
@@ -173,7 +173,7 @@ async fn token_that_lies_ahead_is_awaited_until_the_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn own_origin_is_welcome_and_pristine_nodes_say_so() {
+async fn same_origin_is_allowed_and_pristine_node_reports_state() {
     let stage = TestCluster::of(1).await;
     let own = format!("http://{}", stage.nodes[0].api);
     let answer = stage.send(0, Method::GET, "/healthz", &[("origin", own.as_str())], "").await;
@@ -187,7 +187,7 @@ async fn own_origin_is_welcome_and_pristine_nodes_say_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn http_2_without_tls_is_spoken_on_the_same_port() {
+async fn cleartext_http2_is_served_on_same_port() {
     let stage = TestCluster::formed(1).await;
     let client: Client<HttpConnector, Full<Bytes>> =
         Client::builder(TokioExecutor::new()).http2_only(true).build_http();
@@ -200,7 +200,7 @@ async fn http_2_without_tls_is_spoken_on_the_same_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_bodies_are_understood_as_small_ones_are() {
+async fn large_bodies_parse_like_small_bodies() {
     let stage = TestCluster::formed(1).await;
     let padding = " ".repeat(300 << 10);
     for (method, path, body, status) in [
@@ -218,7 +218,7 @@ async fn large_bodies_are_understood_as_small_ones_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_count_what_was_asked() {
+async fn metrics_count_requests() {
     let stage = TestCluster::formed(1).await;
     stage.submit(r#"{"sleep": 1}"#).await;
     let metrics = stage.get(0, "/metrics").await;
@@ -237,7 +237,7 @@ async fn metrics_count_what_was_asked() {
 
 /// Ignoring `?kill=true` would produce a misleading error that the job cannot be canceled.
 #[tokio::test(flavor = "multi_thread")]
-async fn parameters_that_nobody_reads_are_refused_by_name() {
+async fn unknown_parameters_are_rejected_by_name() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"sleep": 1}"#).await;
     for (method, path, name) in [
@@ -269,7 +269,7 @@ async fn parameters_that_nobody_reads_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edit_of_nothing_changes_nothing() {
+async fn empty_edit_changes_nothing() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"sleep": 1, "priority": "low", "retries": 2}"#).await;
     let path = format!("/v1/jobs/{id}");

@@ -62,7 +62,7 @@ fn lines(count: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whole_output_is_read_from_every_node_whoever_has_it() {
+async fn full_output_is_readable_from_every_node() {
     let stage = TestCluster::formed(3).await;
     let (run, text) = (held(&stage).await, lines(200_000));
     let holder = stage.follower();
@@ -99,7 +99,7 @@ async fn whole_output_is_read_from_every_node_whoever_has_it() {
 /// A worker switches to another member halfway through and restarts the upload. The first member is still waiting for
 /// more data.
 #[tokio::test(flavor = "multi_thread")]
-async fn member_with_a_part_hides_nothing() {
+async fn partial_copy_does_not_hide_complete_copy() {
     let stage = TestCluster::formed(3).await;
     let (run, text) = (held(&stage).await, lines(200_000));
     let (first, second) = (stage.leader().expect("leads"), stage.follower());
@@ -150,7 +150,7 @@ async fn short_output_needs_no_file() {
 
 /// The record has the tail of the output, but the files can be lost with a node.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_nobody_has_any_more_is_counted() {
+async fn lost_output_is_counted() {
     let stage = TestCluster::formed(1).await;
     let (run, text) = (held(&stage).await, lines(2000));
     put(&stage, 0, run, 0, &text[..5000]);
@@ -175,7 +175,7 @@ async fn what_nobody_has_any_more_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_gets_every_byte_until_the_attempt_has_ended() {
+async fn follow_returns_every_byte_until_attempt_finishes() {
     let stage = TestCluster::formed(3).await;
     let (run, text) = (held(&stage).await, lines(100_000));
     let (holder, other) = (stage.follower(), stage.leader().expect("leads"));
@@ -195,7 +195,7 @@ async fn follower_gets_every_byte_until_the_attempt_has_ended() {
 
 /// Simulates a frozen member, which accepts connections but never responds.
 #[tokio::test(flavor = "multi_thread")]
-async fn silent_member_delays_no_line() {
+async fn follow_skips_unresponsive_member() {
     const LINES: usize = 10;
     let mut stage = TestCluster::formed(3).await;
     let run = held(&stage).await;
@@ -229,7 +229,7 @@ async fn silent_member_delays_no_line() {
 
 /// The output is far larger than the socket buffers.
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_that_stand_still_hold_up_nothing() {
+async fn stalled_readers_block_nothing() {
     let stage = TestCluster::formed(1).await;
     let (run, text) = (held(&stage).await, lines(1_500_000));
     put(&stage, 0, run, 0, &text[..1000]);
@@ -255,7 +255,7 @@ async fn readers_that_stand_still_hold_up_nothing() {
 /// The client reads slowly, and the job is retried before the client finishes. After a release, the next attempt has
 /// the same number.
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_gets_the_attempt_that_it_began_with() {
+async fn follow_stays_on_initial_attempt() {
     let stage = TestCluster::formed(1).await;
     // Larger than the socket buffers.
     let (text, other) = ("x".repeat(16 << 20), "y".repeat(17 << 20));
@@ -275,7 +275,7 @@ async fn follower_gets_the_attempt_that_it_began_with() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attempt_that_gave_its_number_away_is_read_by_its_lease() {
+async fn attempt_with_reused_number_is_read_by_lease() {
     let stage = TestCluster::formed(1).await;
     let first = held(&stage).await;
     put(&stage, 0, first, 0, "first");
@@ -296,7 +296,7 @@ async fn attempt_that_gave_its_number_away_is_read_by_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_can_keep_nothing_leaves_it_to_another() {
+async fn upload_to_node_without_storage_fails_over() {
     let stage = TestCluster::formed(3).await;
     let run = held(&stage).await;
     let (full, other) = (stage.follower(), stage.leader().expect("leads"));
@@ -315,7 +315,7 @@ async fn node_that_can_keep_nothing_leaves_it_to_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_goes_with_its_job() {
+async fn output_is_deleted_with_its_job() {
     let stage = TestCluster::formed(1).await;
     let run = held(&stage).await;
     put(&stage, 0, run, 0, "text");
@@ -356,7 +356,7 @@ async fn send_output(guarded: &SecuredCluster, at: usize, secret: &Secret, run: 
 
 /// Lease IDs are guessable, and the names of departed workers can be reused.
 #[tokio::test]
-async fn worker_writes_no_output_of_other_users_jobs() {
+async fn worker_cannot_upload_output_for_other_users_jobs() {
     let guarded = SecuredCluster::start(3).await;
     let hands = guarded.token("hands", &["work"], &[]).await;
     let other = guarded.token("other", &["work"], &[]).await;
@@ -384,7 +384,7 @@ async fn worker_writes_no_output_of_other_users_jobs() {
 /// The queue does not know which token claimed the job, so the worker's name determines the owner for a limited time
 /// after the job finishes.
 #[tokio::test]
-async fn late_output_of_a_job_from_before_tokens_comes_from_its_workers_owner() {
+async fn late_output_of_pre_token_job_requires_worker_owner() {
     let guarded = SecuredCluster::start(1).await;
     let hands = guarded.token("hands", &["work"], &[]).await;
     let other = guarded.token("other", &["work"], &[]).await;
@@ -457,7 +457,7 @@ async fn follow_before_the_job_starts_ends_with_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn resume_with_another_attempts_etag_returns_the_whole_output() {
+async fn resume_with_another_attempts_etag_returns_full_output() {
     let stage = TestCluster::formed(1).await;
     let first = held(&stage).await;
     let failure = json!({ "outcome": "failure", "fail_reason": "mine", "delay_ms": 0, "stdout": "first" });

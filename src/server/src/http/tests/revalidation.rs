@@ -42,7 +42,7 @@ async fn submit(guarded: &SecuredCluster) {
 }
 
 #[tokio::test]
-async fn what_began_while_tokens_were_observed_ends_when_they_are_required() {
+async fn requiring_tokens_ends_requests_from_observe_mode() {
     let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     set_mode(&guarded, "observe").await;
@@ -63,7 +63,7 @@ async fn what_began_while_tokens_were_observed_ends_when_they_are_required() {
 }
 
 #[tokio::test]
-async fn stream_ends_with_its_token_and_when_that_gets_other_rights() {
+async fn stream_ends_on_token_expiry_or_permission_change() {
     let guarded = SecuredCluster::start(1).await;
     let short = Secret::draw();
     let mut request: Value = serde_json::from_str(&request_for(&short, "short", &["read"], &[])).expect("JSON");
@@ -101,7 +101,7 @@ async fn output_is_followed_as_long_as_the_token_is_valid() {
 
 /// The scope also applies to events from before the stream was opened.
 #[tokio::test]
-async fn stream_has_the_events_that_the_token_reaches() {
+async fn stream_includes_only_events_in_scope() {
     let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     submit(&guarded).await;
@@ -121,7 +121,7 @@ async fn stream_has_the_events_that_the_token_reaches() {
 }
 
 #[tokio::test]
-async fn stream_of_one_queue_has_the_events_of_what_is_gone() {
+async fn scoped_stream_includes_deletion_events() {
     let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     let near = r#"{"kind":"x","queue":"build"}"#;
@@ -144,7 +144,7 @@ async fn stream_of_one_queue_has_the_events_of_what_is_gone() {
 }
 
 #[tokio::test]
-async fn wait_tells_nothing_of_a_job_that_has_left_the_tokens_queues() {
+async fn wait_reveals_nothing_after_job_leaves_scope() {
     let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();

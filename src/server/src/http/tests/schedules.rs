@@ -8,7 +8,7 @@ const NIGHTLY: &str = r#"{"cron": "30 2 * * *", "time_zone": "Europe/Berlin", "o
                           "spec": {"argv": ["./extract"], "cwd": "/srv", "queue": "etl", "retries": 2}}"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn schedule_is_defined_seen_and_forgotten() {
+async fn schedule_is_created_read_and_deleted() {
     let stage = TestCluster::formed(1).await;
     let made = stage.put(0, "/v1/schedules/night%20ly", NIGHTLY).await.ok();
     let fields = ["name", "cron", "time_zone", "missed", "overlap", "paused", "last", "submitted"];
@@ -62,7 +62,7 @@ async fn schedule_is_paused_resumed_replaced_and_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn schedule_is_followed_by_events_and_metrics() {
+async fn schedule_emits_events_and_metrics() {
     let stage = TestCluster::formed(3).await;
     stage.put(0, r"/v1/schedules/n%22x%5C", NIGHTLY).await.ok();
     for verb in ["pause", "pause", "resume", "run"] {
@@ -91,7 +91,7 @@ async fn schedule_is_followed_by_events_and_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn schedule_without_sense_is_refused_by_field() {
+async fn invalid_schedule_is_rejected_by_field() {
     let stage = TestCluster::formed(1).await;
     for (body, field, says) in [
         (r#"{"cron": "0 25 * * *", "spec": {"sleep": 1}}"#, "cron", "field 2 (`25`) is no hour"),

@@ -150,7 +150,7 @@ impl RouteCase<'_> {
 }
 
 #[tokio::test]
-async fn job_is_reached_by_whom_the_page_says_and_else_looks_missing() {
+async fn job_access_matches_docs_and_denied_jobs_appear_missing() {
     let cast = ScopeFixture::of().await;
     cast.ask_all(async |asked, secret, answer| {
         let status = answer.status.as_u16();
@@ -174,7 +174,7 @@ async fn job_is_reached_by_whom_the_page_says_and_else_looks_missing() {
 }
 
 #[tokio::test]
-async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
+async fn observe_mode_records_exactly_the_enforced_denials() {
     let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
     guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
@@ -215,7 +215,7 @@ async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
 
 /// The copy would reveal the job's variables.
 #[tokio::test]
-async fn only_operators_run_the_jobs_of_others_again_as_their_own() {
+async fn only_operators_rerun_other_users_jobs_as_themselves() {
     let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
     let ann = token_of(guarded, "ann", &["submit", "read"], &["build"]).await;
@@ -240,7 +240,7 @@ async fn only_operators_run_the_jobs_of_others_again_as_their_own() {
 
 /// Once tokens are required, the selection changes fewer jobs but produces no errors.
 #[tokio::test]
-async fn observing_tells_of_a_selection_that_reaches_more() {
+async fn observe_mode_records_selection_beyond_scope() {
     let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
     let ann = token_of(guarded, "ann", &["submit"], &["build"]).await;
@@ -263,7 +263,7 @@ async fn observing_tells_of_a_selection_that_reaches_more() {
 }
 
 #[tokio::test]
-async fn job_in_reach_tells_nothing_of_those_that_are_not() {
+async fn visible_job_reveals_nothing_about_hidden_jobs() {
     let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
     let hidden = cast.jobs(JobOwner::OutOfScope, "queued", 1).await[0];
@@ -329,7 +329,7 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
 
 /// Otherwise a user could guess the values of a colleague's variables by submitting a job with the same unique key.
 #[tokio::test]
-async fn submission_tells_of_the_job_with_its_key_what_the_token_shows() {
+async fn duplicate_submission_reveals_only_what_token_can_read() {
     let guarded = SecuredCluster::start(1).await;
     let submit = async |secret: &Secret, value: &str, retries: u32| {
         let env = json!({ "KEY": value });
@@ -352,7 +352,7 @@ async fn submission_tells_of_the_job_with_its_key_what_the_token_shows() {
 
 /// More jobs than one call examines.
 #[tokio::test]
-async fn queue_out_of_reach_lists_like_one_without_jobs() {
+async fn out_of_scope_queue_lists_as_empty() {
     let guarded = SecuredCluster::start(1).await;
     guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
     let specs = vec![json!({ "kind": "x", "queue": "prod" }); 5_000];
@@ -371,7 +371,7 @@ async fn queue_out_of_reach_lists_like_one_without_jobs() {
 }
 
 #[tokio::test]
-async fn gateway_may_do_with_a_job_what_its_user_may() {
+async fn gateway_has_permissions_of_its_user() {
     let guarded = SecuredCluster::start(1).await;
     let secret = Secret::draw();
     let mut made: Value = serde_json::from_str(&request_for(&secret, "web", &["submit"], &[])).expect("JSON");

@@ -13,7 +13,7 @@ use super::{
 };
 
 #[tokio::test]
-async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
+async fn token_expires_on_time_despite_node_clock_skew() {
     const HOUR_MS: u64 = 3_600_000;
     let guarded = SecuredCluster::start(3).await;
     let tokens = [guarded.token("ended", &["admin"], &[]).await, guarded.token("valid", &["admin"], &[]).await];
@@ -50,7 +50,7 @@ async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
 }
 
 #[tokio::test]
-async fn last_token_for_which_there_is_room_may_be_asked_for_again() {
+async fn token_creation_at_limit_can_be_retried() {
     let guarded = SecuredCluster::start(1).await;
     let body = || request_for(&Secret::draw(), "build", &["submit"], &[]);
     // One token belongs to the administrator, and one slot stays free.

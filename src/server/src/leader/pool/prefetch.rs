@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_wait_only_while_commands_are_short_and_slots_turn() {
+    fn prefetch_requires_short_commands_and_slot_turnover() {
         let mut ahead = Prefetch::default();
         assert_eq!(ahead.target_count(2), 0, "at the beginning nobody knows how long commands take");
         (0..40).for_each(|_| ahead.record_duration(Duration::from_millis(2)));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_claim_of_the_first_job_that_waits_can_be_overdue() {
+    fn only_first_waiting_claim_can_be_overdue() {
         let mut ahead = Prefetch::default();
         let long_ago = Instant::now().checked_sub(WAIT_MAX).expect("the machine has run for longer");
         // The second one is not overdue however slowly this test runs.

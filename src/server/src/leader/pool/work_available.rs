@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_until_too_little_is_granted_and_again_once_work_or_room_comes() {
+    fn claiming_stops_on_short_grant_and_resumes_on_work_or_capacity() {
         let mut supply = WorkAvailability::default();
         assert!(supply.should_claim(), "at the beginning nobody knows what waits");
         supply.record_short_claim(7);

@@ -93,7 +93,7 @@ async fn pool_seeds_its_settings_once_and_runs_jobs() {
 }
 
 #[tokio::test]
-async fn pool_runs_no_more_than_its_size_and_obeys_changes() {
+async fn pool_respects_size_and_resizing() {
     let stage = PoolFixture::new(2);
     let jobs: Vec<JobId> = (0..4).map(|_| stage.bench.submit_sleep(30.0)).collect();
     stage.until_running(2).await;
@@ -108,7 +108,7 @@ async fn pool_runs_no_more_than_its_size_and_obeys_changes() {
 
 /// The jobs finish a millisecond apart. Without batching, each job would produce a separate entry.
 #[tokio::test]
-async fn pool_that_is_busy_tells_of_many_ends_at_once() {
+async fn busy_pool_batches_finish_reports() {
     let stage = PoolFixture::new(32);
     let jobs: Vec<JobId> = (0..32).map(|job| stage.bench.submit_sleep(0.3 + 0.001 * f64::from(job))).collect();
     stage.until_running(32).await;
@@ -124,7 +124,7 @@ async fn pool_that_is_busy_tells_of_many_ends_at_once() {
 
 /// The commands of the bench's pool could read the node's files.
 #[tokio::test]
-async fn pool_runs_no_commands_as_its_node_where_tokens_are_required() {
+async fn pool_runs_no_commands_as_node_user_when_tokens_are_required() {
     let stage = PoolFixture::new(2);
     let args = Payload::Args(Json(r#"{"shell": "true"}"#.into()));
     let spec = Spec::of_ops(vec![OpSpec::new(KIND_EXEC, args)]);
@@ -141,7 +141,7 @@ async fn pool_runs_no_commands_as_its_node_where_tokens_are_required() {
 
 /// The bench's machine has two cores and 1000 MB.
 #[tokio::test]
-async fn pool_packs_no_more_than_its_machine_has() {
+async fn pool_respects_machine_capacity() {
     let stage = PoolFixture::new(10);
     let cores = |cores_milli| Needs { cores_milli, ..Needs::default() };
     let large: Vec<JobId> = (0..3).map(|_| stage.bench.submit_sleep_with(30.0, cores(900), None)).collect();
@@ -163,7 +163,7 @@ async fn pool_packs_no_more_than_its_machine_has() {
 }
 
 #[tokio::test]
-async fn pool_packs_by_what_was_learned() {
+async fn pool_packs_by_learned_resources() {
     let stage = PoolFixture::new(10);
     let memory = |ram_mb| Needs { ram_mb, ..Needs::default() };
     let teacher = stage.bench.submit_sleep_with(0.0, memory(600), Some("g"));
@@ -176,7 +176,7 @@ async fn pool_packs_by_what_was_learned() {
 }
 
 #[tokio::test]
-async fn pool_counts_grants_whose_answer_was_lost() {
+async fn pool_counts_grants_with_lost_response() {
     let stage = PoolFixture::new(10);
     let needs = Needs { ram_mb: 600, ..Needs::default() };
     let first = stage.bench.submit_sleep_with(30.0, needs, None);
@@ -192,7 +192,7 @@ async fn pool_counts_grants_whose_answer_was_lost() {
 }
 
 #[tokio::test]
-async fn pool_is_in_the_registry_from_when_it_leads() {
+async fn pool_registers_on_becoming_leader() {
     let stage = PoolFixture::new(2);
     let known = || stage.bench.with_state(|state, _| state.workers().get("pool-1").and_then(|worker| worker.resources));
     poll(|| known().is_some_and(|free| free.cores_milli == Some(2_000)), "the pool is in the registry").await;
@@ -208,7 +208,7 @@ async fn pool_is_in_the_registry_from_when_it_leads() {
 }
 
 #[tokio::test]
-async fn pool_of_a_node_that_left_goes_from_the_registry_through_a_change_of_leader() {
+async fn pool_of_removed_node_is_deregistered_after_failover() {
     let stage = PoolFixture::new(2);
     let known = |pool: &str| stage.bench.with_state(|state, _| state.workers().contains_key(pool));
     let machine = Free { cores_milli: Some(8_000), ..Free::default() };
@@ -246,7 +246,7 @@ async fn pool_inactive_runs_nothing_until_active() {
 }
 
 #[tokio::test]
-async fn claim_whose_answer_is_lost_is_run_all_the_same() {
+async fn claim_with_lost_response_still_runs() {
     let stage = PoolFixture::new(1);
     stage.bench.wait_for_status(stage.bench.submit_sleep(0.0), Status::Success).await;
     stage.bench.inject_fault(InjectedFault::ResponseLost);
@@ -257,7 +257,7 @@ async fn claim_whose_answer_is_lost_is_run_all_the_same() {
 }
 
 #[tokio::test]
-async fn slot_for_which_the_answer_is_lost_is_filled_once() {
+async fn slot_with_lost_response_is_filled_once() {
     let stage = PoolFixture::new(1);
     stage.bench.wait_for_status(stage.bench.submit_sleep(0.0), Status::Success).await;
     stage.bench.inject_fault(InjectedFault::ResponseLost);
@@ -282,7 +282,7 @@ async fn job_submitted_in_the_entry_of_an_empty_claim_is_run() {
 }
 
 #[tokio::test]
-async fn finish_whose_answer_is_lost_is_repeated() {
+async fn finish_with_lost_response_is_retried() {
     let stage = PoolFixture::new(1);
     for mishap in [InjectedFault::NotProposed, InjectedFault::RequestLost, InjectedFault::ResponseLost] {
         let job = stage.bench.submit_sleep(0.05);
@@ -295,7 +295,7 @@ async fn finish_whose_answer_is_lost_is_repeated() {
 }
 
 #[tokio::test]
-async fn lost_leadership_stops_commands_and_hands_them_back() {
+async fn lost_leadership_stops_commands_and_releases_jobs() {
     let stage = PoolFixture::new(1);
     let job = stage.bench.submit_sleep(30.0);
     stage.bench.wait_for_status(job, Status::Running).await;
@@ -307,7 +307,7 @@ async fn lost_leadership_stops_commands_and_hands_them_back() {
 }
 
 #[tokio::test]
-async fn job_that_must_not_run_twice_is_not_run_again_by_the_same_leader() {
+async fn at_most_once_job_is_not_rerun_by_same_leader() {
     for another_led in [false, true] {
         let stage = PoolFixture::new(1);
         let job = stage.bench.submit_sleep_once(30.0);
@@ -328,7 +328,7 @@ async fn job_that_must_not_run_twice_is_not_run_again_by_the_same_leader() {
 }
 
 #[tokio::test]
-async fn claim_answered_too_late_is_run_by_the_same_leader() {
+async fn claim_with_late_response_is_run_by_same_leader() {
     let stage = PoolFixture::new(1);
     let first = stage.bench.submit_sleep(0.1);
     stage.bench.wait_for_status(first, Status::Running).await;
@@ -342,7 +342,7 @@ async fn claim_answered_too_late_is_run_by_the_same_leader() {
 }
 
 #[tokio::test]
-async fn claim_answered_after_the_office_is_given_back_as_never_run() {
+async fn claim_granted_after_step_down_is_released_as_never_run() {
     let stage = PoolFixture::new(1);
     let first = stage.bench.submit_sleep(0.1);
     stage.bench.wait_for_status(first, Status::Running).await;
@@ -361,7 +361,7 @@ async fn claim_answered_after_the_office_is_given_back_as_never_run() {
 }
 
 #[tokio::test]
-async fn finish_jobs_lets_running_jobs_end() {
+async fn finish_jobs_waits_for_running_jobs() {
     let stage = PoolFixture::new(1);
     let (first, second) = (stage.bench.submit_sleep(0.3), stage.bench.submit_sleep(0.0));
     stage.bench.wait_for_status(first, Status::Running).await;
@@ -374,7 +374,7 @@ async fn finish_jobs_lets_running_jobs_end() {
 }
 
 #[tokio::test]
-async fn finish_jobs_interrupts_jobs_that_do_not_end_and_names_them() {
+async fn finish_jobs_interrupts_and_reports_unfinished_jobs() {
     let stage = PoolFixture::new(1);
     let job = stage.bench.submit_sleep(30.0);
     stage.bench.wait_for_status(job, Status::Running).await;
@@ -384,7 +384,7 @@ async fn finish_jobs_interrupts_jobs_that_do_not_end_and_names_them() {
 }
 
 #[tokio::test]
-async fn tick_ends_what_is_due() {
+async fn tick_processes_due_deadlines() {
     let stage = PoolFixture::new(0);
     let wanted = ClaimTarget::Queues(vec!["default".into()]);
     let claim = Claim { lease_ms: Some(100), ..Claim::of("remote", wanted) };
@@ -396,7 +396,7 @@ async fn tick_ends_what_is_due() {
 }
 
 #[tokio::test]
-async fn slots_of_a_schedule_become_jobs_each_once_through_a_change_of_leader() {
+async fn each_occurrence_creates_one_job_across_failover() {
     let stage = PoolFixture::new(1);
     stage.bench.schedule("s", 1_000);
     let taken = || stage.bench.with_state(|state, _| state.schedules().all()["s"].submitted);
@@ -431,7 +431,7 @@ fn fail(bench: &LeaderHarness, ids: Vec<JobId>, error: Option<Box<str>>) {
 }
 
 #[tokio::test]
-async fn failure_is_told_by_one_job() {
+async fn failure_creates_one_notification_job() {
     let stage = PoolFixture::new(0);
     stage.bench.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let failed = stage.bench.submit_sleep(0.0);
@@ -447,7 +447,7 @@ async fn failure_is_told_by_one_job() {
 
 /// Every failure produces a notification that fits in the log, regardless of the job's size.
 #[tokio::test]
-async fn failures_of_large_jobs_are_told_in_short() {
+async fn failure_notification_truncates_large_jobs() {
     let stage = PoolFixture::new(0);
     stage.bench.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let args = json!({ "argv": ["cat", "f".repeat(900_000)], "cwd": "/" });
@@ -466,7 +466,7 @@ async fn failures_of_large_jobs_are_told_in_short() {
 }
 
 #[tokio::test]
-async fn failure_with_the_longest_error_is_told() {
+async fn failure_with_longest_error_is_notified() {
     let stage = PoolFixture::new(0);
     stage.bench.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let job = stage.bench.submit_sleep(0.0);
@@ -493,7 +493,7 @@ async fn failure_with_the_longest_error_is_told() {
 
 /// The notification for a job that is not a command runs in the `default` queue.
 #[tokio::test]
-async fn cluster_tells_of_a_failure_where_its_submitter_may_run_nothing() {
+async fn failure_is_notified_when_submitter_cannot_run_commands() {
     let stage = PoolFixture::new(0);
     let token = NewToken {
         name: "ci".into(),
@@ -534,7 +534,7 @@ async fn cluster_tells_of_a_failure_where_its_submitter_may_run_nothing() {
 }
 
 #[tokio::test]
-async fn slot_is_held_while_the_wall_clock_is_mistrusted() {
+async fn occurrence_is_held_while_wall_clock_is_untrusted() {
     let stage = PoolFixture::new(0);
     stage.bench.set_clock_skewed(true);
     stage.bench.schedule("s", 1_000);

@@ -43,7 +43,7 @@ impl PoolFixture {
 }
 
 #[tokio::test]
-async fn job_canceled_while_it_waits_in_the_pool_never_runs() {
+async fn canceled_prefetched_job_never_runs() {
     let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
     stage.bench.apply(Command::Cancel { ids: vec![next], how: CancelHow::Kill, reason: None });
@@ -53,7 +53,7 @@ async fn job_canceled_while_it_waits_in_the_pool_never_runs() {
 }
 
 #[tokio::test]
-async fn job_that_no_slot_takes_goes_back_unrun() {
+async fn prefetched_job_without_slot_is_released() {
     let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
     stage.bench.wait_for_status(next, Status::Queued).await;
@@ -62,7 +62,7 @@ async fn job_that_no_slot_takes_goes_back_unrun() {
 }
 
 #[tokio::test]
-async fn finish_jobs_starts_none_that_waits_in_the_pool() {
+async fn finish_jobs_starts_no_prefetched_job() {
     let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
     let handed = stage.duties.drain_handle().drain(Duration::from_millis(5)).await;
@@ -72,7 +72,7 @@ async fn finish_jobs_starts_none_that_waits_in_the_pool() {
 }
 
 #[tokio::test]
-async fn lost_leadership_gives_back_what_waits_in_the_pool() {
+async fn lost_leadership_releases_prefetched_jobs() {
     let stage = PoolFixture::new(1);
     let (_, next) = stage.until_a_job_waits().await;
     stage.bench.elect_other_node();
@@ -82,7 +82,7 @@ async fn lost_leadership_gives_back_what_waits_in_the_pool() {
 }
 
 #[tokio::test]
-async fn job_that_waited_in_a_killed_leader_runs_once_after_its_restart() {
+async fn prefetched_job_runs_once_after_leader_crash() {
     let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
     let PoolFixture { bench, duties, _scratch: scratch } = stage;
@@ -98,7 +98,7 @@ async fn job_that_waited_in_a_killed_leader_runs_once_after_its_restart() {
 }
 
 #[tokio::test]
-async fn short_jobs_run_once_each_whatever_answers_are_lost() {
+async fn short_jobs_run_once_despite_lost_responses() {
     let stage = PoolFixture::new(2);
     let jobs: Vec<JobId> = (0..400).map(|_| stage.bench.submit_sleep(0.0)).collect();
     for (ended, mishap) in
@@ -115,7 +115,7 @@ async fn short_jobs_run_once_each_whatever_answers_are_lost() {
 }
 
 #[tokio::test]
-async fn ends_of_short_jobs_share_entries_with_few_slots_too() {
+async fn short_job_finishes_share_entries_with_few_slots() {
     let stage = PoolFixture::new(2);
     let index = || stage.bench.with_state(|state, _| state.position().index.0);
     let mut entries = Vec::new();

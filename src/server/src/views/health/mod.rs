@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn worst_comes_first_and_says_where_it_is() {
+    fn worst_problem_comes_first_with_location() {
         let mut queue = TestQueue::default();
         let well = health(&queue);
         assert_eq!((well.level, &*well.problems), (HealthLevel::Ok, &[][..]));
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_the_policy_buried_is_too_large_and_has_not_failed() {
+    fn job_buried_by_policy_is_oversized_not_failed() {
         let mut queue = TestQueue::default();
         queue.register("small", &json!({ "ttl_ms": 60_000, "resources": { "cores": 2, "ram_mb": 1000 } }));
         queue.set_policy(&json!({ "bury_impossible": true }));
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_live_jobs_are_told_before_they_are_refused() {
+    fn live_job_count_warns_before_limit() {
         let mut queue = TestQueue::default();
         queue.set_policy(&json!({ "live_jobs_max": 10 }));
         queue.submit_all(&vec![json!({ "kind": "x" }); 8]);
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_without_workers_is_compared_with_those_in_reach() {
+    fn queue_without_workers_is_compared_with_queues_in_scope() {
         let mut queue = TestQueue::default();
         let queues = Some(vec!["build".into()]);
         queue.apply(Command::Pool(PoolChange { active: Some(true), size: Some(1), queues }));

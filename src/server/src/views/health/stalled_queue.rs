@@ -50,7 +50,7 @@ mod tests {
     use crate::views::testing::TestQueue;
 
     #[test]
-    fn queue_whose_slots_are_all_busy_for_long_is_named() {
+    fn long_saturated_queue_is_reported() {
         let mut queue = TestQueue::default();
         queue.register("w", &json!({ "slots": 1, "ttl_ms": 60_000, "metadata": { "queues": ["mail"] } }));
         queue.submit_all(&vec![json!({ "kind": "x", "queue": "mail" }); 3]);

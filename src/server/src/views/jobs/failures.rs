@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_differ_in_numbers_are_of_one_group() {
+    fn lines_differing_in_numbers_share_a_group() {
         let line = "17:02 job 4711 (\"x\\y\"): refused by 10.0.0.3";
         assert_eq!(normalize_line(line), "0:0 job 0 (\"x\\y\"): refused by 0.0.0.0");
         let filter = Filter::parse(&group_filter("exit_nonzero", Some(3), None, Some(&normalize_line(line))))
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_are_told_apart() {
+    fn signals_are_distinguished() {
         let job = |signal: &str, line: &str| serde_json::json!({ "fail_reason": "signal", "exit_code": null, "error_line": line, "ops": [{ "history": [{ "error": signal }] }] });
         let (killed, crashed) = ("ended by signal 9", "ended by signal 11");
         let silent = Filter::parse(&group_filter(SIGNAL, None, Some(killed), None)).expect("an expression");
@@ -211,7 +211,7 @@ mod tests {
 
     /// A stack trace is indented with tabs, and a colored message has escape characters.
     #[test]
-    fn group_is_found_again_by_any_line() {
+    fn group_filter_matches_any_line() {
         let long = format!("job 7 {}", "x".repeat(200));
         for line in ["\tat com.x.Y(Y.java:12)", "\u{1b}[31mfailed\u{1b}[0m at 3", "ends with \\", &long] {
             let filter = group_filter("exit_nonzero", Some(1), None, Some(&normalize_line(line)));

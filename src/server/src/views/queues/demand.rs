@@ -33,7 +33,7 @@ mod tests {
     use crate::views::testing::TestQueue;
 
     #[test]
-    fn demand_names_jobs_and_busy_workers() {
+    fn demand_lists_jobs_and_busy_workers() {
         let mut queue = TestQueue::default();
         let needs = json!({ "cores": 1.5, "ram_mb": 100, "time_s": 60 });
         let spec = json!({ "kind": "x", "queue": "a", "limits": ["db:2"], "needs": needs });

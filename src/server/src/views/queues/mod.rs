@@ -74,7 +74,7 @@ mod tests {
     use crate::views::testing::TestQueue;
 
     #[test]
-    fn jobs_that_are_put_aside_are_counted_apart() {
+    fn jobs_on_hold_are_counted_separately() {
         let mut queue = TestQueue::default();
         let aside = queue.submit(json!({ "kind": "x", "queue": "mail" }));
         queue.apply(Command::Bury { ids: vec![aside], reason: None });

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trouble_of_a_pool_is_told_only_while_it_leads() {
+    fn pool_problem_is_reported_only_while_leader() {
         let state = State::default();
         let leads = state.position().leader_term.node;
         let worker = |expires| {

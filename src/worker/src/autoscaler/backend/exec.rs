@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failure_says_what_the_program_said() {
+    async fn failure_includes_program_output() {
         assert_eq!(shell("cat").await, Ok("given".to_owned()));
         for (line, sentence) in [
             ("echo a >&2; echo b >&2; echo c >&2; exit 1", "sh: b; c"),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_work_like_options_are_left_out() {
+    fn option_variables_are_excluded() {
         for (program, variable, expected) in [
             ("squeue", "SQUEUE_STATES", true),
             ("squeue", "SLURM_CONF", false),

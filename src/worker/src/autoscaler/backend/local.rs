@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workers_are_known_by_their_command_lines() {
+    fn workers_are_identified_by_command_line() {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
         for (line, is_ours) in [
             ("/bin/raftq worker --slots 1 --name raftq-1-c1m1024t0-ab", true),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_has_room_for_a_worker() {
+    fn machine_has_capacity_for_a_worker() {
         let machine = &partitions()[0];
         assert!(machine.cores >= Some(1) && machine.ram_mb > Some(0) && machine.time_s.is_none(), "{machine:?}");
     }

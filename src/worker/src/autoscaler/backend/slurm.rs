@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_slurm_are_read() {
+    fn slurm_lines_parse() {
         let short =
             Partition { name: "short".into(), is_default: true, cores: Some(4), ram_mb: Some(8000), time_s: Some(600) };
         assert_eq!(parse_partition("short*|10:00|4|8000|up"), Some(short));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_get_no_machine_are_held() {
+    fn unschedulable_entries_are_held() {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
         let held = |reason: &str| BatchJobState::Held(reason.to_owned());
         for (state, reason, expected) in [
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_the_user_hide_no_worker() {
+    fn user_options_cannot_override_worker_name() {
         let options = ["--time=5", "--job-name=mine", "-M", "gpu"].map(str::to_owned).to_vec();
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), options, ..WorkerTemplate::default() };
         let known = Allocation { partition: "short".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };

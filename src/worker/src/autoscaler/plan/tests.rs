@@ -22,7 +22,7 @@ fn at(waiting: u64, running: u64, busy: u64) -> WorkerCounts {
 }
 
 #[test]
-fn plan_submits_what_is_missing() {
+fn plan_submits_missing_workers() {
     for (what, wanted, there, submitted) in [
         ("nothing to do", vec![], vec![], vec![]),
         ("one for each long job", vec![long(1, 3)], vec![], vec![(1, 3)]),
@@ -41,7 +41,7 @@ fn plan_submits_what_is_missing() {
 }
 
 #[test]
-fn plan_gives_short_jobs_a_worker_together() {
+fn plan_shares_one_worker_among_short_jobs() {
     for (jobs, work_s, busy, workers) in [
         (1000, 1000, 0, 1),
         (1000, 3700, 0, 3),
@@ -62,7 +62,7 @@ fn plan_gives_short_jobs_a_worker_together() {
 }
 
 #[test]
-fn plan_withdraws_waiting_ones_after_two_looks() {
+fn plan_withdraws_pending_workers_after_two_polls() {
     let there = existing(&[(1, 5, 7, 0), (2, 3, 0, 0)]);
     let wanted = [long(2, 2)];
     let first = plan(&wanted, &there, &BTreeMap::new(), BOUNDS);
@@ -76,7 +76,7 @@ fn plan_withdraws_waiting_ones_after_two_looks() {
 }
 
 #[test]
-fn plan_neither_adds_to_a_refused_size_nor_takes_from_it() {
+fn plan_leaves_rejected_size_unchanged() {
     let wanted = [SizeDemand { is_refused: true, ..long(1, 30) }, long(2, 5)];
     let there = existing(&[(1, 4, 0, 0)]);
     let plan = plan(&wanted, &there, &BTreeMap::from([(size(1), 4)]), BOUNDS);
@@ -84,7 +84,7 @@ fn plan_neither_adds_to_a_refused_size_nor_takes_from_it() {
 }
 
 #[test]
-fn plan_makes_room_for_jobs_that_are_more_urgent() {
+fn plan_frees_capacity_for_higher_priority_jobs() {
     let there = existing(&[(1, 10, 0, 0)]);
     let bounds = WorkerLimits { max: 10, max_waiting: 10 };
     let wanted = [long(2, 4), long(1, 10)];
@@ -110,7 +110,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn plan_keeps_to_its_bounds_and_comes_to_rest(
+    fn plan_respects_bounds_and_converges(
         there in vec(some_existing(), 0..5),
         wishes in vec(some_wanted(), 0..5),
         max in 0..60u64,

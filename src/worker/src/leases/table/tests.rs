@@ -53,7 +53,7 @@ fn leases(items: &[LeaseCall]) -> Vec<u64> {
 }
 
 #[test]
-fn finish_answered_frees_everything() {
+fn acknowledged_finish_frees_everything() {
     let mut table = running(&[1, 2]);
     assert!(table.handle_exit(LeaseId(1), |_, _| success()), "what did not fit beside it may fit now");
     assert_eq!(table.occupied_slots(), 1, "the slot is free as soon as the tree is gone");
@@ -67,7 +67,7 @@ fn finish_answered_frees_everything() {
 }
 
 #[test]
-fn finish_unanswered_goes_again_before_what_came_later() {
+fn unacknowledged_finish_is_retried_before_later_calls() {
     let mut table = running(&[1, 2]);
     table.handle_exit(LeaseId(1), |_, _| success());
     table.take_request();
@@ -77,7 +77,7 @@ fn finish_unanswered_goes_again_before_what_came_later() {
 }
 
 #[test]
-fn claim_unanswered_is_found_in_the_state_and_run() {
+fn unacknowledged_claim_is_recovered_from_state_and_run() {
     let mut table = running(&[1]);
     table.take_request();
     table.handle_no_response();
@@ -87,7 +87,7 @@ fn claim_unanswered_is_found_in_the_state_and_run() {
 }
 
 #[test]
-fn lease_that_only_the_table_knows_is_killed_and_not_reported() {
+fn lease_missing_from_state_is_killed_and_not_reported() {
     let mut table = running(&[1]);
     assert_eq!(table.reconcile(&[]), [HolderInstruction::Kill(LeaseId(1))]);
     assert_eq!(table.reconcile(&[]), [], "once");
@@ -97,7 +97,7 @@ fn lease_that_only_the_table_knows_is_killed_and_not_reported() {
 }
 
 #[test]
-fn touch_refused_as_stale_kills() {
+fn touch_rejected_as_stale_kills_command() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
     table.take_request();
@@ -105,7 +105,7 @@ fn touch_refused_as_stale_kills() {
 }
 
 #[test]
-fn touch_refused_otherwise_changes_nothing() {
+fn touch_rejected_otherwise_changes_nothing() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
     table.take_request();
@@ -114,7 +114,7 @@ fn touch_refused_otherwise_changes_nothing() {
 }
 
 #[test]
-fn touch_numbers_rise_into_the_finish() {
+fn touch_numbers_increase_through_finish() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
     table.touch(LeaseId(1), touch);
@@ -127,7 +127,7 @@ fn touch_numbers_rise_into_the_finish() {
 }
 
 #[test]
-fn touch_answered_with_cancel_stops() {
+fn touch_with_cancel_response_stops_command() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
     table.take_request();
@@ -137,7 +137,7 @@ fn touch_answered_with_cancel_stops() {
 }
 
 #[test]
-fn stop_of_what_has_ended_does_nothing() {
+fn stop_of_finished_job_does_nothing() {
     let mut table = running(&[1]);
     table.handle_exit(LeaseId(1), |_, _| success());
     assert_eq!(table.stop(LeaseId(1), CancelSignal::Kill), None);
@@ -145,7 +145,7 @@ fn stop_of_what_has_ended_does_nothing() {
 }
 
 #[test]
-fn outcome_refused_for_a_part_goes_again_without_it() {
+fn outcome_is_retried_without_rejected_part() {
     let mut table = running(&[1]);
     let report = FinishReport { stdout: Some("x".into()), ..FinishReport::default() };
     let (jobs, report) = (Vec::new(), Box::new(report));
@@ -162,7 +162,7 @@ fn outcome_refused_for_a_part_goes_again_without_it() {
 }
 
 #[test]
-fn outcome_refused_in_every_form_ends_the_lease_here() {
+fn outcome_rejected_in_every_form_drops_lease_locally() {
     let mut table = running(&[1]);
     table.handle_exit(LeaseId(1), |_, _| success());
     let requests = std::iter::from_fn(|| {
@@ -177,7 +177,7 @@ fn outcome_refused_in_every_form_ends_the_lease_here() {
 
 /// A finish in the same request has terminated the lease, so the rest of the touch is dropped.
 #[test]
-fn touch_refused_beside_an_accepted_finish_is_over() {
+fn rejected_touch_with_accepted_finish_is_dropped() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
     table.handle_exit(LeaseId(1), |_, _| success());
@@ -187,7 +187,7 @@ fn touch_refused_beside_an_accepted_finish_is_over() {
 }
 
 #[test]
-fn calls_that_the_cluster_takes_only_later_are_kept() {
+fn temporarily_rejected_calls_are_retained() {
     let mut table = running(&[1, 2]);
     table.handle_exit(LeaseId(1), |_, _| success());
     table.handle_exit(LeaseId(2), |_, _| success());
@@ -200,7 +200,7 @@ fn calls_that_the_cluster_takes_only_later_are_kept() {
 
 /// A server that cannot parse one call rejects the entire request.
 #[test]
-fn request_refused_whole_costs_only_the_call_at_fault() {
+fn rejected_request_drops_only_faulty_call() {
     let mut table = running(&[1, 2, 3, 4]);
     (1..=4).for_each(|lease| table.touch(LeaseId(lease), touch));
     table.take_request();
@@ -243,7 +243,7 @@ fn reserved_job_runs_when_its_start_is_confirmed() {
 }
 
 #[test]
-fn reports_without_an_answer_are_kept_and_their_jobs_not_run_again() {
+fn unacknowledged_reports_are_retained_and_jobs_not_rerun() {
     let mut table = running(&[1, 2, 3]);
     table.handle_exit(LeaseId(1), |_, _| success());
     table.take_request();
@@ -258,7 +258,7 @@ fn reports_without_an_answer_are_kept_and_their_jobs_not_run_again() {
 }
 
 #[test]
-fn request_carries_no_more_than_one_entry_should() {
+fn request_is_limited_to_one_entry_size() {
     let mut table = running(&[1, 2, 3, 4]);
     let large = |bytes: usize| {
         let report = FinishReport { stdout: Some("x".repeat(bytes).into()), ..FinishReport::default() };
@@ -289,7 +289,7 @@ fn request_carries_no_more_than_one_entry_should() {
 }
 
 #[test]
-fn job_that_waits_takes_no_slot_and_runs_without_an_answer() {
+fn prefetched_job_uses_no_slot_and_starts_without_response() {
     let mut table = running(&[1, 2]);
     table.wait_for_slot(LeaseId(2));
     assert_eq!((table.occupied_slots(), table.running().count(), table.has_pending_calls()), (1, 1, false));
@@ -303,7 +303,7 @@ fn job_that_waits_takes_no_slot_and_runs_without_an_answer() {
 }
 
 #[test]
-fn job_that_waits_and_is_stopped_or_lost_never_runs() {
+fn stopped_or_lost_prefetched_job_never_runs() {
     let mut table = running(&[1, 2, 3]);
     [1, 2, 3].into_iter().for_each(|lease| table.wait_for_slot(LeaseId(lease)));
     assert_eq!(table.stop(LeaseId(1), CancelSignal::Term), None);

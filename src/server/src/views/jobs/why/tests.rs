@@ -17,7 +17,7 @@ fn claim(queue: &mut TestQueue) -> Option<raftq_types::applied::ClaimGrant> {
 }
 
 #[test]
-fn jobs_that_go_first_are_counted() {
+fn jobs_ahead_in_queue_are_counted() {
     let mut queue = TestQueue::default();
     let spec = json!({ "kind": "x", "queue": "q" });
     queue.submit_all(&vec![spec.clone(); 40]);
@@ -36,7 +36,7 @@ fn jobs_that_go_first_are_counted() {
 }
 
 #[test]
-fn job_that_the_pool_holds_ahead_of_its_slots_is_not_said_to_run() {
+fn prefetched_job_is_not_reported_as_running() {
     let mut queue = TestQueue::default();
     let job = queue.submit(json!({ "kind": "x" }));
     let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots: 0 };
@@ -67,7 +67,7 @@ fn busy_slots_are_counted() {
 }
 
 #[test]
-fn need_that_no_worker_meets_is_named() {
+fn unsatisfiable_resource_request_is_reported() {
     let mut queue = TestQueue::default();
     let worker = |cores: u32| json!({ "ttl_ms": 60_000, "resources": { "cores": cores, "ram_mb": 1000 } });
     queue.register("small", &worker(2));
@@ -86,7 +86,7 @@ fn need_that_no_worker_meets_is_named() {
 }
 
 #[test]
-fn job_that_has_ended_says_how_and_what_to_do() {
+fn finished_job_reports_outcome_and_hint() {
     let mut queue = TestQueue::default();
     let failure = json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "retryable": false,
                           "stderr": "reading\nno such table: t\n" });
@@ -120,7 +120,7 @@ fn job_that_has_ended_says_how_and_what_to_do() {
 }
 
 #[test]
-fn job_that_is_tried_again_says_how_it_failed() {
+fn retried_job_reports_previous_failure() {
     let mut queue = TestQueue::default();
     let id = queue.submit(json!({ "kind": "x", "retries": 1 }));
     let claimed = claim(&mut queue).expect("a job");
@@ -133,7 +133,7 @@ fn job_that_is_tried_again_says_how_it_failed() {
 }
 
 #[test]
-fn what_runners_say_of_their_batch_system_is_repeated() {
+fn batch_system_status_from_runners_is_included() {
     let mut queue = TestQueue::default();
     let entry = json!({ "slots": 0, "ttl_ms": 60_000, "metadata": { "queues": ["etl"], "runners": "slurm: full" } });
     queue.register("runners", &entry);
@@ -143,7 +143,7 @@ fn what_runners_say_of_their_batch_system_is_repeated() {
 }
 
 #[test]
-fn results_name_what_is_known() {
+fn results_include_known_details() {
     let attempt = |reason: Option<&str>, exit_code, error: Option<&str>| Attempt {
         fail_reason: reason.map(Into::into),
         exit_code,
@@ -189,13 +189,13 @@ fn results_name_what_is_known() {
 }
 
 #[test]
-fn last_line_says_something() {
+fn last_line_skips_blank_lines() {
     assert_eq!(last_line("one\ntwo \n\n  \n"), Some("two"));
     assert_eq!(last_line("\n"), None);
 }
 
 #[test]
-fn worker_of_functions_is_none_for_commands() {
+fn function_worker_does_not_count_for_commands() {
     let mut queue = TestQueue::default();
     let (command, call) =
         (queue.submit(json!({ "shell": "true", "queue": "far" })), queue.submit(json!({ "kind": "mail" })));
@@ -207,7 +207,7 @@ fn worker_of_functions_is_none_for_commands() {
 
 /// Time is learned in steps of half an hour, and this worker stays for twenty minutes.
 #[test]
-fn second_job_of_a_group_fits_where_the_first_has_run() {
+fn second_job_of_group_fits_same_worker_as_first() {
     let mut queue = TestQueue::default();
     queue.register("w", &json!({ "resources": { "ram_mb": 250, "time_s": 1200 } }));
     for _ in 0..2 {

@@ -161,7 +161,7 @@ SCHEDULING PARAMETERS
 ";
 
     #[test]
-    fn queues_of_lsf_are_read() {
+    fn lsf_queues_parse() {
         let normal = parse_partition(&SiteConfig::default(), NORMAL).expect("it is open");
         assert_eq!((normal.name.as_str(), normal.is_default, normal.cores), ("normal", true, None));
         assert_eq!((normal.time_s, normal.ram_mb), (Some(43_200), Some(8192)));
@@ -172,7 +172,7 @@ SCHEDULING PARAMETERS
     }
 
     #[test]
-    fn lines_of_bjobs_are_read() {
+    fn bjobs_lines_parse() {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
         for (line, expected) in [
             ("17|PEND|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", BatchJobState::Pending))),

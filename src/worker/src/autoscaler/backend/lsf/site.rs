@@ -128,7 +128,7 @@ mod tests {
                          desk   LINUX  odd  90.0  -  -  -  No  ()\n";
 
     #[test]
-    fn memory_is_in_the_unit_of_the_site() {
+    fn memory_uses_site_unit() {
         for (limits, limit, memory) in [
             (None, None, (4196, 4196)),
             (Some(""), Some(4_296_704), (4196, 4196)),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_that_of_the_fastest_host() {
+    fn time_limit_uses_fastest_host() {
         let site = SiteConfig::parse(None, "", HOSTS);
         assert_eq!(site.run_limit(43_200), "720/hostB");
         assert_eq!(
