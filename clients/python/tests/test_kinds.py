@@ -168,6 +168,6 @@ def test_specs_are_typed_as_the_manual_writes_them(mock: Mock) -> None:
 
 @pytest.mark.parametrize(("type_", "name"), [(Spec, "Spec"), (Op, "Op"), (Needs, "Needs"), (Backoff, "Backoff")])
 def test_types_have_the_fields_of_the_contract(type_: Any, name: str) -> None:
-    schemas = json.loads((ROOT / "src/http/openapi.json").read_text())["components"]["schemas"]
+    schemas = json.loads((ROOT / "src/api/openapi.json").read_text())["components"]["schemas"]
     # `seconds` is an alias of `sleep`.
     assert set(type_.__annotations__) == set(schemas[name]["properties"]) - {"seconds"}
