@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use raftq_api::{ErrorBody, ErrorEnvelope, status_of};
+use raftq_api::{ErrorBody, ErrorEnvelope, LeaderView, status_of};
 use raftq_raft::LeaderInfo;
 use raftq_types::refusal::Refusal;
 
@@ -102,7 +102,7 @@ fn redirect_response(leader: &LeaderInfo, scheme: &str, path: &str) -> Response 
         return ApiError::internal().into_response();
     };
     let body = ErrorBody::new("not_leader", "another node leads; ask it")
-        .with("leader", serde_json::json!({ "id": leader.id, "api": leader.api }));
+        .with("leader", serde_json::json!(LeaderView { id: leader.id, api: leader.api.clone() }));
     let mut response =
         JsonResponse::json(&ErrorEnvelope { error: body }).with_status(StatusCode::TEMPORARY_REDIRECT).into_response();
     response.headers_mut().insert(header::LOCATION, location);
