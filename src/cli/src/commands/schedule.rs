@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use raftq_api::{ErrorBody, Missed, Overlap, RunAnswer, ScheduleRequest, ScheduleView, TakenView};
+use raftq_api::{
+    ErrorBody, Missed, Overlap, RunAnswer, ScheduleListResponse, ScheduleRequest, ScheduleView, TakenView,
+};
 use raftq_client::{ClientError, Method, path_segment};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::submit::spec_args::SpecArgs;
@@ -193,11 +194,6 @@ async fn submit_now(context: &CliContext, name: &str) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-#[derive(Deserialize)]
-struct ScheduleList {
-    schedules: Vec<ScheduleView>,
-}
-
 const HEADINGS: [&str; 6] = ["name", "when", "paused", "next", "last", "outcome"];
 
 async fn list(context: &CliContext) -> CliResult {
@@ -206,7 +202,7 @@ async fn list(context: &CliContext) -> CliResult {
         context.output.json(&answer)?;
         return Ok(ExitKind::Ok);
     }
-    let list: ScheduleList = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
+    let list: ScheduleListResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
     let row = |schedule: &ScheduleView| {
         let last = schedule.last.as_ref();
         vec![

@@ -12,7 +12,7 @@ use std::{
 use anyhow::Context as _;
 use futures::TryStreamExt;
 use jiff::Timestamp;
-use raftq_api::{ClusterStatus, ErrorBody, RestoreResponse};
+use raftq_api::{ClusterStatus, ErrorBody, RestoreResponse, StatsResponse};
 use raftq_client::{Call, ClientError, Download, Method, TIMEOUT_DEFAULT, path_with_query};
 use raftq_common::clock::Clock;
 use raftq_server::node::{BackupSummary, examine_backup};
@@ -401,8 +401,8 @@ async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
         return Ok(());
     }
     if node.members.len() == 1 {
-        let stats: Value = context.read("/v1/stats", &[]).await?;
-        if stats["totals"]["submitted"] == 0 {
+        let stats: StatsResponse = context.read("/v1/stats", &[]).await?;
+        if stats.totals.submitted == 0 {
             return Ok(());
         }
     }

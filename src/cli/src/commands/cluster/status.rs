@@ -6,32 +6,19 @@ use std::{collections::BTreeSet, time::Duration};
 use raftq_api::{ClusterStatus, MemberView};
 use raftq_client::ClientError;
 use raftq_common::clock::Clock;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{MEMBER_FIELDS, fetch_status, member_row, runbook_hints, summary, tls};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    requests::decoded::Decoded,
 };
 
 /// One node's response or error.
 struct NodeResponse {
     server: String,
-    answer: Result<ReceivedStatus, String>,
-}
-
-/// A decoded status and its JSON. `--json` prints the JSON, because a newer node can send additional fields.
-#[derive(Clone)]
-struct ReceivedStatus {
-    status: ClusterStatus,
-    raw: Value,
-}
-
-impl ReceivedStatus {
-    fn decode(raw: Value) -> Result<Self, serde_json::Error> {
-        Ok(Self { status: ClusterStatus::deserialize(&raw)?, raw })
-    }
+    answer: Result<Decoded<ClusterStatus>, String>,
 }
 
 /// The combined responses of all nodes.
@@ -52,23 +39,23 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
     let mut nodes = if asks_others { query_all(context, &context.servers()).await } else { Vec::new() };
     if !nodes.iter().any(|node| node.answer.is_ok()) {
         // A node may be starting, so retry with the full timeout. If that fails, the error includes a hint.
-        let answer = ReceivedStatus::decode(fetch_status(context).await?).map_err(anyhow::Error::from)?;
+        let answer = fetch_status(context).await?;
         nodes = vec![NodeResponse { server: context.client.current(), answer: Ok(answer) }];
     }
     if asks_others {
         query_unlisted_leader(context, &mut nodes).await;
     }
-    let Some(ReceivedStatus { status, raw }) = most_authoritative(&nodes).cloned() else {
+    let Some(Decoded { typed: status, raw }) = most_authoritative(&nodes).cloned() else {
         return Err(CliError::usage("no node was asked"));
     };
     if asks_others {
         query_unlisted_members(context, &status, &mut nodes).await;
     }
     let mut remarks: Vec<String> = nodes.iter().filter_map(|node| node_warning(node, &status)).collect();
-    let setup: BTreeSet<String> = received(&nodes).flat_map(|node| node.status.remarks.iter().cloned()).collect();
+    let setup: BTreeSet<String> = received(&nodes).flat_map(|node| node.remarks.iter().cloned()).collect();
     remarks.extend(setup);
     let now = Clock::system().wall_ms();
-    remarks.extend(received(&nodes).flat_map(|node| tls::tls_warnings(&node.status, now)));
+    remarks.extend(received(&nodes).flat_map(|node| tls::tls_warnings(&node.typed, now)));
     Ok(NodeStatuses { status, raw, remarks, asked: nodes.iter().map(queried_node_json).collect() })
 }
 
@@ -105,20 +92,20 @@ async fn query_all(context: &CliContext, servers: &[String]) -> Vec<NodeResponse
         server: server.clone(),
         answer: answer
             .map_err(cause)
-            .and_then(|raw| ReceivedStatus::decode(raw).map_err(|error| format!("cannot decode its status: {error}"))),
+            .and_then(|raw| Decoded::new(raw).map_err(|error| format!("cannot decode its status: {error}"))),
     };
     servers.iter().zip(answers).map(answered).collect()
 }
 
 /// Returns the statuses of the nodes that responded.
-fn received(nodes: &[NodeResponse]) -> impl Iterator<Item = &ReceivedStatus> {
+fn received(nodes: &[NodeResponse]) -> impl Iterator<Item = &Decoded<ClusterStatus>> {
     nodes.iter().filter_map(|node| node.answer.as_ref().ok())
 }
 
 /// Also queries the leader if it is not in the server list, which may predate the leader's membership.
 async fn query_unlisted_leader(context: &CliContext, nodes: &mut Vec<NodeResponse>) {
-    let Some(best) = most_authoritative(nodes).filter(|best| !best.status.is_leader()) else { return };
-    if let Some(api) = best.status.leader.as_ref().map(|leader| leader.api.clone())
+    let Some(best) = most_authoritative(nodes).filter(|best| !best.is_leader()) else { return };
+    if let Some(api) = best.leader.as_ref().map(|leader| leader.api.clone())
         && !nodes.iter().any(|node| node.server == api)
     {
         nodes.extend(query_all(context, &[api]).await);
@@ -145,11 +132,11 @@ fn has_wrong_certificate(node: &NodeResponse) -> bool {
 
 /// Returns the response of the best-informed node. The first choice is the leader with the highest term that a majority
 /// follows, then a node that knows a leader, and then a member that knows why there is no leader.
-fn most_authoritative(nodes: &[NodeResponse]) -> Option<&ReceivedStatus> {
+fn most_authoritative(nodes: &[NodeResponse]) -> Option<&Decoded<ClusterStatus>> {
     // Followers may still report a partitioned leader as their leader.
-    let is_cut_off = |id: u64| received(nodes).any(|node| node.status.id == id && node.status.leader.is_none());
+    let is_cut_off = |id: u64| received(nodes).any(|node| node.id == id && node.leader.is_none());
     received(nodes).max_by_key(|node| {
-        let status = &node.status;
+        let status = &node.typed;
         let follows = status.leader.as_ref().is_some_and(|leader| !is_cut_off(leader.id));
         let term = if follows { status.term } else { 0 };
         let leads = follows && status.is_leader();
@@ -165,7 +152,7 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
     let members = &status.members;
     let server = &node.server;
     let answer = match &node.answer {
-        Ok(answer) => &answer.status,
+        Ok(answer) => &answer.typed,
         Err(cause) => {
             let member = members.iter().find(|member| member.api == *server);
             if member.is_none() && !members.is_empty() && SERVERS.contains(&server.as_str()) {
@@ -192,7 +179,7 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
 
 fn queried_node_json(node: &NodeResponse) -> Value {
     match &node.answer {
-        Ok(ReceivedStatus { status, .. }) => json!({
+        Ok(Decoded { typed: status, .. }) => json!({
             "server": node.server,
             "id": status.id,
             "cluster": status.cluster,
@@ -215,7 +202,7 @@ mod tests {
             "id": id, "role": role, "term": term, "leader": leader, "cluster": (role != "pristine").then_some("c"),
             "members": [{ "id": 1, "api": "a:1", "reachable": true }, { "id": 3, "api": "c:3", "reachable": false }],
         });
-        NodeResponse { server: server.to_owned(), answer: Ok(ReceivedStatus::decode(answer).unwrap()) }
+        NodeResponse { server: server.to_owned(), answer: Ok(Decoded::new(answer).unwrap()) }
     }
 
     #[test]
@@ -228,14 +215,14 @@ mod tests {
             (vec![view("a:1", 1, "pristine", 0, None), view("b:2", 2, "candidate", 5, None)], 2),
             (vec![view("a:1", 1, "follower", 5, Some(2)), view("b:2", 2, "leader", 5, None)], 2),
         ] {
-            assert_eq!(most_authoritative(&nodes).expect("some answered").status.id, expect);
+            assert_eq!(most_authoritative(&nodes).expect("some answered").id, expect);
         }
     }
 
     #[test]
     fn warnings_identify_differing_nodes_and_cause() {
         let leader = view("a:1", 1, "leader", 5, Some(1));
-        let status = &leader.answer.as_ref().expect("it answered").status;
+        let status = &leader.answer.as_ref().expect("it answered").typed;
         let gone = NodeResponse { server: "c:3".into(), answer: Err("Connection refused".into()) };
         for (node, expect) in [
             (&leader, None),

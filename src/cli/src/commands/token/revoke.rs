@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
-use raftq_api::{AuthResponse, RevokeRequest, ScheduleView};
+use raftq_api::{AuthResponse, RevokeRequest, ScheduleListResponse};
 use raftq_client::path_segment;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::fetch_tokens;
@@ -30,11 +29,6 @@ pub struct RevokeArgs {
     /// End everything of this user: all his tokens, as with --release and --cancel-jobs
     #[arg(long, value_name = "NAME", value_parser = units::parse_name, conflicts_with = "ids")]
     user: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct ScheduleList {
-    schedules: Vec<ScheduleView>,
 }
 
 pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
@@ -92,7 +86,7 @@ async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> 
 
 /// Returns the user's schedules that are not paused.
 async fn user_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {
-    let known = context.read::<ScheduleList>("/v1/schedules", &[]).await?.schedules;
+    let known = context.read::<ScheduleListResponse>("/v1/schedules", &[]).await?.schedules;
     let his = known.into_iter().filter(|schedule| *schedule.created_by == *user && !schedule.paused);
     Ok(his.map(|schedule| schedule.name.to_string()).collect())
 }
