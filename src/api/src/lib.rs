@@ -80,7 +80,7 @@ pub use messages::queue_admin::{
 };
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
-pub use messages::stats::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
+pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 pub use messages::submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission};
 pub use messages::workers::{
     UploadResponse, WorkerListResponse, WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView,

@@ -1,4 +1,4 @@
-//! The response of `GET /v1/stats`.
+//! The responses of `GET /v1/stats` and `GET /v1/stats/history`.
 
 use std::collections::BTreeMap;
 
@@ -54,4 +54,33 @@ pub struct TotalsView {
     pub leases: u64,
     pub submitted: u64,
     pub success: u64,
+}
+
+/// The queue's history. Each list has one element per data point, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HistoryResponse {
+    /// When recording began.
+    pub since: Option<u64>,
+    pub step_ms: u64,
+    pub at: Vec<u64>,
+    pub submitted: Vec<u64>,
+    pub succeeded: Vec<u64>,
+    pub failed: Vec<u64>,
+    pub waiting: Vec<u64>,
+    pub oldest_ms: Vec<u64>,
+    pub last_job: Vec<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn decode_history_without_last_job_uses_empty_list() {
+        let history = HistoryResponse::deserialize(json!({ "since": null, "step_ms": 10, "at": [20] })).unwrap();
+        assert_eq!(history, HistoryResponse { step_ms: 10, at: vec![20], ..HistoryResponse::default() });
+    }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{History, HistoryPoint, HistoryRange, HistoryResponse, Series};
+use raftq_api::HistoryResponse;
+
+use super::{History, HistoryPoint, HistoryRange, Series};
 
 impl History {
     /// Returns whether there is a gap that has not been requested from other nodes yet.
@@ -17,23 +19,21 @@ impl History {
         }
         let mut seen = self.lock();
         seen.since = others.iter().filter_map(|other| other.since).chain(seen.since).min();
-        seen.series(range).backfill(others.iter().flat_map(HistoryResponse::points));
+        seen.series(range).backfill(others.iter().flat_map(response_points));
     }
 }
 
-impl HistoryResponse {
-    fn points(&self) -> impl Iterator<Item = HistoryPoint> {
-        let value = |values: &[u64], point: usize| values.get(point).copied().unwrap_or_default();
-        self.at.iter().enumerate().map(move |(point, at)| HistoryPoint {
-            at: *at,
-            submitted: value(&self.submitted, point),
-            succeeded: value(&self.succeeded, point),
-            failed: value(&self.failed, point),
-            waiting: value(&self.waiting, point),
-            oldest_ms: value(&self.oldest_ms, point),
-            last_job: value(&self.last_job, point),
-        })
-    }
+fn response_points(response: &HistoryResponse) -> impl Iterator<Item = HistoryPoint> {
+    let value = |values: &[u64], point: usize| values.get(point).copied().unwrap_or_default();
+    response.at.iter().enumerate().map(move |(point, at)| HistoryPoint {
+        at: *at,
+        submitted: value(&response.submitted, point),
+        succeeded: value(&response.succeeded, point),
+        failed: value(&response.failed, point),
+        waiting: value(&response.waiting, point),
+        oldest_ms: value(&response.oldest_ms, point),
+        last_job: value(&response.last_job, point),
+    })
 }
 
 impl Series {

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::HistoryResponse;
 use raftq_common::clock::Clock;
 use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::{AppliedBatch, Consistency, Node};
@@ -107,22 +108,6 @@ pub struct HistoryPoint {
     pub oldest_ms: u64,
     /// The newest job's id.
     pub last_job: u64,
-}
-
-/// The history response, which has one list per value and one element per point.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct HistoryResponse {
-    /// When recording began.
-    pub since: Option<u64>,
-    pub step_ms: u64,
-    pub at: Vec<u64>,
-    pub submitted: Vec<u64>,
-    pub succeeded: Vec<u64>,
-    pub failed: Vec<u64>,
-    pub waiting: Vec<u64>,
-    pub oldest_ms: Vec<u64>,
-    pub last_job: Vec<u64>,
 }
 
 impl History {

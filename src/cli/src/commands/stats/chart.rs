@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{HistoryRange, HistoryResponse};
+use raftq_api::HistoryResponse;
+
+use super::HistoryRange;
 use crate::{
     output::format::{RenderContext, Style, relative_time},
     parse::units::format_duration,
@@ -149,6 +151,7 @@ mod tests {
             failed: points.iter().map(|point| u64::from(point % 50 == 0)).collect(),
             waiting: points.iter().map(|point| point * 5).collect(),
             oldest_ms: points.iter().map(|point| point * 1_000).collect(),
+            ..HistoryResponse::default()
         };
         let drawn = draw(&history, HistoryRange::Hour, RenderContext { width: 80, color: false, now });
         assert!(drawn == include_str!("golden.txt"), "{drawn}");

@@ -2,8 +2,8 @@
 
 mod chart;
 
+use raftq_api::HistoryResponse;
 use raftq_client::{Method, path_segment};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
@@ -48,19 +48,6 @@ impl HistoryRange {
             HistoryRange::Year => 366 * 86_400_000,
         }
     }
-}
-
-/// The response to `GET /v1/stats/history`. Each list has one element per data point, oldest first.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct HistoryResponse {
-    since: Option<u64>,
-    step_ms: u64,
-    at: Vec<u64>,
-    submitted: Vec<u64>,
-    succeeded: Vec<u64>,
-    failed: Vec<u64>,
-    waiting: Vec<u64>,
-    oldest_ms: Vec<u64>,
 }
 
 pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {

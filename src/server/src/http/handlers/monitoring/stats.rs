@@ -2,12 +2,12 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
-use raftq_api::{Nothing, ResetResponse};
+use raftq_api::{HistoryResponse, Nothing, ResetResponse};
 use raftq_types::command::Command;
 use serde::Deserialize;
 
 use crate::{
-    history::{HistoryRange, HistoryResponse},
+    history::HistoryRange,
     http::{
         error::ApiError,
         peers::fan_out::query_other_members,
