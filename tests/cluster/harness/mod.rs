@@ -23,6 +23,7 @@ mod oracle;
 mod power;
 mod process;
 mod releases;
+mod socket_owner;
 mod wait;
 mod wires;
 mod worker;

@@ -11,13 +11,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     io::{ErrorKind, Read, Write},
-    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    net::{Shutdown, TcpListener, TcpStream},
     sync::{Arc, Mutex, MutexGuard},
     thread,
     time::Duration,
 };
+
+use super::socket_owner::{has_open, peer_socket_name};
 
 /// The interval at which proxy threads check for partitions and shutdown.
 const LOOK: Duration = Duration::from_millis(20);
@@ -84,19 +85,19 @@ impl Wires {
     fn accept(&self, listener: &TcpListener, to: u64, target: &str) {
         while !self.is_gone() {
             match listener.accept() {
-                Ok((stream, from)) => {
+                Ok((stream, _)) => {
                     let (wires, target) = (self.clone(), target.to_owned());
-                    thread::spawn(move || wires.connect(stream, from, to, &target));
+                    thread::spawn(move || wires.connect(stream, to, &target));
                 }
                 Err(_) => thread::sleep(LOOK),
             }
         }
     }
 
-    fn connect(&self, near: TcpStream, speaker: SocketAddr, to: u64, target: &str) {
+    fn connect(&self, near: TcpStream, to: u64, target: &str) {
         near.set_nonblocking(false).expect("a stream can be told to block");
         // Only nodes connect here, so an unknown sender is a node that has exited.
-        let Some(from) = self.speaker(speaker) else { return };
+        let Some(from) = self.connecting_node(&near) else { return };
         self.hold(from, to);
         // If the node is unreachable, close the connection immediately, as a direct connection would fail.
         let Ok(far) = TcpStream::connect(target) else { return };
@@ -107,10 +108,10 @@ impl Wires {
     }
 
     /// Returns the node that opened a local connection.
-    fn speaker(&self, end: SocketAddr) -> Option<u64> {
-        let socket = socket(end)?;
+    fn connecting_node(&self, accepted: &TcpStream) -> Option<u64> {
+        let socket = peer_socket_name(accepted)?;
         let processes = self.state().processes.clone();
-        processes.into_iter().find(|(process, _)| holds(*process, &socket)).map(|(_, node)| node)
+        processes.into_iter().find(|(process, _)| has_open(*process, &socket)).map(|(_, node)| node)
     }
 
     /// Blocks while the wire is cut.
@@ -137,20 +138,4 @@ impl Wires {
         let _ = far.shutdown(Shutdown::Both);
         let _ = near.shutdown(Shutdown::Both);
     }
-}
-
-/// Returns the socket's name in `/proc/PID/fd`. The match includes the IP address, because nodes on other loopback
-/// addresses can use the same port number.
-fn socket(end: SocketAddr) -> Option<String> {
-    let SocketAddr::V4(end) = end else { return None };
-    let table = fs::read_to_string("/proc/net/tcp").expect("Linux keeps a table of connections");
-    let name = format!("{:08X}:{:04X}", u32::from_ne_bytes(end.ip().octets()), end.port());
-    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let own = |fields: &Vec<&str>| fields.get(1).is_some_and(|local| **local == name);
-    rows.filter(own).find_map(|fields| fields.get(9).map(|inode| format!("socket:[{inode}]")))
-}
-
-fn holds(process: u32, socket: &str) -> bool {
-    let files = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-    files.filter_map(|file| fs::read_link(file.path()).ok()).any(|link| link.as_os_str() == socket)
 }
