@@ -8,6 +8,7 @@ import pathlib
 import socket
 import ssl
 import subprocess
+import sys
 import time
 import urllib.request
 from typing import Any
@@ -17,8 +18,9 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 # Stay below the ephemeral port range, where an outgoing connection could take a port before its node binds.
 PORTS_FROM = 22000
 PORTS = 1000
-# Concurrent test runs can use separate loopback addresses.
-HOST = os.environ.get("RAFTQ_TEST_HOST", "127.0.0.1")
+# Linux routes all of 127.0.0.0/8 to loopback. With its own address, a pytest worker cannot lose a port to another worker.
+OWN_HOST = "127.{}.{}.{}".format(*(os.getpid() + (30 << 16)).to_bytes(3, "big"))
+HOST = os.environ.get("RAFTQ_TEST_HOST", OWN_HOST if sys.platform == "linux" else "127.0.0.1")
 # Use the `wan` profile on a busy machine, for longer timeouts.
 RAFT = f'[raft]\nprofile = "{os.environ.get("RAFTQ_TEST_PROFILE", "test")}"\n'
 

@@ -235,7 +235,7 @@ impl NodeArgs {
 
 /// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
 /// legitimately be set in a node's environment.
-const NON_NODE_VARIABLES: [&str; 30] = [
+const NON_NODE_VARIABLES: [&str; 31] = [
     "ATTEMPT",
     "BACKUP",
     "BENCH",
@@ -253,6 +253,7 @@ const NON_NODE_VARIABLES: [&str; 30] = [
     "DRILL",
     "FAILED",
     "FAILURE",
+    "INSTALL",
     "JOB",
     "JOBS",
     "LEASE",

@@ -180,7 +180,7 @@ async fn run_seed(seed: u64, tally: &Mutex<RunSummary>) {
         let is_new = tally().is_new(fault);
         if is_new {
             let (acts, fault) = shrink(seed, actions(seed), fault.clone()).await;
-            tally().report(format!("{fault}\nagain: RAFTQ_SEED={seed}, or in found.rs: ({seed}, &{acts:?})"));
+            tally().report(format!("{fault}\nagain: RAFTQ_SEED={seed}, or in regressions.rs: ({seed}, &{acts:?})"));
         }
     }
     tally().end(seed, lived, outcome);
