@@ -7,27 +7,36 @@
 //! object.
 //!
 //! The commands share `parse` for arguments and input, `requests` for API calls, and `output` for printing. `loadgen`
-//! generates the load for `raftq bench` and `raftq drill`.
+//! generates the load for `raftq bench` and `raftq drill`. A new command also needs an entry in `help::GROUPS`.
 
 mod commands;
 mod context;
 mod error;
+mod help;
 pub mod loadgen;
+mod nouns;
 mod output;
 mod parse;
 mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::{ffi::OsString, io, os::unix::ffi::OsStrExt, path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    ffi::OsString,
+    io::{self, Write},
+    os::unix::ffi::OsStrExt,
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
 
 use clap::{Parser, Subcommand};
 use raftq_api::ErrorBody;
 
 use self::{
     commands::{
-        beanstalkd, bench, certs, cluster, drain, generated, inspect, list, logs, modify, node, pool, priority, queues,
-        rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
+        beanstalkd, bench, certs, cluster, drain, generated, hold, inspect, list, logs, modify, node, pool, priority,
+        queues, rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -40,19 +49,9 @@ use self::{
 #[command(
     name = "raftq",
     version,
-    about = "A job queue that survives the death of its own leader",
-    max_term_width = 110,
-    disable_help_subcommand = false,
-    after_help = "Exit codes: 0 ok, 1 the job or some of the ids failed, 2 usage, 3 unreachable or no leader, 4 refused (drained, \
-                  full), 5 outcome unknown, 6 time-out.\n\
-                  `submit --wait`, `submit --follow` and `watch` of a job of one command end as that command ended: with its exit \
-                  code, with 128 + the signal that it died of (137: killed), or with 124 if it was stopped at its time limit. So 1 \
-                  to 6 may be the command's own; the last line on standard error says what it was.\n\n\
-                  With --json, lines on standard error are JSON too: {\"note\": text}, and at last, of a command that fails, \
-                  {\"error\": {\"code\", \"message\", \"details\"}} as the API has it.\n\n\
-                  A job's command sees RAFTQ_SERVER, RAFTQ_JOB_ID, RAFTQ_OP, RAFTQ_ATTEMPT, RAFTQ_LEASE; reads the results of \
-                  earlier ops (RAFTQ_RESULTS_FILE) and the checkpoint of the attempt before (RAFTQ_CHECKPOINT_FILE); and may \
-                  write a result (RAFTQ_RESULT_FILE), jobs to submit (RAFTQ_JOBS_FILE) and a checkpoint."
+    about = "A fault-tolerant job queue, replicated with Raft",
+    max_term_width = help::WIDTH_MAX,
+    after_help = help::NOTES
 )]
 struct Cli {
     #[command(flatten)]
@@ -63,9 +62,9 @@ struct Cli {
 
 /// Flags that every command has.
 #[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Every command")]
+#[command(next_help_heading = "Global options")]
 struct GlobalArgs {
-    /// Nodes to ask, separated by commas. Any one of them is enough
+    /// Comma-separated node addresses. One reachable node is enough
     #[arg(
         long,
         global = true,
@@ -76,11 +75,11 @@ struct GlobalArgs {
         value_delimiter = ','
     )]
     server: Vec<String>,
-    /// Speak TLS, and trust nodes whose certificates are signed by a CA in this file (api-ca.pem) [default: the
-    /// system's CAs, for servers named with https://]
+    /// Use TLS, and trust the CA certificates in this file, such as api-ca.pem [default: the system's CAs for
+    /// `https://` addresses, otherwise plaintext]
     #[arg(long, global = true, env = "RAFTQ_CA", hide_env_values = true, value_name = "FILE", value_parser = units::parse_path())]
     ca: Option<PathBuf>,
-    /// Show the token in this file to the nodes [default: that of RAFTQ_TOKEN or of `raftq login`]
+    /// Read the API token from this file [default: RAFTQ_TOKEN, or the token from `raftq login`]
     #[arg(
         long,
         global = true,
@@ -90,33 +89,51 @@ struct GlobalArgs {
         value_parser = units::parse_path()
     )]
     token_file: Option<PathBuf>,
-    /// Print JSON instead of a table, and errors as JSON on standard error
+    /// Print results as JSON, and print notes and errors as JSON on standard error
     #[arg(long, global = true)]
     json: bool,
-    /// Give up after this long (90, 90s, 5m, 6h, 2d); commands that wait for jobs have no limit by default [default:
-    /// 10s]
+    /// Stop waiting after this time, such as 90s, 5m, 6h or 2d [default: 10s per request, unlimited when waiting for
+    /// jobs]
     #[arg(long, global = true, value_name = "TIME", value_parser = units::parse_timeout, hide_default_value = true)]
     timeout: Option<Duration>,
-    /// Read what the asked node knows, without asking the leader
+    /// Read from the connected node without consulting the leader. The data can be stale
     #[arg(long, global = true)]
     local: bool,
-    /// Use colours. `auto`: on a terminal, unless NO_COLOR is set
+    /// When to use color. `auto` uses color on a terminal unless NO_COLOR is set
     #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t = ColorWhen::Auto)]
     color: ColorWhen,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node of the cluster
+    /// Run a cluster node
     #[command(
-        after_help = "Examples:\n  raftq node\n  raftq node --id 2\n  raftq node --config cluster-config/node1.toml --init-if-new"
+        after_help = "Flags override environment variables, which override the configuration file. The defaults \
+                      shown apply when you use a configuration file.\n\n\
+                      Examples:\n  \
+                      raftq node\n  \
+                      raftq node --config /etc/raftq/node.toml --init-if-new\n  \
+                      raftq node list"
     )]
-    Node(Box<node::NodeArgs>),
-    /// Show on one screen whether all is well
+    Node(Box<nouns::NodeNoun>),
+    /// List the cluster's nodes, like `raftq cluster status`
+    #[command(hide = true, after_help = "Examples:\n  raftq nodes")]
+    Nodes,
+    /// Show cluster health, queues and recent failures
     #[command(after_help = "Examples:\n  raftq status\n  raftq status --watch")]
     Status(status::StatusArgs),
-    /// Submit one job or many
-    #[command(alias = "add")]
+    /// Submit one or more jobs
+    #[command(
+        alias = "add",
+        after_help = "Prints the ID of each job. --time-limit kills the job, --time is an estimate for scheduling, \
+                      and --timeout limits how long this command waits.\n\nTIME is a duration such as 90, 90s, 5m, \
+                      1h30m or 2d. SIZE is an amount such as 500M or 2G, in MB if the unit is omitted.\n\n\
+                      Examples:\n  \
+                      raftq submit -- ./extract --day 2026-11-20\n  \
+                      raftq submit --wait --shell 'sort names | uniq'\n  \
+                      raftq submit -q etl --retries 3 --depends 17:success -- ./load\n  \
+                      raftq submit --group nightly --once --commands jobs.txt"
+    )]
     Submit(Box<submit::SubmitArgs>),
     /// List jobs
     #[command(
@@ -124,170 +141,236 @@ enum Command {
         after_help = list::help_notes()
     )]
     List(list::ListArgs),
-    /// Show jobs in full
+    /// List jobs, like `raftq list`
+    #[command(hide = true, alias = "job", after_help = "Examples:\n  raftq jobs --running\n  raftq job list")]
+    Jobs(Box<nouns::JobNoun>),
+    /// Show the details of jobs
     #[command(
         alias = "info",
         after_help = "Examples:\n  raftq show 17\n  raftq show 17 --output\n  raftq show 17-19 --json"
     )]
     Show(show::ShowArgs),
-    /// Wait until jobs have ended
-    #[command(
-        after_help = "Ends with 0 if all jobs succeeded, and with 1 if one failed, was canceled or was set aside. It waits for all of them: \
-                      one that has failed counts as ended, though `raftq retry` may run it again.\n\n\
-                      Examples:\n  raftq wait 17 && echo done\n  raftq wait 17-99 --timeout 10m\n  raftq wait --group nightly"
-    )]
+    /// Wait for jobs to finish
+    #[command(after_help = "Waits for all selected jobs. Exits with 0 if every job succeeded, and with 1 if any job \
+                            failed, was canceled or is on hold. Ctrl-C stops the wait but not the jobs.\n\n\
+                            Examples:\n  \
+                            raftq wait 17 && echo done\n  \
+                            raftq wait 17-99 --timeout 10m\n  \
+                            raftq wait --group nightly")]
     Wait(wait::WaitArgs),
-    /// Follow a job's log and output until it has ended
+    /// Follow a job's log and output until the job finishes
     #[command(
-        after_help = "Ends as the job's command ended: with its exit code, with 128 + the signal that it died of, or with 124 for its \
-                      time limit. A code from 1 to 6 may also be raftq's own (3: no node answers, or none leads); the last line on \
-                      standard error says which it is.\n\n\
+        after_help = "Exits with the command's exit code, with 128 plus the signal number if a signal killed the \
+                      command, or with 124 if the command reached its time limit. raftq also uses the codes 1 to \
+                      6, so check the last line on standard error.\n\n\
                       Examples:\n  raftq watch 17"
     )]
     Watch(watch::WatchArgs),
     /// Cancel jobs
     #[command(
-        after_help = "Examples:\n  raftq cancel 17\n  raftq cancel 17 --kill\n  raftq cancel --status queued --queue etl --reason 'wrong day'"
+        after_help = "Canceling a running job requires --kill or --after-op. Jobs that require a canceled job to \
+                      succeed cannot run either.\n\n\
+                      Examples:\n  \
+                      raftq cancel 17\n  \
+                      raftq cancel 17 --kill\n  \
+                      raftq cancel --status waiting --queue etl --reason 'wrong day'"
     )]
     Cancel(modify::CancelArgs),
-    /// Queue failed, canceled, delayed or set-aside jobs again
+    /// Run failed or canceled jobs again
     #[command(
-        visible_alias = "retry",
         alias = "requeue",
-        after_help = "Examples:\n  raftq retry 17\n  raftq retry --status failed --group nightly"
+        after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a delayed job \
+                      or a job on hold starts that job. Without IDs or --status, only unfinished jobs are selected, \
+                      so add `--status failed,canceled` to include finished jobs.\n\n\
+                      Examples:\n  raftq retry 17\n  raftq retry --status failed --group nightly"
     )]
+    Retry(modify::KickArgs),
+    /// Retry jobs, like `raftq retry`
+    #[command(hide = true, after_help = "Examples:\n  raftq kick 17")]
     Kick(modify::KickArgs),
-    /// Run jobs again as new ones, also those that succeeded
-    #[command(after_help = "Examples:\n  raftq rerun 17")]
-    Rerun(rerun::RerunArgs),
-    /// Set jobs aside until they are kicked
-    #[command(after_help = "Examples:\n  raftq bury 17 --reason 'not before Monday'")]
-    Bury(modify::BuryArgs),
-    /// Change fields of jobs that do not run
+    /// Submit copies of jobs, including jobs that succeeded
     #[command(
-        after_help = "Examples:\n  raftq edit 17 --set cwd=/srv/etl --set retries=3\n  raftq edit 17 --if-version 4711 --set queue=slow"
+        after_help = "Each copy gets a new ID. To run a failed job again under the same ID, use `raftq retry`.\n\n\
+                      Examples:\n  raftq rerun 17\n  raftq rerun 17-19"
     )]
+    Rerun(rerun::RerunArgs),
+    /// Put jobs on hold so that they do not start
+    #[command(
+        after_help = "A job stays on hold until you run `raftq unhold`. The hold replaces any remaining delay. A \
+                      failed job is put on hold only if you pass its ID.\n\n\
+                      Examples:\n  raftq hold 17 --reason 'not before Monday'\n  \
+                      raftq hold --status waiting --queue etl"
+    )]
+    Hold(hold::HoldArgs),
+    /// Release jobs that are on hold
+    #[command(after_help = "Changes only jobs that are on hold. To run a failed job again, use `raftq retry`.\n\n\
+                            Examples:\n  raftq unhold 17\n  raftq unhold --queue etl")]
+    Unhold(hold::UnholdArgs),
+    /// Put jobs on hold, like `raftq hold`
+    #[command(hide = true, after_help = "Examples:\n  raftq bury 17 --reason 'not before Monday'")]
+    Bury(modify::BuryArgs),
+    /// Change the fields of jobs that are not running
+    #[command(after_help = "Examples:\n  \
+                            raftq edit 17 --set cwd=/srv/etl --set retries=3\n  \
+                            raftq edit 17 --if-version 4711 --set queue=slow")]
     Edit(modify::EditArgs),
-    /// Delete jobs for good
+    /// Delete jobs permanently
     #[command(
         aliases = ["rm", "remove"],
-        after_help = "Examples:\n  raftq delete 17\n  raftq delete --status canceled --queue etl --dry-run")]
+        after_help = "Examples:\n  raftq delete 17\n  raftq delete --status canceled --queue etl --dry-run"
+    )]
     Delete(modify::DeleteArgs),
     /// Change the priority of jobs
     #[command(after_help = "Examples:\n  raftq priority 17 20-29 --to high\n  raftq priority --group nightly --to -5")]
     Priority(priority::PriorityArgs),
-    /// Hide ended jobs from the default listing
-    #[command(after_help = "Examples:\n  raftq archive 17-99")]
+    /// Hide finished jobs from the default list
+    #[command(after_help = "Archived jobs remain available by ID and with `raftq list --archived`.\n\n\
+                            Examples:\n  raftq archive 17-99\n  raftq archive --status succeeded --group nightly")]
     Archive(modify::ArchiveArgs),
-    /// Archive all jobs that ended longer ago than a given time
+    /// Archive all finished jobs older than a given age
     #[command(after_help = "Examples:\n  raftq autoarchive 6h\n  raftq autoarchive all")]
     Autoarchive(modify::AutoarchiveArgs),
-    /// Refuse or accept new submissions
-    #[command(
-        after_help = "Examples:\n  raftq drain on --reason 'maintenance until noon'\n  raftq drain on --wait --timeout 1h\n  raftq drain off"
-    )]
+    /// Reject or accept new submissions
+    #[command(after_help = "Examples:\n  \
+                            raftq drain on --reason 'maintenance until noon'\n  \
+                            raftq drain on --wait --timeout 1h\n  \
+                            raftq drain off")]
     Drain(drain::DrainArgs),
-    /// Show queues, with their live jobs by status and totals of ended jobs
-    #[command(after_help = "Examples:\n  raftq queues\n  raftq queues --forget etl")]
-    Queues(queues::QueuesArgs),
-    /// Stop workers from claiming jobs of one queue, or of all
-    #[command(after_help = "Examples:\n  raftq pause etl --wait\n  raftq pause etl --for 10m\n  raftq pause --all")]
-    Pause(queues::PauseArgs),
-    /// Let workers claim a queue's jobs again
-    #[command(after_help = "Examples:\n  raftq resume etl")]
-    Resume(queues::ResumeArgs),
-    /// Limit how many jobs of a limit group may run at once
-    #[command(after_help = "Examples:\n  raftq limit db 2\n  raftq limit db --remove\n  raftq limit")]
-    Limit(queues::LimitArgs),
-    /// Show or change the cluster's limits, and when jobs are archived and deleted
-    #[command(after_help = "Examples:\n  raftq policy\n  raftq policy --archive-after 2d --delete-after never")]
-    Policy(queues::PolicyArgs),
-    /// Show or change the worker pool of the leader
-    #[command(after_help = "Examples:\n  raftq pool status\n  raftq pool resize 8")]
-    Pool(pool::PoolArgs),
-    /// Define jobs that are submitted regularly, by cron expression or interval
+    /// List queues with their job counts
     #[command(
-        after_help = "Examples:\n  raftq schedule add nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  raftq schedule add poll --every 5m --overlap skip -- ./poll\n  raftq schedule list\n  raftq schedule show nightly\n  raftq schedule pause nightly\n  raftq schedule resume nightly\n  raftq schedule run nightly\n  raftq schedule remove nightly"
+        visible_alias = "queue",
+        after_help = "Examples:\n  raftq queues\n  raftq queue list\n  raftq queues --forget etl"
+    )]
+    Queues(nouns::QueueNoun),
+    /// Stop starting jobs from a queue
+    #[command(after_help = "Running jobs continue, and the queue still accepts submissions.\n\n\
+                            Examples:\n  raftq pause etl --wait\n  raftq pause etl --for 10m\n  raftq pause --all")]
+    Pause(queues::PauseArgs),
+    /// Resume a paused queue
+    #[command(after_help = "Examples:\n  raftq resume etl\n  raftq resume --all")]
+    Resume(queues::ResumeArgs),
+    /// Show or set the concurrency of limit groups
+    #[command(
+        visible_alias = "limits",
+        after_help = "Add a job to a limit group with `raftq submit --limit NAME`.\n\n\
+                      Examples:\n  raftq limit db 2\n  raftq limit db --remove\n  raftq limits"
+    )]
+    Limit(queues::LimitArgs),
+    /// Show or change cluster-wide limits and retention
+    #[command(
+        after_help = "Without flags, prints the current policy. Omitted settings keep their values. The defaults \
+                      shown apply to a new cluster.\n\n\
+                      Examples:\n  raftq policy\n  raftq policy --archive-after 2d --delete-after never"
+    )]
+    Policy(queues::PolicyArgs),
+    /// Show or change the leader's built-in worker pool
+    #[command(after_help = "Without a subcommand, shows the pool's status.\n\n\
+                            Examples:\n  raftq pool\n  raftq pool resize 8")]
+    Pool(pool::PoolArgs),
+    /// Manage recurring jobs
+    #[command(
+        visible_alias = "schedules",
+        after_help = "Without a subcommand, lists the schedules.\n\n\
+                      Examples:\n  \
+                      raftq schedule add nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
+                      raftq schedule list\n  \
+                      raftq schedules"
     )]
     Schedule(schedule::ScheduleArgs),
-    /// Form, inspect and change the cluster
-    #[command(
-        after_help = "Examples:\n  raftq cluster status\n  raftq cluster transfer 2\n  raftq cluster replace 3 4 --api 10.0.0.4:7401 --peer 10.0.0.4:7501\n  raftq cluster backup --out queue.raftq\n  raftq cluster verify queue.raftq\n  raftq cluster restore queue.raftq"
-    )]
+    /// Initialize, inspect, change and back up the cluster
+    #[command(after_help = "Without a subcommand, shows the cluster's status.\n\n\
+                            Examples:\n  \
+                            raftq cluster status\n  \
+                            raftq cluster transfer 2\n  \
+                            raftq cluster backup --out queue.raftq")]
     Cluster(cluster::ClusterArgs),
-    /// Make and show the certificates of a cluster
-    #[command(
-        after_help = "Examples:\n  raftq certs init ca --name prod\n  raftq certs node 1 --ca ca --host n1.example.org --out node1\n  raftq certs show node1"
-    )]
+    /// Create, renew and inspect TLS certificates
+    #[command(after_help = "Examples:\n  \
+                            raftq certs init ca --name prod\n  \
+                            raftq certs node 1 --ca ca --host n1.example.org --out node1\n  \
+                            raftq certs show node1")]
     Certs(certs::CertsArgs),
-    /// Make, list and revoke tokens, which say who may do what
+    /// Manage API tokens
     #[command(
-        after_help = "Examples:\n  raftq token create ops --role admin\n  raftq token list\n  raftq token revoke k3f9x2ab"
+        visible_alias = "tokens",
+        after_help = "Without a subcommand, lists the tokens.\n\n\
+                      Examples:\n  \
+                      raftq token create ops --role admin\n  \
+                      raftq token list\n  \
+                      raftq token revoke k3f9x2ab"
     )]
     Token(token::TokenArgs),
-    /// Show or change whether the cluster requires tokens, and who would be refused
+    /// Show or change whether the cluster requires tokens
     #[command(after_help = "Examples:\n  raftq auth\n  raftq auth observe\n  raftq auth require")]
     Auth(token::AuthArgs),
-    /// Keep a token for later commands. It is read from standard input
-    #[command(after_help = "Examples:\n  raftq login")]
+    /// Store an API token for later commands
+    #[command(after_help = "Reads the token from standard input.\n\n\
+                            Examples:\n  raftq login")]
     Login,
-    /// Show why a job is not running
+    /// Explain why a job is not running
     #[command(after_help = "Examples:\n  raftq why 17")]
     Why(inspect::WhyArgs),
-    /// Show totals, rates, estimates and learned needs
-    #[command(
-        after_help = "Examples:\n  raftq stats\n  raftq stats --history\n  raftq stats --history day\n  raftq stats --forget assembly"
-    )]
+    /// Show totals, throughput and learned resource usage
+    #[command(after_help = "Examples:\n  raftq stats\n  raftq stats --history day\n  raftq stats --forget assembly")]
     Stats(stats::StatsArgs),
-    /// Show workers
-    #[command(after_help = "Examples:\n  raftq workers\n  raftq workers --forget builder-7")]
-    Workers(inspect::WorkersArgs),
-    /// Follow events of jobs
+    /// List workers
+    #[command(after_help = "Examples:\n  raftq workers\n  raftq worker list\n  raftq workers --forget builder-7")]
+    Workers(nouns::WorkersNoun),
+    /// Stream job events
     #[command(after_help = "Examples:\n  raftq events\n  raftq events --kind finished --json")]
     Events(inspect::EventsArgs),
-    /// Serve clients of beanstalkd
+    /// Serve the beanstalkd protocol
     #[command(after_help = beanstalkd::NOTES)]
     Beanstalkd(beanstalkd::BeanstalkdArgs),
     /// Run jobs on this machine
-    #[command(
-        after_help = "Examples:\n  raftq worker --queue etl --slots 4 --ram 8G\n  raftq worker -q etl --max-time 2h --exit-when-idle"
-    )]
-    Worker(worker::WorkerArgs),
-    /// Start workers through a batch system, as many as there is work for
-    #[command(
-        after_help = "Examples:\n  raftq runners --via slurm --queue etl --max 200\n  raftq runners --via slurm -q etl --partition short,long -- --account=lab\n  raftq runners --via local"
-    )]
+    #[command(after_help = "On SIGTERM or Ctrl-C, the worker stops its commands and requeues their jobs.\n\n\
+                            Examples:\n  \
+                            raftq worker --queue etl --slots 4 --ram 8G\n  \
+                            raftq worker -q etl --max-time 2h --exit-when-idle\n  \
+                            raftq worker list")]
+    Worker(Box<nouns::WorkerNoun>),
+    /// Start workers on demand through Slurm, LSF or local processes
+    #[command(after_help = "Examples:\n  \
+                            raftq runners --via slurm --queue etl --max 200\n  \
+                            raftq runners --via slurm -q etl --partition short,long -- --account=lab\n  \
+                            raftq runners --via local")]
     Runners(runners::RunnersArgs),
-    /// Disturb the leader under load, and count what was lost
-    #[command(
-        after_help = "Examples:\n  raftq drill --rounds 5\n  raftq drill --do 'scripts/cluster kill-leader' --restore 'scripts/cluster up'"
-    )]
+    /// Test failover under load and check for lost jobs
+    #[command(after_help = "Examples:\n  \
+                            raftq drill --rounds 5\n  \
+                            raftq drill --do 'scripts/cluster kill-leader' --restore 'scripts/cluster up'")]
     Drill(bench::drill::DrillArgs),
-    /// Measure how fast the cluster is, and check that it keeps what it acknowledged
-    #[command(
-        after_help = "Examples:\n  raftq bench submit --in-flight 1,16,64,256\n  raftq bench life --take-next --batch 100 --in-flight 8\n  raftq bench submit --total 1000000 --batch 1000 --keep\n  raftq bench submit --waiting-claims 10000 --connections 1000\n  raftq bench exec --jobs 2000"
-    )]
+    /// Measure throughput and latency
+    #[command(after_help = "Examples:\n  \
+                            raftq bench submit --in-flight 1,16,64,256\n  \
+                            raftq bench life --take-next --batch 100 --in-flight 8\n  \
+                            raftq bench exec --jobs 2000")]
     Bench(bench::BenchArgs),
-    /// Submit a job and follow it: `submit --follow`
+    /// Submit a job and follow its output, like `raftq submit --follow`
     #[command(hide = true, after_help = "Examples:\n  raftq run -- ./extract")]
     Run(Box<submit::SubmitArgs>),
-    /// Print all that a job's command has written
+    /// Print a job's output
     #[command(
         alias = "log",
-        after_help = "What the command wrote to standard output goes to standard output, byte for byte, and the rest to standard error.\n\n\
-                      Examples:\n  raftq logs 17\n  raftq logs 17 -f --tail 20\n  raftq logs 17 --attempt 2 --stderr\n  raftq logs 17 --grep 'error|warning'"
+        after_help = "Copies the command's standard output to standard output, and the command's standard error to \
+                      standard error.\n\n\
+                      Examples:\n  \
+                      raftq logs 17\n  \
+                      raftq logs 17 -f --tail 20\n  \
+                      raftq logs 17 --attempt 2 --stderr\n  \
+                      raftq logs 17 --grep 'error|warning'"
     )]
     Logs(logs::LogsArgs),
-    /// Follow a job's log and output: `watch`
+    /// Follow a job's log and output, like `raftq watch`
     #[command(hide = true, after_help = "Examples:\n  raftq tail 17")]
     Tail(logs::LogsArgs),
-    /// Cancel jobs, and stop running commands: `cancel --kill`
+    /// Cancel jobs and stop their commands, like `raftq cancel --kill`
     #[command(hide = true, after_help = "Examples:\n  raftq kill 17")]
     Kill(modify::CancelArgs),
-    /// Print completions for a shell
+    /// Print a shell completion script
     #[command(after_help = "Examples:\n  raftq completions bash > /etc/bash_completion.d/raftq")]
     Completions(generated::CompletionsArgs),
-    /// Write a man page for each command into a directory
+    /// Write man pages to a directory
     #[command(after_help = "Examples:\n  raftq man /usr/local/share/man/man1")]
     Man(generated::ManArgs),
 }
@@ -309,17 +392,18 @@ pub fn run() -> ExitCode {
         |error| implicit_separator::insert_separator(error, &std::env::args_os().skip(1).collect::<Vec<_>>());
     let cli = match Cli::try_parse().or_else(as_meant) {
         Ok(cli) => cli,
-        Err(error) => return handle_usage_error(&error),
+        Err(error) => return handle_usage_error(&help::with_groups(error)),
     };
-    let output = match cli.command {
+    let command = nouns::resolve(cli.command);
+    let output = match command {
         Command::Node(_) | Command::Worker(_) | Command::Beanstalkd(_) => {
             Console::detect(cli.common.json).with_color(cli.common.color).nonblocking()
         }
         _ => Console::detect(cli.common.json).with_color(cli.common.color),
     };
-    let outcome = match cli.command {
-        Command::Node(args) => node::run(*args),
-        Command::Worker(args) => worker::run(&cli.common, args),
+    let outcome = match command {
+        Command::Node(noun) => node::run(noun.args),
+        Command::Worker(noun) => worker::run(&cli.common, noun.args),
         Command::Beanstalkd(args) => beanstalkd::run(&cli.common, args),
         Command::Completions(args) => generated::completions(output, args),
         Command::Man(args) => generated::man(args),
@@ -340,6 +424,11 @@ pub fn run() -> ExitCode {
 /// those.
 fn handle_usage_error(error: &clap::Error) -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
+    if words.is_empty() {
+        // clap would report a missing subcommand instead of the help if a variable such as RAFTQ_SERVER is set.
+        write!(io::stderr(), "{}", help::grouped_command().render_help()).ok();
+        return ExitKind::Usage.into();
+    }
     let ours = suggestions::suggest(error, &words);
     let json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
     if !error.use_stderr() {
@@ -396,18 +485,20 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Watch(args) => watch::run(&context, args).await,
         Command::Cancel(args) => modify::cancel(&context, args).await,
         Command::Kill(args) => modify::kill(&context, args).await,
-        Command::Kick(args) => modify::kick(&context, args).await,
+        Command::Retry(args) | Command::Kick(args) => modify::kick(&context, args).await,
         Command::Rerun(args) => rerun::run(&context, args).await,
+        Command::Hold(args) => hold::hold(&context, args).await,
+        Command::Unhold(args) => hold::unhold(&context, args).await,
         Command::Bury(args) => modify::bury(&context, args).await,
         Command::Edit(args) => modify::edit(&context, args).await,
-        Command::Queues(args) => queues::queues(&context, args).await,
+        Command::Queues(noun) => queues::queues(&context, noun.args).await,
         Command::Pause(args) => queues::pause(&context, args).await,
         Command::Resume(args) => queues::resume(&context, args).await,
         Command::Limit(args) => queues::limit(&context, args).await,
         Command::Policy(args) => queues::policy(&context, args).await,
         Command::Why(args) => inspect::why(&context, args).await,
         Command::Stats(args) => stats::stats(&context, args).await,
-        Command::Workers(args) => inspect::workers(&context, args).await,
+        Command::Workers(noun) => inspect::workers(&context, noun.args).await,
         Command::Events(args) => inspect::events(&context, args).await,
         Command::Delete(args) => modify::delete(&context, args).await,
         Command::Priority(args) => priority::run(&context, args).await,
@@ -424,6 +515,8 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Drill(args) => bench::drill::run(&context, args).await,
         Command::Bench(args) => bench::run(&context, args).await,
         Command::Node(_)
+        | Command::Nodes
+        | Command::Jobs(_)
         | Command::Worker(_)
         | Command::Beanstalkd(_)
         | Command::Completions(_)

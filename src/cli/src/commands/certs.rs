@@ -26,56 +26,61 @@ pub struct CertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CertsCommand {
-    /// Make the two CAs of a cluster: one for the port between nodes, one for the api
+    /// Create the cluster's two CAs, for the peer port and the client port
     #[command(after_help = "Examples:\n  raftq certs init ca --name prod")]
     Init {
-        /// The directory to write them to
+        /// Directory to write the CAs to
         #[arg(value_parser = units::parse_path())]
         directory: PathBuf,
-        /// A name for the cluster. It becomes a part of the certificates
+        /// Cluster name to include in the certificates
         #[arg(long, value_name = "NAME", default_value = "raftq")]
         name: String,
-        /// Let the api CA sign only for this domain. Then browsers may trust it without trusting it for other sites
+        /// Restrict the client-port CA to this domain, so that browsers can trust the CA without trusting it for other
+        /// sites [default: unrestricted]
         #[arg(long, value_name = "DOMAIN")]
         only_for: Option<String>,
     },
-    /// Make the certificates of one node
-    #[command(after_help = "Examples:\n  raftq certs node 1 --ca ca --host n1.example.org --host 10.0.0.1 --out node1")]
+    /// Create the certificates for one node
+    #[command(after_help = "Examples:\n  \
+                            raftq certs node 1 --ca ca --host n1.example.org --host 10.0.0.1 --out node1")]
     Node {
-        /// The node's id
+        /// Node ID
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
-        /// The directory of the CAs
+        /// Directory that contains the CAs
         #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
         ca: PathBuf,
-        /// A name or address by which clients ask this node. May be repeated
+        /// Hostname or IP address that clients use to connect to the node. Repeatable [default: localhost and the
+        /// loopback addresses]
         #[arg(long, value_name = "HOST", value_delimiter = ',')]
         host: Vec<String>,
-        /// The directory to write them to
+        /// Directory to write the certificates to
         #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
         out: PathBuf,
     },
-    /// Replace certificates that end within 90 days
-    #[command(after_help = "Examples:\n  raftq certs renew --ca ca node1 node2 node3\n  \
+    /// Renew certificates that expire within 90 days
+    #[command(after_help = "Examples:\n  \
+                            raftq certs renew --ca ca node1 node2 node3\n  \
                             raftq certs renew --ca ca --host 10.0.0.33 node3")]
     Renew {
-        /// The directory of the CAs
+        /// Directory that contains the CAs
         #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
         ca: PathBuf,
-        /// The directories of the nodes
+        /// Certificate directories of the nodes
         #[arg(required = true, value_name = "DIR", value_parser = units::parse_path())]
         nodes: Vec<PathBuf>,
-        /// Replace all certificates, whenever they end
+        /// Renew all certificates, regardless of their expiration dates
         #[arg(long)]
         all: bool,
-        /// A name or address by which clients ask this node, in place of the old ones. May be repeated
+        /// Hostname or IP address that replaces the certificate's current hosts. Repeatable [default: the current
+        /// hosts]
         #[arg(long, value_name = "HOST", value_delimiter = ',', conflicts_with = "all")]
         host: Vec<String>,
     },
-    /// Show for whom certificates are, when they end, and whether a node can use them
+    /// Show the subjects, expiration dates and validity of certificates
     #[command(after_help = "Examples:\n  raftq certs show node1")]
     Show {
-        /// The directory of a node or of the CAs
+        /// Directory that contains a node's certificates or the CAs
         #[arg(value_parser = units::parse_path())]
         directory: PathBuf,
     },

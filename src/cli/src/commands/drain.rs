@@ -24,22 +24,24 @@ pub struct DrainArgs {
 
 #[derive(Debug, Subcommand)]
 enum DrainCommand {
-    /// Refuse submissions on every node from now on
-    #[command(
-        after_help = "Examples:\n  raftq drain on --reason 'maintenance until noon'\n  raftq drain on --wait --timeout 1h"
-    )]
+    /// Reject new submissions on every node
+    #[command(after_help = "Examples:\n  \
+                            raftq drain on --reason 'maintenance until noon'\n  \
+                            raftq drain on --wait --timeout 1h")]
     On {
-        /// The reason, which is shown with each refused submission
+        /// Reason to include in each rejection [default: none]
         #[arg(long, value_name = "TEXT", value_parser = units::parse_reason)]
         reason: Option<String>,
-        /// Wait until no job waits or runs any more. Prints how long that may take and what holds jobs back. Failed
-        /// jobs do not count
+        /// Wait until no jobs are waiting or running, and report the estimated time and any blockers. Failed jobs are
+        /// ignored
         #[arg(long, short)]
         wait: bool,
     },
     /// Accept submissions again
+    #[command(after_help = "Examples:\n  raftq drain off")]
     Off,
-    /// Show whether submissions are refused, since when, by whom and why
+    /// Show whether the cluster is draining, and who started the drain, when and why
+    #[command(after_help = "Examples:\n  raftq drain status")]
     Status,
 }
 

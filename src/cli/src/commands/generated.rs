@@ -17,13 +17,13 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate the script for
     shell: clap_complete::Shell,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct ManArgs {
-    /// The directory for the pages, which is made if it is not there
+    /// Output directory, which is created if necessary
     #[arg(value_name = "DIR", value_parser = units::parse_path())]
     directory: PathBuf,
 }
@@ -68,15 +68,9 @@ fn render_man_page(man: &Man, command: &Command) -> Vec<u8> {
     let usage = command.clone().render_usage().to_string();
     preformatted(&mut text, usage.trim_start_matches("Usage:").trim_start());
     text.control("SH", ["DESCRIPTION"]);
-    if has_custom_help(command) {
-        preformatted(&mut text, &command.clone().render_help().to_string());
-    } else {
-        text.text([roman(command.get_about().map(ToString::to_string).unwrap_or_default())]);
-    }
+    text.text([roman(command.get_about().map(ToString::to_string).unwrap_or_default())]);
     text.to_writer(&mut page).expect("memory can be written to");
-    if !has_custom_help(command) {
-        man.render_options_section(&mut page).expect("memory can be written to");
-    }
+    man.render_options_section(&mut page).expect("memory can be written to");
     if command.get_subcommands().any(|below| !below.is_hide_set()) {
         man.render_subcommands_section(&mut page).expect("memory can be written to");
     }
@@ -84,11 +78,6 @@ fn render_man_page(man: &Man, command: &Command) -> Vec<u8> {
         notes(&after.to_string()).to_writer(&mut page).expect("memory can be written to");
     }
     page
-}
-
-/// Returns whether the command has handwritten help, which explains the flags in a table instead of individually.
-fn has_custom_help(command: &Command) -> bool {
-    command.get_arguments().any(|argument| !argument.is_hide_set() && argument.get_help().is_none())
 }
 
 /// Keeps the line breaks.
@@ -120,12 +109,11 @@ fn notes(text: &str) -> Roff {
 mod tests {
     use super::*;
 
-    /// Handwritten help can refer to another page for some flags.
     #[test]
     fn each_visible_command_has_a_page_with_its_flags() {
         let commands = visible_commands(command_tree());
         assert!(commands.len() > 40, "{}", commands.len());
-        for command in commands.into_iter().filter(|command| !has_custom_help(command)) {
+        for command in commands {
             let page = render_man_page(&Man::new(command.clone()), &command);
             let page = String::from_utf8(page).expect("text").replace("\\-", "-");
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(clap::Arg::get_long) {

@@ -14,31 +14,30 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct WhyArgs {
-    /// Job ids, or ranges: 17 20-29
+    /// Job IDs or ranges, such as `17 20-29`
     #[arg(required = true, value_name = "ID")]
     ids: Vec<IdRange>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct EventsArgs {
-    /// Continue after the event with this id. Otherwise, begin now
+    /// Resume after the event with this ID. Use 0.0 for the oldest retained event [default: only new events]
     #[arg(long, value_name = "ID")]
     from: Option<String>,
-    /// Show only events of these kinds: posted, started, finished, removed, schedule_slot, ...
+    /// Show only these kinds of events, such as posted, started, finished, removed or schedule_slot [default: all]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     kind: Vec<String>,
-    /// End after this many events
+    /// Exit after this many events [default: unlimited]
     #[arg(long, value_name = "N")]
     count: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct WorkersArgs {
-    /// Remove this worker, which must be gone for good, and give its jobs to others. A worker that is alive registers
-    /// again
+    /// Remove a worker that is permanently gone, and requeue its jobs. A live worker registers again
     #[arg(long, value_name = "ID", value_parser = units::parse_name)]
     forget: Option<String>,
-    /// Take the worker's jobs even if it was heard of not long ago
+    /// With --forget, requeue the jobs even if the worker was seen recently
     #[arg(long, requires = "forget")]
     force: bool,
 }

@@ -21,31 +21,31 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct LogsArgs {
-    /// Job ids, or ranges: 17 20-29
+    /// Job IDs or ranges, such as `17 20-29`
     #[arg(required = true, value_name = "ID")]
     ids: Vec<IdRange>,
-    /// Go on until the job has ended, as `raftq watch` does
+    /// Keep printing output until the job finishes, like `raftq watch`
     #[arg(long, short)]
     follow: bool,
-    /// Print only the last N lines of each stream
+    /// Print only the last N lines of each stream [default: all lines]
     #[arg(long, short = 'n', value_name = "N")]
     tail: Option<u64>,
-    /// Print only the first N lines of each stream
+    /// Print only the first N lines of each stream [default: all lines]
     #[arg(long, value_name = "N", conflicts_with_all = ["tail", "follow"])]
     head: Option<u64>,
-    /// Print only lines in which this regular expression is found
+    /// Print only lines that match this regular expression [default: all lines]
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern, allow_hyphen_values = true)]
     grep: Option<Regex>,
-    /// Print another attempt than the newest; `raftq show` lists them
+    /// Print the output of this attempt. `raftq show` lists the attempts [default: the latest attempt]
     #[arg(long, value_name = "N")]
     attempt: Option<u64>,
-    /// Print another op than the one that ran last. They count from 0
+    /// Print the output of this op, counting from 0 [default: the op that ran last]
     #[arg(long, value_name = "N")]
     op: Option<u64>,
-    /// Print only what went to standard output
+    /// Print only the command's standard output
     #[arg(long, conflicts_with = "stderr")]
     stdout: bool,
-    /// Print only what went to standard error. It then goes to standard output
+    /// Print only the command's standard error, on standard output
     #[arg(long)]
     stderr: bool,
 }

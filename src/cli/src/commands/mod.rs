@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod drain;
 mod evict_worker;
 pub mod generated;
+pub mod hold;
 pub mod inspect;
 pub mod list;
 pub mod logs;

@@ -37,13 +37,14 @@ use crate::{
 pub struct CancelArgs {
     #[command(flatten)]
     select: RequiredSelector,
-    /// Stop running commands as well: TERM, then KILL after 5 s. A second cancel with this flag kills at once
+    /// Also stop running commands, with SIGTERM and then SIGKILL after 5 seconds. A second cancel with this flag sends
+    /// SIGKILL immediately
     #[arg(long, conflicts_with = "after_op")]
     kill: bool,
-    /// Let the running op end, and cancel the later ones
+    /// Let the running op finish, and cancel the remaining ops
     #[arg(long)]
     after_op: bool,
-    /// The reason, which is kept with each job
+    /// Reason to record with each job [default: none]
     #[arg(long, value_name = "TEXT", value_parser = units::parse_reason)]
     reason: Option<String>,
 }
@@ -58,7 +59,7 @@ pub struct KickArgs {
 pub struct BuryArgs {
     #[command(flatten)]
     select: RequiredSelector,
-    /// The reason, which is kept with each job
+    /// Reason to record with each job [default: none]
     #[arg(long, value_name = "TEXT", value_parser = units::parse_reason)]
     reason: Option<String>,
 }
@@ -77,26 +78,26 @@ pub struct ArchiveArgs {
 
 #[derive(Debug, clap::Args)]
 pub struct AutoarchiveArgs {
-    /// Archive jobs that ended longer ago than this (90, 5m, 6h, 2d), or `all`
+    /// Minimum time since a job finished, such as 5m, 6h or 2d, or `all` for every finished job
     #[arg(value_parser = parse_archive_age)]
     age: ArchiveAge,
-    /// Don't ask, however many jobs it is. Scripts are never asked
+    /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
     #[arg(long, short = 'y')]
     yes: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct EditArgs {
-    /// Job ids, or ranges: 17 20-29
+    /// Job IDs or ranges, such as `17 20-29`
     #[arg(required = true, value_name = "ID")]
     ids: Vec<IdRange>,
-    /// A field of the spec and its new value, text or JSON: `--set cwd=/srv --set retries=3 --set needs.ram_mb=500`
+    /// Set a spec field to a text or JSON value, such as `retries=3` or `needs.ram_mb=500`. Repeatable
     #[arg(long, required = true, value_name = "FIELD=VALUE", value_parser = parse_assignment)]
     set: Vec<(String, Value)>,
-    /// Change the job only if it still has this version, as shown by `raftq show --json`
+    /// Edit the job only if it still has this version from `raftq show --json` [default: any version]
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
-    /// Don't ask, however many jobs it is. Scripts are never asked
+    /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
     #[arg(long, short = 'y')]
     yes: bool,
 }
@@ -106,10 +107,10 @@ pub struct EditArgs {
 pub struct RequiredSelector {
     #[command(flatten)]
     pub selection: SelectorArgs,
-    /// Only count the jobs that would be changed
+    /// Count the matching jobs without changing them
     #[arg(long)]
     pub dry_run: bool,
-    /// Don't ask, however many jobs it is. Scripts are never asked
+    /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
     #[arg(long, short = 'y')]
     pub yes: bool,
 }
@@ -117,6 +118,8 @@ pub struct RequiredSelector {
 /// An operation that changes jobs, either by ID or in bulk.
 pub struct JobAction {
     name: &'static str,
+    /// The action in the confirmation prompt: `cancel` 230 jobs, `change the priority of` 230 jobs.
+    prompt: &'static str,
     /// An example invocation with the most common selection.
     example: &'static str,
     method: Method,
@@ -132,19 +135,19 @@ pub struct JobAction {
 impl JobAction {
     pub fn new(name: &'static str, example: &'static str, path: &'static str, body: &impl Serialize) -> Self {
         let body = serde_json::to_value(body).expect("requests are plain structures");
-        Self { name, example, method: Method::POST, path, body, says: None, found_ended: AtomicBool::new(false) }
+        let found_ended = AtomicBool::new(false);
+        Self { name, prompt: name, example, method: Method::POST, path, body, says: None, found_ended }
     }
 
     pub fn with_message(self, says: String) -> Self {
         Self { says: Some(says), ..self }
     }
 
-    /// Returns the action for the confirmation prompt: `cancel` 230 jobs, `change the priority of` 230 jobs.
-    fn prompt_text(&self) -> &'static str {
-        if self.name == "priority" { "change the priority of" } else { self.name }
+    pub fn with_prompt(self, prompt: &'static str) -> Self {
+        Self { prompt, ..self }
     }
 
-    fn to_bulk_action(&self) -> BulkDo {
+    pub fn to_bulk_action(&self) -> BulkDo {
         let mut act = self.body.as_object().cloned().unwrap_or_default();
         act.insert("verb".to_owned(), self.name.into());
         BulkDo::With(act)
@@ -219,7 +222,7 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     let verb = JobAction { method: Method::PATCH, ..JobAction::new("edit", "edit", "", &fields) };
     let ids: Vec<u64> = args.ids.iter().flat_map(|ids| ids.iter()).collect();
     if ids.len() > confirm::UNCONFIRMED_IDS_MAX && !args.yes && confirm::is_interactive() {
-        let agrees = confirm::confirm_jobs(context, verb.prompt_text(), ids.len() as u64)?;
+        let agrees = confirm::confirm_jobs(context, verb.prompt, ids.len() as u64)?;
         if !agrees {
             return Ok(ExitKind::Failed);
         }
@@ -271,7 +274,7 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, verb: &
         true => (count_matching(context, target, verb).await?, 1),
         false => (target.selection.ids().len() as u64, confirm::UNCONFIRMED_IDS_MAX as u64),
     };
-    if jobs > few { confirm::confirm_jobs(context, verb.prompt_text(), jobs) } else { Ok(true) }
+    if jobs > few { confirm::confirm_jobs(context, verb.prompt, jobs) } else { Ok(true) }
 }
 
 /// Counts the jobs that the command would change.
@@ -312,12 +315,23 @@ async fn apply_individually(context: &CliContext, ids: &[u64], verb: &JobAction)
 }
 
 /// The maximum number of job IDs per request.
-const IDS_PER_CALL_MAX: usize = 1000;
+pub const IDS_PER_CALL_MAX: usize = 1000;
 
 /// Changes the jobs together, in as few requests as the limit on IDs allows.
 async fn apply_in_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
     let mut results = HashMap::new();
-    let mut stopped_by = call_in_chunks(context, ids, verb, &mut results).await.err();
+    let stopped_by = call_in_chunks(context, ids, verb, &mut results).await.err();
+    report_batch(context, ids, verb, results, stopped_by)
+}
+
+/// Prints the results in the order of `ids`. `stopped_by` is the error that interrupted the requests, if any.
+pub fn report_batch(
+    context: &CliContext,
+    ids: &[u64],
+    verb: &JobAction,
+    mut results: HashMap<u64, BulkResult>,
+    mut stopped_by: Option<CliError>,
+) -> CliResult {
     let mut told = Vec::new();
     let mut failed = false;
     for result in ids.iter().filter_map(|id| results.remove(id)) {
@@ -395,7 +409,7 @@ async fn call_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> Resu
 
 /// Derives per-job results from an older node's response. Such a node lists only rejected jobs and truncates a long
 /// list, in which case the outcome of the other jobs is unknown.
-fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResult> {
+pub fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResult> {
     let refused: HashMap<u64, ErrorBody> = counts.refusals.iter().map(|r| (r.id.0, error_body(r))).collect();
     let unnamed = counts.refused.saturating_sub(refused.len() as u64);
     let unknown = (unnamed > 0).then(|| {
@@ -490,7 +504,7 @@ fn add_counts(total: &mut BulkAnswer, chunk: BulkAnswer) {
     total.refusals.extend(chunk.refusals);
 }
 
-fn print_counts(context: &CliContext, total: &BulkAnswer) -> Result<(), CliError> {
+pub fn print_counts(context: &CliContext, total: &BulkAnswer) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&json!(total))?);
     }
@@ -508,7 +522,7 @@ pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResu
         let target = RequiredSelector { selection: finished_before(args.age), dry_run: true, yes: true };
         let verb = JobAction::new("archive", "archive", "/archive", &json!({}));
         let jobs = count_matching(context, &target, &verb).await?;
-        if jobs > 1 && !confirm::confirm_jobs(context, verb.prompt_text(), jobs)? {
+        if jobs > 1 && !confirm::confirm_jobs(context, verb.prompt, jobs)? {
             return Ok(ExitKind::Failed);
         }
     }

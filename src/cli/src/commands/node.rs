@@ -12,46 +12,45 @@ use crate::error::{CliError, CliResult, ExitKind};
 
 #[derive(Debug, clap::Args)]
 pub struct NodeArgs {
-    /// The node's configuration file. Without one, the node is for this machine: it listens on 127.0.0.1, forms a cluster of
-    /// its own, and runs as many jobs at a time as there are cores
+    /// Configuration file [default: none, which runs a single-node cluster on 127.0.0.1 with one pool slot per core]
     #[arg(long, value_name = "FILE", env = "RAFTQ_CONFIG")]
     config: Option<PathBuf>,
-    /// Form the cluster if this node is the founding member with the lowest id, and no founding member has ever been in
-    /// a cluster
+    /// Initialize the cluster if this node has the lowest ID among the initial members and all of them are new
     #[arg(long)]
     init_if_new: bool,
-    /// Allow other machines to reach this node's cluster without TLS
-    #[arg(long)]
+    /// Allow other machines to reach the cluster without TLS
+    #[arg(help_heading = "Network", long)]
     insecure: bool,
-    /// The newest feature level that this node lets its cluster use: hold it until you know that you won't go back
-    #[arg(long, value_name = "N")]
+    /// Highest feature level that this node allows. Pin the level while you might still downgrade [default: no limit]
+    #[arg(help_heading = "Upgrades and recovery", long, value_name = "N")]
     feature_level_max: Option<u32>,
-    /// The entry of the log of which this node leaves out what it fails on. Its log tells the number if it is needed
-    #[arg(long, value_name = "N")]
+    /// Skip the part of this log entry that causes a panic. The node's log reports the index [default: none]
+    #[arg(help_heading = "Upgrades and recovery", long, value_name = "N")]
     leave_out_of: Option<u64>,
-    /// This node's id. It must never have been used before
+    /// Node ID. Never reuse an ID with an empty data directory [default: from the configuration file, otherwise 1]
     #[arg(long, value_name = "N")]
     id: Option<u64>,
-    /// The directory of the node's data
+    /// Directory for the node's data [default: from the configuration file, otherwise a per-user data directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The address to serve clients on
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Listen address for clients [default: this node's member entry in the configuration file]
+    #[arg(help_heading = "Network", long, value_name = "HOST:PORT")]
     api: Option<String>,
-    /// The address to serve other nodes on
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Listen address for other nodes [default: this node's member entry in the configuration file]
+    #[arg(help_heading = "Network", long, value_name = "HOST:PORT")]
     peer: Option<String>,
-    /// The address under which clients reach this node, if it differs from --api
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Address that clients connect to [default: the value of --api]
+    #[arg(help_heading = "Network", long, value_name = "HOST:PORT")]
     advertise_api: Option<String>,
-    /// The address under which other nodes reach this node, if it differs from --peer
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Address that other nodes connect to [default: the value of --peer]
+    #[arg(help_heading = "Network", long, value_name = "HOST:PORT")]
     advertise_peer: Option<String>,
-    /// The directory for files of running commands
-    #[arg(long, value_name = "DIR")]
+    /// Directory for the temporary files of running commands [default: `scratch` in the data directory]
+    #[arg(help_heading = "Job commands", long, value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
-    /// The shell for `shell` commands: auto, or a path
-    #[arg(long, value_name = "PATH")]
+    /// Shell for shell commands, as a path or `auto`. `auto` selects bash with pipefail, or sh if bash is missing
+    /// [default: auto]
+    #[arg(help_heading = "Job commands", long, value_name = "PATH")]
     shell: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
@@ -63,14 +62,14 @@ pub struct NodeArgs {
     timers: TimerArgs,
     #[command(flatten)]
     pool: PoolArgs,
-    /// Host names that clients may use, besides those in the members' addresses
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    /// Hostnames that clients can use in addition to the members' addresses [default: none]
+    #[arg(help_heading = "Network", long, value_name = "NAME,...", value_delimiter = ',')]
     names: Option<Vec<String>>,
-    /// The log level (error, warn, info, debug), or a filter like info,raftq_raft=debug
-    #[arg(long, value_name = "FILTER")]
+    /// Log level (error, warn, info, debug, trace or off), or a filter such as `info,raftq_raft=debug` [default: info]
+    #[arg(help_heading = "Logging", long, value_name = "FILTER")]
     log_level: Option<String>,
-    /// The log format: text or json
-    #[arg(long, value_name = "FORMAT")]
+    /// Log format: text or json [default: text]
+    #[arg(help_heading = "Logging", long, value_name = "FORMAT")]
     log_format: Option<String>,
 }
 
@@ -78,14 +77,14 @@ pub struct NodeArgs {
 #[derive(Debug, clap::Args)]
 #[allow(clippy::struct_field_names, reason = "each is the name of a flag")]
 struct TlsArgs {
-    /// The directory of the node's certificates, from raftq certs node
-    #[arg(long, value_name = "DIR")]
+    /// Directory with the node's certificates from `raftq certs node` [default: none, which disables TLS]
+    #[arg(help_heading = "TLS", long, value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Whether clients speak TLS: off, optional or require
-    #[arg(long, value_name = "MODE")]
+    /// TLS mode for clients: off, optional or require [default: require, if the node has certificates]
+    #[arg(help_heading = "TLS", long, value_name = "MODE")]
     tls_api_mode: Option<String>,
-    /// Whether nodes speak TLS with each other: off, optional or require
-    #[arg(long, value_name = "MODE")]
+    /// TLS mode between nodes: off, optional or require [default: require, if the node has certificates]
+    #[arg(help_heading = "TLS", long, value_name = "MODE")]
     tls_peer_mode: Option<String>,
 }
 
@@ -93,17 +92,17 @@ struct TlsArgs {
 #[derive(Debug, clap::Args)]
 #[allow(clippy::struct_field_names, reason = "each is the name of a flag")]
 struct CommandArgs {
-    /// The user under which commands run
-    #[arg(long, value_name = "USER")]
+    /// User that commands run as [default: the node's user]
+    #[arg(help_heading = "Job commands", long, value_name = "USER")]
     commands_user: Option<String>,
-    /// Other users that a job may name
-    #[arg(long, value_name = "USER,...", value_delimiter = ',')]
+    /// Additional users that a job or token can select [default: none]
+    #[arg(help_heading = "Job commands", long, value_name = "USER,...", value_delimiter = ',')]
     commands_users: Option<Vec<String>>,
-    /// What this node's pool runs: exec, sleep
-    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    /// Kinds of ops that the pool runs on this node [default: exec,sleep]
+    #[arg(help_heading = "Job commands", long, value_name = "KIND,...", value_delimiter = ',')]
     commands_kinds: Option<Vec<String>>,
-    /// Accept that commands run under the node's own user, where tokens are required
-    #[arg(long, value_name = "true|false")]
+    /// Allow commands to run as the node's user even if the cluster requires tokens [default: false]
+    #[arg(help_heading = "Job commands", long, value_name = "true|false")]
     commands_same_user: Option<bool>,
 }
 
@@ -111,34 +110,35 @@ struct CommandArgs {
 #[derive(Debug, clap::Args)]
 #[allow(clippy::struct_field_names, reason = "each is the name of a flag")]
 struct OutputArgs {
-    /// How much of each stream of a command's output is kept, in MiB
-    #[arg(long, value_name = "MB")]
+    /// Maximum stored output per stream of a command, in MiB [default: 64]
+    #[arg(help_heading = "Job output", long, value_name = "MB")]
     output_stream_mb: Option<u64>,
-    /// How much output of all commands this node keeps, in MiB [default: a tenth of the disk]
-    #[arg(long, value_name = "MB")]
+    /// Maximum total output stored on this node, in MiB [default: 10% of the disk]
+    #[arg(help_heading = "Job output", long, value_name = "MB")]
     output_node_mb: Option<u64>,
-    /// How many days output is kept after a command has ended
-    #[arg(long, value_name = "N")]
+    /// Number of days to retain output after a command finishes [default: 30]
+    #[arg(help_heading = "Job output", long, value_name = "N")]
     output_days: Option<u32>,
 }
 
 /// Flags that override `[raft]` in the file.
 #[derive(Debug, clap::Args)]
 struct TimerArgs {
-    /// A set of values for Raft's timers: lan, wan or test
-    #[arg(long, value_name = "NAME")]
+    /// Preset for the timers: lan, wan or test [default: lan]
+    #[arg(help_heading = "Raft timers", long, value_name = "NAME")]
     profile: Option<String>,
-    /// The time between two heartbeats of a leader
-    #[arg(long, value_name = "MS")]
+    /// Interval between the leader's heartbeats [default: from the profile, 100 for lan]
+    #[arg(help_heading = "Raft timers", long, value_name = "MS")]
     heartbeat_ms: Option<u64>,
-    /// The shortest time that a node waits for a leader before it stands for election
-    #[arg(long, value_name = "MS")]
+    /// Minimum time without a leader before a node starts an election [default: from the profile, 200 for lan]
+    #[arg(help_heading = "Raft timers", long, value_name = "MS")]
     election_min_ms: Option<u64>,
-    /// The longest such time; also how long a leader without a majority still acts as leader
-    #[arg(long, value_name = "MS")]
+    /// Maximum time without a leader before a node starts an election. A leader also steps down after this time without
+    /// a majority [default: from the profile, 320 for lan]
+    #[arg(help_heading = "Raft timers", long, value_name = "MS")]
     election_max_ms: Option<u64>,
-    /// Elect a new leader at once if the leader's process is seen to be gone
-    #[arg(long, value_name = "true|false")]
+    /// Start an election immediately when the leader's process exits [default: true]
+    #[arg(help_heading = "Raft timers", long, value_name = "true|false")]
     crash_hint: Option<bool>,
 }
 
@@ -146,17 +146,19 @@ struct TimerArgs {
 #[derive(Debug, clap::Args)]
 #[allow(clippy::struct_field_names, reason = "each is the name of a flag")]
 struct PoolArgs {
-    /// How many commands the leader runs at once, for a new cluster. Later use: raftq pool resize
-    #[arg(long, value_name = "N")]
+    /// Number of commands that the leader runs concurrently. Use `raftq pool resize` for an existing cluster [default:
+    /// 0]
+    #[arg(help_heading = "Initial pool of a new cluster", long, value_name = "N")]
     pool_size: Option<u32>,
-    /// The queues from which the leader's pool takes jobs, for a new cluster
-    #[arg(long, value_name = "QUEUE,...", value_delimiter = ',')]
+    /// Queues that the pool claims jobs from [default: default]
+    #[arg(help_heading = "Initial pool of a new cluster", long, value_name = "QUEUE,...", value_delimiter = ',')]
     pool_queues: Option<Vec<String>>,
-    /// Whether the leader's pool takes jobs, for a new cluster
-    #[arg(long, value_name = "true|false")]
+    /// Whether the pool claims jobs [default: true if the size is above 0]
+    #[arg(help_heading = "Initial pool of a new cluster", long, value_name = "true|false")]
     pool_active: Option<bool>,
-    /// How long a new leader waits for the old leader's pool to stop its commands, for a new cluster
-    #[arg(long, value_name = "MS")]
+    /// Time that a new leader waits for the previous leader's pool to stop its commands [default: from the profile,
+    /// 2000 for lan]
+    #[arg(help_heading = "Initial pool of a new cluster", long, value_name = "MS")]
     pool_timeout_ms: Option<u64>,
 }
 

@@ -16,30 +16,36 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct PoolArgs {
     #[command(subcommand)]
-    what: PoolCommand,
+    what: Option<PoolCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum PoolCommand {
-    /// Show size, queues, and how many jobs run
+    /// Show the pool's size, queues and running jobs
+    #[command(after_help = "Examples:\n  raftq pool status")]
     Status,
-    /// Run up to N jobs at once. If that is fewer than before, running jobs may still end
+    /// Set how many jobs the pool runs concurrently
+    #[command(after_help = "Shrinking the pool lets running jobs finish.\n\n\
+                            Examples:\n  raftq pool resize 8")]
     Resize {
-        /// Number of jobs at once; 0 for none
+        /// Number of concurrent jobs. With 0, the pool stops claiming jobs
         #[arg(value_name = "N")]
         size: u32,
     },
-    /// Take jobs
+    /// Start claiming jobs
+    #[command(after_help = "Examples:\n  raftq pool activate")]
     Activate,
-    /// Take no more jobs; running jobs may still end
+    /// Stop claiming jobs, and let running jobs finish
+    #[command(after_help = "Examples:\n  raftq pool deactivate")]
     Deactivate,
-    /// Wait until all jobs that are now in the pool's queues are done, including those that only other workers can run.
-    /// Prints what holds them back
+    /// Wait for all jobs currently in the pool's queues to finish
+    #[command(after_help = "Includes jobs that only other workers can run, and reports what blocks them.\n\n\
+                            Examples:\n  raftq pool quiesce --timeout 1h")]
     Quiesce,
 }
 
 pub async fn run(context: &CliContext, args: PoolArgs) -> CliResult {
-    let request = match args.what {
+    let request = match args.what.unwrap_or(PoolCommand::Status) {
         PoolCommand::Status => return print(context, &context.read("/v1/pool", &[]).await?),
         PoolCommand::Quiesce => return quiesce(context).await,
         PoolCommand::Resize { size } => PoolRequest { size: Some(size), ..PoolRequest::default() },

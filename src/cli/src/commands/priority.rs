@@ -13,10 +13,10 @@ use crate::{
 #[derive(Debug, clap::Args)]
 #[command(override_usage = "raftq priority ID... --to PRIORITY")]
 pub struct PriorityArgs {
-    /// The priority, if --to is not given
+    /// New priority, if --to is omitted
     #[arg(allow_hyphen_values = true, required_unless_present = "to", hide = true)]
     priority: Option<String>,
-    /// The new priority: a whole number (lower runs first), or very-high, high, normal, low, very-low
+    /// New priority: an integer, or very-high, high, normal, low or very-low. Lower numbers run first
     #[arg(long, value_name = "PRIORITY", value_parser = parse_priority, allow_hyphen_values = true)]
     to: Option<Priority>,
     #[command(flatten)]
@@ -25,7 +25,8 @@ pub struct PriorityArgs {
 
 pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let (priority, jobs) = args.resolve().map_err(CliError::usage)?;
-    let verb = JobAction::new("priority", "priority --to high", "/priority", &PriorityRequest { priority });
+    let verb = JobAction::new("priority", "priority --to high", "/priority", &PriorityRequest { priority })
+        .with_prompt("change the priority of");
     let priority = priority.0;
     let verb = verb.with_message(format!("has priority {priority}"));
     let exit = modify::apply(context, &jobs, &verb).await?;

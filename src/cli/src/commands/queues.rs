@@ -19,13 +19,13 @@ use crate::{
 pub struct PauseArgs {
     #[command(flatten)]
     which: QueueSelector,
-    /// Resume by itself after this time, such as `10m`
+    /// Resume automatically after this time, such as `10m` [default: stay paused until `raftq resume`]
     #[arg(long = "for", value_name = "TIME", value_parser = units::parse_duration)]
     lasting: Option<Duration>,
-    /// Wait until no job of the queue runs any more
+    /// Wait for the queue's running jobs to finish
     #[arg(long, short)]
     wait: bool,
-    /// Don't ask before all queues are paused. Scripts are never asked
+    /// Skip the confirmation prompt for --all. Scripts are never prompted
     #[arg(long, short = 'y')]
     yes: bool,
 }
@@ -38,10 +38,10 @@ pub struct ResumeArgs {
 
 #[derive(Debug, clap::Args)]
 struct QueueSelector {
-    /// The queue
+    /// Queue name
     #[arg(required_unless_present = "all", value_parser = units::parse_name)]
     queue: Option<String>,
-    /// All queues
+    /// Apply to all queues
     #[arg(long, conflicts_with = "queue")]
     all: bool,
 }
@@ -65,7 +65,8 @@ const IN_PROGRESS: [&str; 3] = ["reserved", "running", "canceling"];
 
 #[derive(Debug, clap::Args)]
 pub struct QueuesArgs {
-    /// Move this queue's totals to those of "further queues". Only 10 000 queues have totals of their own
+    /// Merge this queue's totals into the shared totals for further queues. raftq tracks separate totals for up to
+    /// 10,000 queues
     #[arg(long, value_name = "QUEUE", value_parser = units::parse_name)]
     forget: Option<String>,
 }
@@ -204,13 +205,13 @@ async fn estimated_end(context: &CliContext, which: &QueueSelector) -> Result<Op
 
 #[derive(Debug, clap::Args)]
 pub struct LimitArgs {
-    /// The limit group. Without it, list all
+    /// Name of the limit group [default: list all limit groups]
     #[arg(value_parser = units::parse_name)]
     name: Option<String>,
-    /// How many jobs of the group may run at once; 0 for none. Without it, show the limit
+    /// Maximum number of concurrent jobs. With 0, the group's jobs cannot start [default: show the current limit]
     #[arg(value_name = "MAX", value_parser = parse_concurrency)]
     max: Option<u32>,
-    /// Remove the limit
+    /// Remove the group's limit
     #[arg(long, conflicts_with = "max", requires = "name")]
     remove: bool,
 }
@@ -240,20 +241,20 @@ async fn list_limits(context: &CliContext) -> CliResult {
 
 #[derive(Debug, clap::Args)]
 pub struct PolicyArgs {
-    /// Refuse submissions if there are more live jobs than this
+    /// Maximum number of unfinished jobs. The cluster rejects submissions beyond this limit [default: 1000000]
     #[arg(long, value_name = "N")]
     live_jobs_max: Option<u64>,
-    /// Archive jobs that ended longer ago than this, or `never`
+    /// Archive jobs this long after they finish, or `never` [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_never)]
     archive_after: Option<OptionalDuration>,
-    /// Delete jobs that ended longer ago than this, or `never`. Lowers --archive-after if that is longer
+    /// Delete jobs this long after they finish, or `never`. Lowers --archive-after if necessary [default: never]
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_never)]
     delete_after: Option<OptionalDuration>,
-    /// Bury jobs that are too large for every known worker
+    /// Put jobs on hold while they are too large for every known worker [default: false]
     #[arg(long, value_name = "true|false")]
     bury_impossible: Option<bool>,
-    /// Run this command when a job fails or a schedule's slot gets no job; '' runs none. Its standard input says what
-    /// happened, as a mail from cron would: `--on-failure 'mail -s "a job failed" ann@example.org'`
+    /// Shell command to run when a job fails or a scheduled run cannot be submitted. The command receives a report on
+    /// standard input. An empty string removes the command [default: none]
     #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
     on_failure: Option<String>,
 }

@@ -26,7 +26,7 @@ const LISTED_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct RerunArgs {
-    /// Job ids, or ranges: 17 20-29. Jobs among them that depend on each other run in their order
+    /// Job IDs or ranges, such as `17 20-29`. Dependencies among these jobs also apply to the copies
     #[arg(required = true, value_name = "ID")]
     ids: Vec<IdRange>,
 }

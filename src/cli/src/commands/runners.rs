@@ -20,34 +20,34 @@ enum BatchSystemArg {
 
 #[derive(Debug, clap::Args)]
 pub struct RunnersArgs {
-    /// The batch system. `local` starts processes on this machine
+    /// Batch system that starts the workers. `local` starts processes on this machine
     #[arg(long, value_enum)]
     via: BatchSystemArg,
-    /// Queues whose jobs get workers
+    /// Comma-separated queues to start workers for
     #[arg(long, short, default_value = "default", value_delimiter = ',')]
     queue: Vec<String>,
-    /// The most workers, those included that wait for a machine
+    /// Maximum number of workers, including workers that are pending in the batch system
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100_000))]
     max: u32,
-    /// The most workers that wait for a machine
+    /// Maximum number of workers that are pending in the batch system
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_pending: u32,
-    /// Partitions of Slurm, or queues of LSF, that may be used [default: all]
+    /// Slurm partitions or LSF queues to use [default: all]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     partition: Vec<String>,
-    /// How long a worker may stay if its jobs do not say how long they take
+    /// Lifetime of a worker whose jobs have no time estimate
     #[arg(long, value_name = "TIME", default_value = "12h", value_parser = units::parse_duration)]
     max_time: Duration,
-    /// Look at least this often, up to 20s
+    /// Maximum interval between checks for waiting jobs, up to 20s
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = units::parse_duration)]
     every: Duration,
-    /// File to which the workers append what they have to say [default: none]
+    /// Append the workers' messages to this file [default: none]
     #[arg(long, value_name = "FILE", value_parser = units::parse_path())]
     log: Option<PathBuf>,
-    /// The raftq that the machines of the batch system run [default: this one]
+    /// Path of the raftq binary on the batch system's machines [default: the path of this binary]
     #[arg(long, value_name = "PATH", value_parser = units::parse_path())]
     program: Option<PathBuf>,
-    /// More options for sbatch or bsub
+    /// Additional options for sbatch or bsub
     #[arg(last = true, value_name = "OPTION")]
     options: Vec<String>,
 }

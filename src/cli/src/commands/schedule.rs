@@ -19,94 +19,92 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct ScheduleArgs {
     #[command(subcommand)]
-    what: ScheduleCommand,
+    what: Option<ScheduleCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum ScheduleCommand {
-    /// Define a schedule
+    /// Create a schedule
+    #[command(after_help = "Accepts the job flags of `raftq submit`, except for --run-at and --depends. --delay is \
+                            measured from the scheduled time. If the cluster is draining or full, the run is skipped, \
+                            and `raftq schedule show` reports the cause.\n\n\
+                            Examples:\n  \
+                            raftq schedule add nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
+                            raftq schedule add poll --every 5m --overlap skip -q fetch -- ./poll --all")]
     Add(Box<AddArgs>),
-    /// Show all schedules, when they are due, and what came of the last slot
+    /// List schedules with their next run and last result
+    #[command(alias = "ls", after_help = "Examples:\n  raftq schedule list\n  raftq schedules")]
     List,
-    /// Show one schedule, with its next slots and its job
+    /// Show a schedule's upcoming runs and job
+    #[command(after_help = "Examples:\n  raftq schedule show nightly")]
     Show {
-        /// Name of the schedule
+        /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
-    /// Delete a schedule. Its jobs stay
+    /// Delete a schedule, but keep the jobs that it submitted
+    #[command(after_help = "Examples:\n  raftq schedule remove nightly")]
     Remove {
-        /// Name of the schedule
+        /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
-    /// Submit no jobs until the schedule is resumed
+    /// Stop submitting jobs until the schedule is resumed
+    #[command(after_help = "Examples:\n  raftq schedule pause nightly")]
     Pause {
-        /// Name of the schedule
+        /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
-    /// Submit jobs again, from now on
+    /// Resume a paused schedule from the current time
+    #[command(after_help = "Examples:\n  raftq schedule resume nightly")]
     Resume {
-        /// Name of the schedule
+        /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
-    /// Submit a job of the schedule now, whatever its slots are. Prints the job's id
+    /// Submit the schedule's job now and print the job's ID
+    #[command(after_help = "Examples:\n  raftq schedule run nightly")]
     Run {
-        /// Name of the schedule
+        /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
-#[command(override_help = ADD_HELP, group = clap::ArgGroup::new("when").required(true).args(["cron", "every"]))]
+#[command(group = clap::ArgGroup::new("when").required(true).args(["cron", "every"]))]
 struct AddArgs {
+    /// Schedule name
     #[arg(value_name = "NAME", value_parser = units::parse_name)]
     schedule: String,
-    #[arg(long, value_name = "EXPRESSION")]
+    /// Run at the times of this cron expression (minute, hour, day of month, month, day of week), or of a shorthand
+    /// such as @hourly, @daily or @weekly
+    #[arg(help_heading = "Schedule", long, value_name = "EXPRESSION")]
     cron: Option<String>,
-    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    /// Time zone for --cron, such as Europe/Berlin. Daylight saving changes never skip or repeat a fixed time [default:
+    /// UTC]
+    #[arg(help_heading = "Schedule", long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Run at this interval, such as 30s, 5m or 6h. The minimum is 1s
+    #[arg(help_heading = "Schedule", long, value_name = "TIME", value_parser = units::parse_duration)]
     every: Option<Duration>,
-    #[arg(long, value_name = "once|skip", default_value = "once")]
+    /// How to handle runs that were missed for over a minute while the cluster had no leader: `once` submits one job
+    /// for all of them, and `skip` drops them
+    #[arg(help_heading = "Schedule", long, value_name = "once|skip", default_value = "once")]
     missed: MissedArg,
-    #[arg(long, value_name = "allow|skip", default_value = "allow")]
+    /// With `skip`, skip a run while the previous job is waiting or running. A failed job does not cause a skip
+    #[arg(help_heading = "Schedule", long, value_name = "allow|skip", default_value = "allow")]
     overlap: OverlapArg,
-    #[arg(long)]
+    /// Create the schedule paused, until `raftq schedule resume`
+    #[arg(help_heading = "Schedule", long)]
     paused: bool,
-    #[arg(long)]
+    /// Replace an existing schedule with the same name, and keep its history
+    #[arg(help_heading = "Schedule", long)]
     replace: bool,
     #[command(flatten)]
     spec: SpecArgs,
 }
-
-/// This help is handwritten because `raftq submit --help` already explains the job flags. A test compares the text with
-/// the remaining flags.
-const ADD_HELP: &str = "\
-Define a schedule: jobs that the queue submits by itself. Each slot is taken once, whichever node leads.
-
-  raftq schedule add nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract
-  raftq schedule add poll --every 5m --overlap skip -q fetch -- ./poll --all
-
-Usage: raftq schedule add NAME (--cron EXPRESSION | --every TIME) [OPTIONS] -- COMMAND [ARG]...
-
-  --cron EXPRESSION     minute, hour, day of the month, month, day of the week, as in a crontab; or @hourly,
-                        @daily, @midnight, @weekly...
-  --time-zone ZONE      the time zone of the expression [UTC]; when clocks change there, no fixed time is left
-                        out and none comes twice
-  --every TIME          a slot each TIME from now on (30s, 5m, 6h, 2d), at least 1s
-  --missed once|skip    if slots pass for more than a minute without a leader: submit one job for all of them
-                        [once], or none
-  --overlap allow|skip  skip: no job while the one before waits or runs (a failed one does neither) [allow]
-  --paused              submit no jobs before `raftq schedule resume NAME`
-  --replace             replace the schedule of this name; what came of its past slots stays
-
-The job: COMMAND, or --shell LINE, and all other flags of `raftq submit` except --run-at and --depends.
---delay TIME counts from the slot. If the queue is drained or full, a slot gives no job; `show` says so.
-";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum MissedArg {
@@ -142,7 +140,7 @@ impl AddArgs {
 }
 
 pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
-    match args.what {
+    match args.what.unwrap_or(ScheduleCommand::List) {
         ScheduleCommand::Add(add) => {
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let path = path(&add.schedule, "");
@@ -270,7 +268,7 @@ fn wire_name(value: &impl serde::Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::{CommandFactory, Parser};
+    use clap::Parser;
 
     use super::*;
 
@@ -322,16 +320,5 @@ mod tests {
         let refused = ErrorBody::new("conflict", "there is a schedule s already; replace it, or take another name");
         let told = add_replace_hint(ClientError::Refused(refused).into()).to_string();
         assert!(told.ends_with("replace it with --replace, or take another name"), "{told}");
-    }
-
-    #[test]
-    fn help_lists_every_schedule_flag() {
-        let of_submit = crate::commands::submit::spec_args::flags();
-        assert!(ADD_HELP.lines().all(|line| line.chars().count() <= 110));
-        for argument in TestCli::command().get_arguments().filter(|argument| !of_submit.contains(argument.get_id())) {
-            if let Some(flag) = argument.get_long() {
-                assert!(ADD_HELP.contains(&format!("--{flag}")), "--{flag}");
-            }
-        }
     }
 }

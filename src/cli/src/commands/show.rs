@@ -22,13 +22,13 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct ShowArgs {
-    /// Job ids, or ranges: 17 20-29
+    /// Job IDs or ranges, such as `17 20-29`
     #[arg(required = true, value_name = "ID")]
     ids: Vec<IdRange>,
-    /// Show every field, even those that have their default value
+    /// Show every field, including fields that have their default value
     #[arg(long, short)]
     all: bool,
-    /// Print only what the command wrote to standard output and standard error
+    /// Print only the command's standard output and standard error
     #[arg(long)]
     output: bool,
 }

@@ -6,33 +6,35 @@ use super::units::IdRange;
 
 /// The help heading. Each flag sets the heading individually, because a struct-level heading would also apply to the
 /// command's own flags that follow.
-const HELP_HEADING: &str = "Which jobs";
+const HELP_HEADING: &str = "Job selection";
 
 /// The selection that `raftq list` and the bulk commands share.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct SelectorArgs {
-    /// Job ids, or ranges: 17 20-29
+    /// Job IDs or ranges, such as `17 20-29`
     #[arg(value_name = "ID")]
     pub ids: Vec<IdRange>,
-    /// Statuses, with commas: queued, delayed, blocked, buried, reserved, running, canceling, success, error, canceled
+    /// Select jobs by status, separated by commas: waiting, running, succeeded, failed (including jobs on hold) or
+    /// canceled. The API statuses queued, delayed, blocked, buried, reserved, canceling, success and error also work
     #[arg(help_heading = HELP_HEADING, long, value_name = "STATUS,...", hide_possible_values = true)]
     pub status: Option<String>,
-    /// Jobs of this queue
+    /// Select jobs in this queue
     #[arg(help_heading = HELP_HEADING, long, short)]
     pub queue: Option<String>,
-    /// Jobs of this group
+    /// Select jobs in this group
     #[arg(help_heading = HELP_HEADING, long, short)]
     pub group: Option<String>,
-    /// Jobs with this name
+    /// Select jobs with this name
     #[arg(help_heading = HELP_HEADING, long, short)]
     pub name: Option<String>,
-    /// Jobs that this worker holds
+    /// Select jobs that this worker has claimed
     #[arg(help_heading = HELP_HEADING, long)]
     pub worker: Option<String>,
-    /// The job with this unique key
+    /// Select jobs with this unique key
     #[arg(help_heading = HELP_HEADING, long, value_name = "KEY")]
     pub unique: Option<String>,
-    /// Jobs that match an expression: `priority < 0 and name =~ "night"`
+    /// Select jobs that match an expression, such as `priority < 0 and name =~ "night"`. See `raftq list --help` for
+    /// the syntax
     #[arg(help_heading = HELP_HEADING, long, value_name = "EXPRESSION")]
     pub filter: Option<String>,
 }

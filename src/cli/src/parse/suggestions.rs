@@ -43,7 +43,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
 }
 
 /// Commands of other tools that have no single counterpart here, or one with a different name.
-const FOREIGN_COMMANDS: [(&str, &str); 18] = [
+const FOREIGN_COMMANDS: [(&str, &str); 17] = [
     ("sbatch", "it is `raftq submit job.sh` here"),
     ("srun", "it is `raftq run COMMAND` here"),
     ("squeue", "it is `raftq list` here, and `raftq list --pending` shows only waiting jobs"),
@@ -61,7 +61,6 @@ const FOREIGN_COMMANDS: [(&str, &str); 18] = [
     ("describe", "it is `raftq show ID` here"),
     ("cron", "it is `raftq schedule` here"),
     ("exec", "it is `raftq run -- COMMAND` here"),
-    ("nodes", "it is `raftq cluster status` here"),
 ];
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
@@ -135,7 +134,7 @@ pub fn submit_command(words: &[OsString]) -> Option<&'static str> {
         "submit" => Some("submit"),
         "run" => Some("run"),
         "add" => Some("add"),
-        "schedule" => words.any(|word| word == "add").then_some("schedule add"),
+        "schedule" | "schedules" => words.any(|word| word == "add").then_some("schedule add"),
         _ => None,
     }
 }

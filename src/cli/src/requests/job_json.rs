@@ -108,10 +108,15 @@ pub fn display_status(job: &JobView) -> &str {
 /// Returns the user-facing name of `status`. `reason` is the first wait reason, or empty if there is none.
 pub fn status_name<'a>(status: &'a str, reason: &str) -> &'a str {
     match status {
-        "buried" if reason == UNSERVED || reason.starts_with("put aside") => "aside",
+        "buried" if is_on_hold(status, reason) => "aside",
         "buried" | "error" => "failed",
         status => status,
     }
+}
+
+/// Returns whether a job is on hold. The API status is `buried` for failed jobs too, so the first wait reason decides.
+pub fn is_on_hold(status: &str, reason: &str) -> bool {
+    status == "buried" && (reason == UNSERVED || reason.starts_with("put aside"))
 }
 
 const SIGKILL: u8 = 9;

@@ -1,6 +1,7 @@
 //! Tests of the whole command tree.
 
 mod compat;
+mod help;
 mod migration_guide;
 
 use clap::CommandFactory;
@@ -17,36 +18,6 @@ pub(super) fn list_args(line: &str) -> list::ListArgs {
 #[test]
 fn command_tree_is_consistent() {
     Cli::command().debug_assert();
-}
-
-#[test]
-fn every_command_has_an_example_that_parses() {
-    let tree = Cli::command();
-    for command in tree.get_subcommands().filter(|command| !matches!(command.get_name(), "submit" | "help")) {
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-        let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();
-        assert!(!examples.is_empty(), "{} has no example", command.get_name());
-        for example in examples {
-            let line = example.split(['&', '>']).next().unwrap_or(example);
-            let words = words(line.trim());
-            Cli::try_parse_from(&words).unwrap_or_else(|error| panic!("{example}: {error}"));
-        }
-    }
-}
-
-#[test]
-fn every_argument_has_help_text() {
-    let mut silent = Vec::new();
-    let mut commands = vec![Cli::command()];
-    while let Some(command) = commands.pop() {
-        commands.extend(command.get_subcommands().cloned());
-        // These two have a hand-written help.
-        if !matches!(command.get_name(), "submit" | "run" | "add") {
-            let unsaid = command.get_arguments().filter(|argument| argument.get_help().is_none());
-            silent.extend(unsaid.map(|argument| format!("{} {}", command.get_name(), argument.get_id())));
-        }
-    }
-    assert!(silent.is_empty(), "{silent:?}");
 }
 
 #[test]
@@ -85,7 +56,8 @@ fn foreign_aliases_parse() {
         ("raftq logs -f 17", "Logs"),
         ("raftq tail -f 17", "Tail"),
         ("raftq kill 17", "Kill"),
-        ("raftq retry 17", "Kick"),
+        ("raftq requeue 17", "Retry"),
+        ("raftq kick 17", "Kick"),
         ("raftq rm 17", "Delete"),
         ("raftq info 17", "Show"),
         ("raftq run -- date", "Run"),
@@ -93,16 +65,6 @@ fn foreign_aliases_parse() {
     ] {
         let cli = Cli::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
         assert!(format!("{:?}", cli.command).starts_with(command), "{line}: {:?}", cli.command);
-    }
-}
-
-#[test]
-fn help_shows_command_flags_first() {
-    for (command, own) in [("list", "--by-priority"), ("cancel", "--kill"), ("kick", "--dry-run")] {
-        let help = Cli::try_parse_from(["raftq", command, "--help"]).expect_err("help is no command").to_string();
-        let place = |text: &str| help.find(text).unwrap_or_else(|| panic!("{text} is not in: {help}"));
-        assert!(place("Arguments:") < place(own) && place(own) < place("Which jobs:"), "{help}");
-        assert!(place("Which jobs:") < place("Every command:"), "{help}");
     }
 }
 

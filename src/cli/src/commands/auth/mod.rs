@@ -14,13 +14,15 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct AuthArgs {
-    /// off: nobody needs a token. observe: nobody either, but it is noted who would be refused. require: everybody does
+    /// `off` allows all requests, `observe` also records the requests that would be denied, and `require` denies
+    /// requests without a valid token [default: show the current mode]
     #[arg(value_parser = ["off", "observe", "require"])]
     mode: Option<String>,
-    /// Let the nodes run commands under their own user, though each can then read what the node can
+    /// Allow commands to run as the node's user, which lets jobs read the node's files
     #[arg(long)]
     same_user: bool,
-    /// Don't ask before a cluster that others reach is opened to them. Scripts are never asked
+    /// Skip the confirmation prompt before opening a reachable cluster to unauthenticated clients. Scripts are never
+    /// prompted
     #[arg(long, short = 'y')]
     yes: bool,
 }

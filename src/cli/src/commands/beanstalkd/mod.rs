@@ -28,9 +28,14 @@ use crate::{
 };
 use temp_dir::TempDataDir;
 
-pub const NOTES: &str = "Without --server and RAFTQ_SERVER it starts a cluster of one node inside, and so takes the place of beanstalkd.\n\n\
-                         SIGUSR1: refuse new jobs here from now on. SIGTERM: give back what clients hold, and end.\n\n\
-                         Examples:\n  raftq beanstalkd --server n1:7401,n2:7401,n3:7401\n  raftq beanstalkd -b /var/lib/beanstalkd";
+pub const NOTES: &str = "\
+Without --server or RAFTQ_SERVER, runs an embedded single-node cluster as a drop-in replacement for beanstalkd.
+
+On SIGUSR1, this process starts rejecting new jobs. On SIGTERM, it releases all reserved jobs and exits.
+
+Examples:
+  raftq beanstalkd --server n1:7401,n2:7401,n3:7401
+  raftq beanstalkd -b /var/lib/beanstalkd";
 
 /// The maximum body size: the 1 MiB limit of a job spec, minus space for the other fields.
 const JOB_BYTES_MAX: u64 = (1 << 20) - 1_024;
@@ -40,47 +45,48 @@ const ALL_INTERFACES: &str = "0.0.0.0";
 
 #[derive(Debug, clap::Args)]
 pub struct BeanstalkdArgs {
-    /// Listen on this address, or on a local socket at unix:PATH [default: 127.0.0.1]
+    /// Listen on this address, or on a Unix socket with unix:PATH [default: 127.0.0.1]
     #[arg(short = 'l', long = "listen", value_name = "ADDR")]
     address: Option<String>,
-    /// Listen on this port
+    /// Listen on this TCP port
     #[arg(short = 'p', long = "port", value_name = "PORT", default_value_t = 11300)]
     port: u16,
-    /// Keep the jobs of the cluster inside in this directory [default: a temporary one, until the process ends]
+    /// Store the embedded cluster's jobs in this directory [default: a temporary directory that is deleted on exit]
     #[arg(short = 'b', long = "data-dir", value_name = "DIR", value_parser = units::parse_path())]
     data_dir: Option<PathBuf>,
-    /// The largest job, up to 1047552 bytes
+    /// Maximum size of a job body, up to 1047552 bytes
     #[arg(short = 'z', long = "job-bytes", value_name = "BYTES", default_value_t = JOB_BYTES_DEFAULT)]
     job_bytes: u64,
-    /// Become this user once the port is open
+    /// Switch to this user after opening the port [default: the current user]
     #[arg(short = 'u', long = "user", value_name = "USER")]
     user: Option<String>,
-    /// Let other machines connect. There are no passwords: whoever reaches the port can put and take jobs
+    /// Allow connections from other machines. The protocol has no authentication, so any client can put and reserve
+    /// jobs
     #[arg(long, env = "RAFTQ_INSECURE", hide_env_values = true)]
     insecure: bool,
-    /// Keep deleted jobs in the cluster's history, if their worker deleted them
+    /// Retain jobs in the cluster's history after their worker deletes them
     #[arg(long)]
     keep_finished: bool,
-    /// Log more: what happens, and with -VV each command
+    /// Log more detail. Use -VV to log every command
     #[arg(short = 'V', long = "verbose", action = clap::ArgAction::Count)]
     verbose: u8,
     /// Print the version
     #[arg(short = 'v', long = "version")]
     version: bool,
-    /// Has no effect: every acknowledged job is synced to disk
-    #[arg(short = 'f', long = "sync-ms", value_name = "MS")]
+    /// Ignored, because raftq syncs every acknowledged job to disk
+    #[arg(help_heading = "Ignored beanstalkd options", short = 'f', long = "sync-ms", value_name = "MS")]
     sync_ms: Option<u64>,
-    /// Has no effect: every acknowledged job is synced to disk
-    #[arg(short = 'F', long = "never-sync")]
+    /// Ignored, because raftq syncs every acknowledged job to disk
+    #[arg(help_heading = "Ignored beanstalkd options", short = 'F', long = "never-sync")]
     never_sync: bool,
-    /// Has no effect
-    #[arg(short = 's', long = "log-bytes", value_name = "BYTES")]
+    /// Ignored, because raftq manages the size of log files
+    #[arg(help_heading = "Ignored beanstalkd options", short = 's', long = "log-bytes", value_name = "BYTES")]
     log_bytes: Option<u64>,
-    /// Has no effect
-    #[arg(short = 'c', long = "compact")]
+    /// Ignored, because raftq compacts the log automatically
+    #[arg(help_heading = "Ignored beanstalkd options", short = 'c', long = "compact")]
     compact: bool,
-    /// Has no effect
-    #[arg(short = 'n', long = "never-compact")]
+    /// Ignored, because raftq compacts the log automatically
+    #[arg(help_heading = "Ignored beanstalkd options", short = 'n', long = "never-compact")]
     never_compact: bool,
 }
 

@@ -19,62 +19,86 @@ pub struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Submit jobs, and count acknowledged jobs per second
+    /// Measure acknowledged submissions per second
+    #[command(after_help = "Examples:\n  \
+                            raftq bench submit --in-flight 1,16,64,256\n  \
+                            raftq bench submit --total 1000000 --batch 1000 --keep")]
     Submit(LoadArgs),
-    /// Submit, claim and finish jobs
+    /// Measure the full job lifecycle: submit, claim and finish
+    #[command(after_help = "Examples:\n  raftq bench life --take-next --batch 100 --in-flight 8")]
     Life(LifecycleArgs),
-    /// Read jobs from every node, linearizably
+    /// Measure linearizable reads from every node
+    #[command(after_help = "Examples:\n  raftq bench read --what page")]
     Read(ReadArgs),
-    /// Run real commands in the pool, and compare with a loop that only starts them and waits
+    /// Run commands in the pool, and compare the rate with a plain process loop
+    #[command(after_help = "Examples:\n  raftq bench exec --jobs 2000")]
     Exec(ExecArgs),
 }
 
 /// The load of a run.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Requests in flight; several numbers with commas make several runs
-    #[arg(long, value_name = "N,...", default_value = "64", value_delimiter = ',')]
+    /// Number of concurrent requests. A comma-separated list performs one run per number
+    #[arg(help_heading = "Load", long, value_name = "N,...", default_value = "64", value_delimiter = ',')]
     pub in_flight: Vec<usize>,
-    /// Jobs per request
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Number of jobs per request
+    #[arg(
+        help_heading = "Load",
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=10_000)
+    )]
     pub batch: u32,
-    /// Bytes in a job's body
-    #[arg(long, value_name = "BYTES", default_value_t = 200)]
+    /// Size of each job's body in bytes
+    #[arg(help_heading = "Load", long, value_name = "BYTES", default_value_t = 200)]
     pub payload: usize,
-    /// How long to measure, after the warm-up
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::parse_duration)]
+    /// Duration of the measurement, after the warm-up
+    #[arg(
+        help_heading = "Load",
+        long,
+        value_name = "TIME",
+        default_value = "10s",
+        value_parser = units::parse_duration
+    )]
     pub duration: Duration,
-    /// How long to run before the measurement
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = units::parse_duration)]
+    /// Duration of the warm-up before the measurement
+    #[arg(help_heading = "Load", long, value_name = "TIME", default_value = "1s", value_parser = units::parse_duration)]
     pub warm_up: Duration,
-    /// End after this many submitted jobs instead of after a time
-    #[arg(long, value_name = "N", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Stop after submitting this many jobs [default: stop after --duration]
+    #[arg(
+        help_heading = "Load",
+        long,
+        value_name = "N",
+        conflicts_with = "duration",
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
     pub total: Option<u64>,
-    /// Number of connections [default: one for each request in flight]. If there are fewer, requests share them, and
-    /// don't wait for earlier answers
-    #[arg(long, value_name = "N")]
+    /// Number of connections. With fewer connections than concurrent requests, requests are pipelined [default: one per
+    /// concurrent request]
+    #[arg(help_heading = "Connections", long, value_name = "N")]
     pub connections: Option<usize>,
     #[command(flatten)]
     pub waiting: LongPollArgs,
-    /// Keep this many other jobs live in another queue during the run
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    /// Number of additional unfinished jobs to keep in another queue during the run
+    #[arg(help_heading = "Load", long, value_name = "N", default_value_t = 0)]
     pub live: u64,
-    /// Send no idempotency keys
-    #[arg(long)]
+    /// Send requests without idempotency keys
+    #[arg(help_heading = "Requests", long)]
     pub without_keys: bool,
-    /// Make a new random name for each key, as web applications do
-    #[arg(long, conflicts_with = "without_keys")]
+    /// Use a random idempotency key for each request, as web applications do
+    #[arg(help_heading = "Requests", long, conflicts_with = "without_keys")]
     pub random_keys: bool,
-    /// Send the headers that Python's and Go's HTTP clients add to each request
-    #[arg(long)]
+    /// Send the headers that the HTTP clients of Python and Go add to each request
+    #[arg(help_heading = "Requests", long)]
     pub usual_headers: bool,
-    /// Speak HTTP/2, without TLS. Requests that share a connection are its streams
-    #[arg(long, conflicts_with = "reconnect")]
+    /// Use HTTP/2 without TLS, and multiplex the requests that share a connection
+    #[arg(help_heading = "Connections", long, conflicts_with = "reconnect")]
     pub http2: bool,
     /// Open a new connection for each request
-    #[arg(long, conflicts_with = "connections")]
+    #[arg(help_heading = "Connections", long, conflicts_with = "connections")]
     pub reconnect: bool,
-    /// Leave the jobs in the queue
+    /// Leave the benchmark's jobs in the queue after the run
     #[arg(long)]
     pub keep: bool,
 }
@@ -120,11 +144,11 @@ impl LoadArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct LongPollArgs {
-    /// Keep this many claims waiting during the run, for jobs that never come
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    /// Number of idle long-polling claims to keep open during the run
+    #[arg(help_heading = "Load", long, value_name = "N", default_value_t = 0)]
     pub waiting_claims: u64,
-    /// Keep this many requests waiting during the run, for jobs that do not end
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    /// Number of requests that wait for an unfinished job during the run
+    #[arg(help_heading = "Load", long, value_name = "N", default_value_t = 0)]
     pub waiting_jobs: u64,
 }
 
@@ -132,7 +156,7 @@ pub struct LongPollArgs {
 pub struct LifecycleArgs {
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Finish a job and claim the next in one request: two requests for each job instead of three
+    /// Finish a job and claim the next job in one request, which takes two requests per job instead of three
     #[arg(long)]
     pub take_next: bool,
 }
@@ -141,10 +165,10 @@ pub struct LifecycleArgs {
 pub struct ReadArgs {
     #[command(flatten)]
     pub load: LoadArgs,
-    /// What one request reads: `--batch` jobs by id, a page of 100 jobs of the listing, or the statistics
+    /// Data that each request reads: `--batch` jobs by ID, a page of 100 jobs, or the statistics
     #[arg(long = "what", value_name = "WHAT", default_value = "job")]
     pub kind: ReadKind,
-    /// How many jobs to create and read from
+    /// Number of jobs to create and read
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub jobs: u64,
 }

@@ -25,19 +25,19 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub struct DrillArgs {
-    /// Number of disturbances
+    /// Number of failovers
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Disturb the leader with this shell line instead of a planned handover
+    /// Shell command that disrupts the leader in each round [default: a planned leadership transfer]
     #[arg(long = "do", value_name = "LINE")]
     disturb: Option<String>,
-    /// Repair the disturbance with this shell line before the next round
+    /// Shell command that undoes --do before the next round [default: none]
     #[arg(long, value_name = "LINE", requires = "disturb")]
     restore: Option<String>,
-    /// Time between two rounds
+    /// Time between rounds
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = units::parse_duration)]
     pause: Duration,
-    /// Jobs in flight at once
+    /// Number of jobs in flight
     #[arg(long, value_name = "N", default_value_t = 16)]
     in_flight: usize,
 }

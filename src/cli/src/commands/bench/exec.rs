@@ -25,16 +25,16 @@ use crate::{
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecArgs {
-    /// How many commands
+    /// Number of commands to run
     #[arg(long, value_name = "N", default_value_t = 2000)]
     jobs: u64,
-    /// Give up if the commands have not all ended by then
+    /// Fail if the commands have not finished within this time
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::parse_duration)]
     patience: Duration,
-    /// Give the pool this many slots during the run
+    /// Resize the pool to this many slots during the run [default: the current size]
     #[arg(long, value_name = "N")]
     pool_size: Option<u32>,
-    /// The command to run
+    /// Command to run in each job
     #[arg(last = true, default_value = "/bin/true")]
     command: Vec<String>,
 }

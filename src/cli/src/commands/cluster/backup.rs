@@ -42,7 +42,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 #[derive(Debug, clap::Args)]
 pub struct BackupArgs {
-    /// The file to write; it must not exist yet. `-` is standard output
+    /// Write the backup to this new file, or to standard output with `-`
     #[arg(
         long,
         value_name = "FILE",
@@ -51,34 +51,34 @@ pub struct BackupArgs {
         conflicts_with = "into"
     )]
     out: Option<PathBuf>,
-    /// Write a file of its own into this directory, and delete old ones there. Each cluster needs its own directory
+    /// Write a new backup file to this directory and prune old backups. Use a separate directory for each cluster
     #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
     into: Option<PathBuf>,
-    /// With --into: keep the newest backup of each of the last N hours that have one
+    /// With --into, retain the newest backup from each of the last N hours that have a backup
     #[arg(long, value_name = "N", default_value_t = 48, conflicts_with = "out")]
     keep_hourly: usize,
-    /// With --into: keep the newest backup of each of the last N days that have one
+    /// With --into, retain the newest backup from each of the last N days that have a backup
     #[arg(long, value_name = "N", default_value_t = 30, conflicts_with = "out")]
     keep_daily: usize,
-    /// Then run this line of the shell, to copy the backup elsewhere. Its path is in RAFTQ_BACKUP. If the line fails, so
-    /// does the backup
+    /// Run this shell command afterward, with the backup's path in RAFTQ_BACKUP. The backup fails if the command fails
+    /// [default: none]
     #[arg(long, value_name = "LINE", env = "RAFTQ_BACKUP_THEN", hide_env_values = true)]
     then: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// A file that `cluster backup` wrote
+    /// Backup file from `raftq cluster backup`
     #[arg(value_parser = units::parse_path())]
     file: PathBuf,
-    /// The highest job id of the old cluster, if you know it. Otherwise, new ids start far above any that it can have
-    /// given
+    /// Highest job ID that the old cluster issued [default: start new IDs far above any ID that the old cluster could
+    /// have issued]
     #[arg(long, value_name = "ID")]
     after_job: Option<u64>,
-    /// Let jobs run at once. Otherwise, all queues stay paused until `raftq resume --all`
+    /// Start jobs immediately. Without this flag, all queues stay paused until `raftq resume --all`
     #[arg(long)]
     resume: bool,
-    /// Leave out the tokens of the backup. Make new ones on a node
+    /// Omit the backup's tokens. You can then create new tokens on a node
     #[arg(long)]
     no_tokens: bool,
 }

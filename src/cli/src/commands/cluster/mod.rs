@@ -36,98 +36,112 @@ const COPY_TIME_MIN: Duration = Duration::from_secs(1);
 
 const CATCHING_UP: &str = "the new node is still catching up: see `raftq cluster status`";
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
-    what: ClusterCommand,
+    what: Option<ClusterCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Form the cluster, once, with the founding members of the configuration files
+    /// Initialize a new cluster with the members from the configuration files
+    #[command(after_help = "Examples:\n  raftq cluster init")]
     Init {
-        /// Form it even if other machines reach it and nothing protects it
+        /// Initialize the cluster even if other machines can reach it without TLS
         #[arg(long, env = "RAFTQ_INSECURE", hide_env = true, value_parser = FalseyValueParser::new())]
         insecure: bool,
     },
-    /// Show who leads, which members are reachable, and which lag behind
+    /// Show the leader, and each member's reachability and replication lag
+    #[command(after_help = "Examples:\n  raftq cluster status")]
     Status,
-    /// Add a node as a learner, or tell the cluster the new addresses of a member
+    /// Add a node as a learner, or update a member's addresses
+    #[command(after_help = "Examples:\n  raftq cluster add 4 --api 10.0.0.4:7401 --peer 10.0.0.4:7501 --promote")]
     Add {
-        /// The node's id; a new node's must never have been used before
+        /// Node ID. A new node requires an ID that has never been used
         id: u64,
-        /// The node's address for clients
+        /// The node's client address
         #[arg(long, value_name = "HOST:PORT")]
         api: String,
-        /// The node's address for other nodes
+        /// The node's peer address
         #[arg(long, value_name = "HOST:PORT")]
         peer: String,
-        /// Make it a voter as soon as it has caught up
+        /// Promote the node to a voter as soon as the node has caught up
         #[arg(long)]
         promote: bool,
     },
-    /// Remove a node, which then stops. If it leads, running jobs get some time to end first
+    /// Remove a node from the cluster and stop the node
+    #[command(after_help = "If the node is the leader, running jobs get a grace period to finish.\n\n\
+                            Examples:\n  raftq cluster remove 3")]
     Remove {
-        /// The node's id
+        /// ID of the node to remove
         id: u64,
     },
-    /// Make a learner that has caught up a voter
+    /// Promote a learner that has caught up to a voter
+    #[command(after_help = "Examples:\n  raftq cluster promote 4")]
     Promote {
-        /// The node's id
+        /// ID of the learner
         id: u64,
     },
-    /// Replace a lost or wiped node by a fresh one, in one change
+    /// Replace a lost or wiped node with a new node in one step
+    #[command(after_help = "Examples:\n  raftq cluster replace 3 4 --api 10.0.0.4:7401 --peer 10.0.0.4:7501")]
     Replace {
-        /// The id of the lost node
+        /// ID of the lost node
         old: u64,
-        /// The id of the fresh node
+        /// ID of the new node
         new: u64,
-        /// The fresh node's address for clients
+        /// The new node's client address
         #[arg(long, value_name = "HOST:PORT")]
         api: String,
-        /// The fresh node's address for other nodes
+        /// The new node's peer address
         #[arg(long, value_name = "HOST:PORT")]
         peer: String,
     },
-    /// Let another node lead
+    /// Transfer leadership to another node
+    #[command(after_help = "Examples:\n  raftq cluster transfer\n  raftq cluster transfer 2 --now")]
     Transfer {
-        /// The node that is to lead [default: the one that has most of the log]
+        /// ID of the new leader [default: the node with the most complete log]
         to: Option<u64>,
-        /// Do not wait for running jobs
+        /// Transfer immediately, without waiting for running jobs
         #[arg(long)]
         now: bool,
     },
-    /// Write the leader's state to its files now, so that older entries of its log can be deleted
+    /// Take a snapshot on the leader, so that older log entries can be deleted
+    #[command(after_help = "Examples:\n  raftq cluster snapshot")]
     Snapshot,
-    /// Write everything that the cluster holds to a file
-    #[command(
-        after_help = "Examples:\n  raftq cluster backup --out queue-2026-11-21.raftq\n  raftq cluster backup --into /backup/raftq --keep-hourly 48 --keep-daily 30"
-    )]
+    /// Back up the cluster's state to a file
+    #[command(after_help = "Examples:\n  \
+                            raftq cluster backup --out queue.raftq\n  \
+                            raftq cluster backup --into /backup/raftq --keep-hourly 48 --keep-daily 30")]
     Backup(backup::BackupArgs),
-    /// Form a new cluster from a backup
+    /// Initialize a new cluster from a backup
     #[command(
-        after_help = "Every founding node must run with an empty data directory and without --init-if-new. A single node also qualifies if it has never had a job, like a new `raftq node`.\n\nExamples:\n  raftq cluster restore queue-2026-11-21.raftq\n  raftq cluster restore queue-2026-11-21.raftq --after-job 48231 --resume"
+        after_help = "Every initial member must be running with an empty data directory and without --init-if-new. \
+                      A single node that has never had a job, such as a new `raftq node`, also qualifies.\n\n\
+                      Examples:\n  \
+                      raftq cluster restore queue.raftq\n  \
+                      raftq cluster restore queue.raftq --after-job 48231 --resume"
     )]
     Restore(backup::RestoreArgs),
     /// Continue from a surviving node after a majority of the nodes is permanently lost
-    #[command(
-        after_help = "The survivor becomes the only member of a new cluster, with all queues paused. Acknowledged writes that did not reach it are lost.\n\nExamples:\n  raftq cluster recover\n  raftq --server 10.0.0.1:7401 cluster recover --yes"
-    )]
+    #[command(after_help = "The survivor becomes the only member of a new cluster, with all queues paused. \
+                            Acknowledged writes that did not reach the survivor are lost.\n\n\
+                            Examples:\n  raftq cluster recover\n  raftq --server 10.0.0.1:7401 cluster recover --yes")]
     Recover(recover::RecoverArgs),
-    /// Check a whole backup and show what it holds. Without a file, compare the states of the members
+    /// Verify a backup, or compare the state of the members
     #[command(
-        after_help = "Compared are the members that answer. Exit codes: 0 all hold the same state, 1 they differ, 6 some did not answer.\n\n\
-                      Examples:\n  raftq cluster verify queue-2026-11-21.raftq\n  raftq cluster verify"
+        after_help = "Without a file, compares the members that respond. Exits with 0 if all members have the same \
+                      state, 1 if they differ, and 6 if a member did not respond.\n\n\
+                      Examples:\n  raftq cluster verify queue.raftq\n  raftq cluster verify"
     )]
     Verify {
-        /// A file that `cluster backup` wrote; no node is asked
+        /// Backup file to verify offline [default: compare the members]
         #[arg(value_parser = units::parse_path())]
         file: Option<PathBuf>,
     },
 }
 
 pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
-    let answer = match args.what {
+    let answer = match args.what.unwrap_or(ClusterCommand::Status) {
         ClusterCommand::Status => return status::status(context).await,
         ClusterCommand::Backup(args) => return backup::backup(context, &args).await,
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,

@@ -25,8 +25,8 @@ pub struct RecoverArgs {
     /// Accept that acknowledged writes can be lost, without a prompt
     #[arg(long, short)]
     yes: bool,
-    /// The highest job ID of the old cluster, if you know it. By default, new IDs start far above any that it can have
-    /// issued
+    /// Highest job ID that the old cluster issued [default: start new IDs far above any ID that the old cluster could
+    /// have issued]
     #[arg(long, value_name = "ID")]
     after_job: Option<u64>,
 }

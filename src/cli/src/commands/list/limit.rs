@@ -13,7 +13,8 @@ pub struct LimitArg {
 impl Args for LimitArg {
     fn augment_args(command: Command) -> Command {
         let limit = Arg::new(NAME).long(NAME).value_name("N").value_parser(value_parser!(u64)).default_value("1000");
-        command.arg(limit.help("Show at most this many jobs. Without it, a listing in a pipe or a file is whole"))
+        let help = "Show at most this many jobs. The default applies only on a terminal, so piped output is complete";
+        command.arg(limit.help(help).help_heading("Output"))
     }
 
     fn augment_args_for_update(command: Command) -> Command {

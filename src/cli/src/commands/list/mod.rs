@@ -24,82 +24,75 @@ use crate::{
 
 /// Returns the text that `--help` prints below the flags.
 pub fn help_notes() -> String {
-    let mut notes = EXAMPLES.to_owned();
-    let mut width = usize::MAX;
-    for field in Field::ALL.iter().map(|field| field.name()) {
-        if width.saturating_add(field.len()) > LINE_CHARS {
-            notes += "\n";
-            width = 0;
-        } else {
-            notes += " ";
-        }
-        notes += field;
-        width += 1 + field.len();
-    }
-    notes
+    let fields: Vec<&str> = Field::ALL.iter().map(|field| field.name()).collect();
+    format!("{NOTES}\n\nFields for -o and --filter: {}.\n\n{EXAMPLES}", fields.join(", "))
 }
 
-const LINE_CHARS: usize = 78;
+const NOTES: &str = "\
+A filter compares fields with = != < <= > >= =~ !~ and `in (...)`, and combines comparisons with `and`, `or`, `not` \
+and parentheses. Use dots for nested fields, as in `needs.ram_mb > 500`. Times can be written as yesterday, 06:10, 2h \
+or 2026-12-24.
+
+-o also accepts `command` (the command line) and `error` (the worker's error message). In a filter, use \
+ops.args.argv, ops.args.shell and ops.history.error instead.";
 const EXAMPLES: &str = "\
 Examples:
   raftq list --running
   raftq list --since yesterday --status failed
-  raftq list --group nightly --error -o +worker,run_ms,peak_ram_mb
-  raftq list --filter 'priority < 0 and name =~ \"night\"'
-
-A filter compares fields with = != < <= > >= =~ !~ and `in (...)`, and joins
-comparisons with `and`, `or`, `not` and parentheses. Dots lead into objects:
-needs.ram_mb > 500. Times are yesterday, 06:10, 2h, 2026-12-24.
-
--o also takes `command`, as a terminal shows it, and `error`, what the worker
-said. In a filter these are ops.args.argv, ops.args.shell and ops.history.error.
-
-Fields for -o and --filter:";
+  raftq list --group nightly --failed -o +worker,run_ms,peak_ram_mb
+  raftq list --filter 'priority < 0 and name =~ \"night\"'";
 
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
     #[command(flatten)]
     select: SelectorArgs,
-    /// Fields to show: `-o id,status,exit_code,fail_reason`, or `-o +unique` to add to the usual ones
-    #[arg(long = "output", short = 'o', value_name = "FIELDS", allow_hyphen_values = true)]
+    /// Comma-separated fields to show, such as `id,status,exit_code`. Start with `+` to add fields, as in `+unique`
+    /// [default: the standard columns]
+    #[arg(help_heading = "Output", long = "output", short = 'o', value_name = "FIELDS", allow_hyphen_values = true)]
     fields: Option<String>,
-    /// Show archived jobs as well
-    #[arg(long)]
+    /// Include archived jobs
+    #[arg(help_heading = "Job selection", long)]
     archived: bool,
-    /// Show jobs that ended since then, archived ones too, and those that have not ended: today, yesterday, 06:10, 2h, 2026-12-24
-    #[arg(long, value_name = "TIME", value_parser = units::parse_since)]
+    /// Show unfinished jobs and jobs that finished since this time, including archived jobs. Accepts values such as
+    /// today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]
+    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
     since: Option<u64>,
-    /// Show jobs that were submitted before the end of this time
-    #[arg(long, value_name = "TIME", value_parser = units::parse_until)]
+    /// Show only jobs submitted up to this time. Accepts the same values as --since [default: no limit]
+    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
-    /// Show only jobs that wait to run
-    #[arg(long, conflicts_with_all = ["running", "error", "finished"])]
+    /// Show only waiting jobs
+    #[arg(
+        help_heading = "Job selection",
+        long,
+        visible_alias = "waiting",
+        conflicts_with_all = ["running", "error", "finished"]
+    )]
     pending: bool,
-    /// Show only jobs that run
-    #[arg(long, conflicts_with_all = ["error", "finished"])]
+    /// Show only running jobs
+    #[arg(help_heading = "Job selection", long, conflicts_with_all = ["error", "finished"])]
     running: bool,
-    /// Show only jobs that failed
-    #[arg(long, alias = "failed", conflicts_with = "finished")]
+    /// Show only jobs that failed or are on hold
+    #[arg(help_heading = "Job selection", long, visible_alias = "failed", conflicts_with = "finished")]
     error: bool,
-    /// Show only jobs that have ended
-    #[arg(long)]
+    /// Show only finished jobs, with the API status success, error or canceled
+    #[arg(help_heading = "Job selection", long)]
     finished: bool,
-    /// Show only jobs that no worker holds
-    #[arg(long)]
+    /// Show only jobs that no worker has claimed
+    #[arg(help_heading = "Job selection", long)]
     unclaimed: bool,
-    /// Wait until there is such a job, as long as `--timeout` says
+    /// Wait until at least one job matches, or until --timeout expires
     #[arg(long)]
     wait: bool,
-    /// Sort by the order in which jobs will run, not by id
-    #[arg(long)]
+    /// Sort jobs in the order in which they will run instead of by ID
+    #[arg(help_heading = "Output", long)]
     by_priority: bool,
-    /// Group similar jobs (same status, exit code and reason) and show this many of each group
-    #[arg(long, value_name = "N")]
+    /// Group jobs by status, exit code and failure reason, and show this many jobs per group [default: no grouping]
+    #[arg(help_heading = "Output", long, value_name = "N")]
     similar: Option<u32>,
     #[command(flatten)]
     limit: LimitArg,
-    /// Continue after this cursor of an earlier listing
-    #[arg(long, value_name = "CURSOR")]
+    /// Continue from the cursor that an earlier list printed [default: the first page]
+    #[arg(help_heading = "Output", long, value_name = "CURSOR")]
     after: Option<String>,
 }
 

@@ -14,10 +14,10 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct StatsArgs {
-    /// Draw how the last hour, day, week or year went, as the asked node has seen it
+    /// Chart the connected node's history over this period. Without a value, charts the last hour
     #[arg(long, value_name = "hour|day|week|year", num_args = 0..=1, default_missing_value = "hour", conflicts_with = "forget")]
     history: Option<HistoryRange>,
-    /// Delete what this resource group has learned, and the group itself
+    /// Delete this resource group and its learned resource usage
     #[arg(long, value_name = "RESOURCE_GROUP", value_parser = units::parse_name)]
     forget: Option<String>,
 }

@@ -28,7 +28,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct StatusArgs {
-    /// Show it again every 2 seconds, until Ctrl-C
+    /// Refresh every 2 seconds until you press Ctrl-C
     #[arg(long, short)]
     watch: bool,
 }

@@ -30,60 +30,44 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
-#[command(override_help = HELP, group = clap::ArgGroup::new("many").args(["file", "commands"]))]
+#[command(group = clap::ArgGroup::new("many").args(["file", "commands"]))]
 pub struct SubmitArgs {
     #[command(flatten)]
     spec: spec_args::SpecArgs,
-    /// Specs in JSON, one a line or each over several lines; `-` is standard input
-    #[arg(long, short, value_name = "FILE", conflicts_with_all = spec_args::flags())]
+    /// Read JSON job specs from this file, or from standard input with `-`. Cannot be combined with the flags that
+    /// describe a job
+    #[arg(help_heading = "Multiple jobs", long, short, value_name = "FILE", conflicts_with_all = spec_args::flags())]
     file: Option<PathBuf>,
-    /// Shell lines, each a job with the flags of this submission; `-` is standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "command", "shell", "sleep", "kind", "args", "body", "text", "unique"])]
+    /// Submit one job per shell command in this file, or in standard input with `-`. The other flags apply to every job
+    #[arg(
+        help_heading = "Multiple jobs",
+        long,
+        value_name = "FILE",
+        conflicts_with_all = ["file", "command", "shell", "sleep", "kind", "args", "body", "text", "unique"]
+    )]
     commands: Option<PathBuf>,
-    /// Submit all of the file's jobs, or none
-    #[arg(long, requires = "many")]
+    /// Submit either all jobs in the file or none
+    #[arg(help_heading = "Multiple jobs", long, requires = "many")]
     atomic: bool,
-    /// Submit only jobs whose command, or --unique KEY, has not succeeded yet
-    #[arg(long)]
+    /// Skip jobs whose command or --unique key has already succeeded, and retry matching jobs that failed
+    #[arg(help_heading = "Deduplication", long)]
     once: bool,
-    /// Jobs per request
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Number of jobs per request, up to 10000
+    #[arg(
+        help_heading = "Multiple jobs",
+        long,
+        value_name = "N",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u32).range(1..=10_000)
+    )]
     batch: u32,
-    /// Wait until the job has ended, and exit with its exit code
-    #[arg(long, short)]
+    /// Wait for the job to finish, and exit with the command's exit code
+    #[arg(help_heading = "Waiting for the result", long, short)]
     wait: bool,
-    /// Like --wait, and print the job's log and output
-    #[arg(long, conflicts_with_all = ["file", "commands"])]
+    /// Wait like --wait, and print the job's log and output
+    #[arg(help_heading = "Waiting for the result", long, conflicts_with_all = ["file", "commands"])]
     follow: bool,
 }
-
-/// This help is handwritten so that it fits the smallest terminal and puts the common case first. A test compares the
-/// text with the flags.
-const HELP: &str = "\
-Submit a job, or many. Prints the job's id.
-  raftq submit -- ./extract --day 2026-11-20      run a command here
-  raftq submit --wait --shell 'sort a | uniq > b' wait for its exit code
- what     -- COMMAND [ARG]..., or --shell LINE, or --sleep TIME, or --text TEXT
-          or --body TEXT (or @FILE, @- for stdin), or --kind KIND --args JSON
-          --cwd DIR  -e --env NAME=VALUE  --env-inherit (this shell's, below -e)
-          --stdin-file FILE  --stdout FILE  --stderr FILE (there; %j: its id)
-          --env-file FILE  --run-as USER  --time-limit TIME  --ram-limit SIZE
- many     -f --file FILE (JSON, - is stdin), or --commands FILE (shell lines)
-          --atomic (all or none)  --batch N (a request)  --once (if not done)
- where    -q --queue NAME  -n --name NAME  -g --group NAME  --comment TEXT
-          -p --priority N|high|low  --limit NAME[:N]  --meta JSON  --reason TEXT
-          --unique KEY | --unique-command (one live job)  --until-start (waits)
- when     --delay TIME  --run-at TIME  -d --depends ID[:success,...]|group:NAME
- failing  -r --retries N  --backoff BASE[..CAP]  --no-retry-after TIME
-          --on-failure bury|error  --no-rerun-on-loss  --lost-limit N
-          --on-failure-run COMMAND (stdin: what failed; '': none)  --lease TIME
- needs    --cores N  --ram SIZE  --disk SIZE  --time TIME  --resource-group NAME
-          --needs-override 0|1|2 (what was learned, the larger, these)
- then     -w --wait  --follow (print log and output too)  --keep-output
- common   --server HOST:PORT,...  --json  --timeout TIME  --local  --color WHEN
---time-limit ends the job; --time only plans; --timeout ends the wait for it.
-TIME: 90, 90s, 5m, 6h, 2d. SIZE: 500, 500M, 2G. Repeat -e, -g, -d, --limit.
-";
 
 /// `raftq run`: submits a job and follows it, as if the command ran locally.
 pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliResult {
@@ -212,7 +196,7 @@ fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
 
 #[cfg(test)]
 mod tests {
-    use clap::{CommandFactory, Parser};
+    use clap::Parser;
 
     use super::*;
 
@@ -228,16 +212,5 @@ mod tests {
             assert!(TestCli::try_parse_from(line.split(' ')).is_err(), "{line}");
         }
         assert!(TestCli::try_parse_from("submit --file - --wait --atomic".split(' ')).is_ok());
-    }
-
-    #[test]
-    fn help_fits_one_screen_and_lists_every_flag() {
-        // 24 lines of 80 characters, and a line for the prompt.
-        assert!(HELP.lines().count() < 24, "{} lines", HELP.lines().count());
-        let too_long = HELP.lines().find(|line| line.chars().count() > 80);
-        assert_eq!(too_long, None);
-        for argument in TestCli::command().get_arguments().filter_map(clap::Arg::get_long) {
-            assert!(HELP.contains(&format!("--{argument}")), "--{argument}");
-        }
     }
 }

@@ -22,109 +22,224 @@ use crate::{
 // The aliases are the equivalent Slurm flags.
 #[derive(Debug, Default, clap::Args)]
 pub struct SpecArgs {
-    /// The command and its arguments
+    /// Program to run, followed by its arguments
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
-    #[arg(long, alias = "wrap", value_name = "LINE", allow_hyphen_values = true, conflicts_with_all = ["command", "kind", "sleep"])]
+    /// Run this command line in a shell
+    #[arg(
+        help_heading = "Work (instead of COMMAND)",
+        long,
+        alias = "wrap",
+        value_name = "LINE",
+        allow_hyphen_values = true,
+        conflicts_with_all = ["command", "kind", "sleep"]
+    )]
     shell: Option<String>,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration, conflicts_with_all = ["command", "kind"])]
+    /// Sleep for this time, which is useful for testing
+    #[arg(
+        help_heading = "Work (instead of COMMAND)",
+        long,
+        value_name = "TIME",
+        value_parser = units::parse_duration,
+        conflicts_with_all = ["command", "kind"]
+    )]
     sleep: Option<Duration>,
-    #[arg(long, conflicts_with = "command")]
+    /// Submit a job of this kind for a custom worker
+    #[arg(help_heading = "Work (instead of COMMAND)", long, conflicts_with = "command")]
     kind: Option<String>,
-    #[arg(long, value_name = "JSON", requires = "kind", conflicts_with_all = ["command", "shell", "sleep"], value_parser = parse_json)]
+    /// Arguments for --kind, as JSON or @FILE [default: none]
+    #[arg(
+        help_heading = "Work (instead of COMMAND)",
+        long,
+        value_name = "JSON",
+        requires = "kind",
+        conflicts_with_all = ["command", "shell", "sleep"],
+        value_parser = parse_json
+    )]
     args: Option<Box<RawValue>>,
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with_all = ["args", "command", "shell", "sleep"])]
+    /// Payload for a custom worker, as text, @FILE, or @- for standard input
+    #[arg(
+        help_heading = "Work (instead of COMMAND)",
+        long,
+        value_name = "TEXT",
+        allow_hyphen_values = true,
+        conflicts_with_all = ["args", "command", "shell", "sleep"]
+    )]
     body: Option<String>,
-    /// A body that is used unchanged, even if it begins with `@`
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with_all = ["body", "args", "command", "shell", "sleep"])]
+    /// Payload like --body, but taken literally even if the text starts with `@`
+    #[arg(
+        help_heading = "Work (instead of COMMAND)",
+        long,
+        value_name = "TEXT",
+        allow_hyphen_values = true,
+        conflicts_with_all = ["body", "args", "command", "shell", "sleep"]
+    )]
     text: Option<String>,
 
-    #[arg(long, alias = "chdir", value_name = "DIR", value_parser = units::parse_path_string())]
+    /// Working directory of the command [default: the current directory]
+    #[arg(
+        help_heading = "Command environment",
+        long,
+        alias = "chdir",
+        value_name = "DIR",
+        value_parser = units::parse_path_string()
+    )]
     cwd: Option<String>,
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_assignment)]
+    /// Set an environment variable. Repeatable [default: none]
+    #[arg(
+        help_heading = "Command environment",
+        long,
+        short,
+        value_name = "NAME=VALUE",
+        value_parser = parse_assignment
+    )]
     env: Vec<(String, String)>,
-    /// Let the command inherit this shell's environment; --env has precedence
-    #[arg(long)]
+    /// Pass this shell's environment to the command. --env takes precedence
+    #[arg(help_heading = "Command environment", long)]
     env_inherit: bool,
-    /// Read more variables from this file of the machine that runs the command. The cluster stores its name only
-    #[arg(long, value_name = "FILE", value_parser = units::parse_path_string())]
+    /// Read more variables from this file on the worker. The cluster stores only the path [default: none]
+    #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     env_file: Option<String>,
-    /// Run the command under this user, if the machine allows it
-    #[arg(long, value_name = "USER")]
+    /// Run the command as this user, if the worker allows that user [default: the worker's configured user]
+    #[arg(help_heading = "Command environment", long, value_name = "USER")]
     run_as: Option<String>,
-    #[arg(long, value_name = "FILE", value_parser = units::parse_path_string())]
+    /// Read standard input from this file on the worker [default: empty input]
+    #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     stdin_file: Option<String>,
-    #[arg(long, value_name = "FILE")]
+    /// Write standard output to this file on the worker. `%j` expands to the job ID [default: store the output for
+    /// `raftq logs`]
+    #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     stdout: Option<String>,
-    #[arg(long, value_name = "FILE")]
+    /// Write standard error to this file on the worker. `%j` expands to the job ID [default: store the output for
+    /// `raftq logs`]
+    #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     stderr: Option<String>,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Kill the command after this time [default: unlimited]
+    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
     time_limit: Option<Duration>,
-    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    /// Kill the command if it uses more memory than this [default: unlimited]
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram_limit: Option<u64>,
 
-    #[arg(long, short, alias = "partition")]
+    /// Queue to submit the job to [default: default]
+    #[arg(help_heading = "Scheduling", long, short, alias = "partition")]
     queue: Option<String>,
-    #[arg(long, short, alias = "job-name")]
+    /// Name for listing and selecting the job [default: none]
+    #[arg(help_heading = "Labels", long, short, alias = "job-name")]
     name: Option<String>,
-    #[arg(long, short, value_name = "NAME")]
+    /// Add the job to a group, for selecting or depending on jobs together. Repeatable [default: none]
+    #[arg(help_heading = "Labels", long, short, value_name = "NAME")]
     group: Vec<String>,
-    #[arg(long, short, value_parser = parse_priority, allow_hyphen_values = true)]
+    /// An integer, or very-high (-20), high (-10), normal (0), low (10) or very-low (20). Lower numbers run first
+    /// [default: 0]
+    #[arg(help_heading = "Scheduling", long, short, value_parser = parse_priority, allow_hyphen_values = true)]
     priority: Option<Priority>,
-    #[arg(long, value_name = "NAME[:MAX]")]
+    /// Add the job to a limit group. MAX sets the concurrency if the group is new. Repeatable [default: none]
+    #[arg(help_heading = "Scheduling", long, value_name = "NAME[:MAX]")]
     limit: Vec<String>,
-    #[arg(long, value_name = "KEY", conflicts_with = "unique_command")]
+    /// Skip the submission if an unfinished job already has this key [default: none]
+    #[arg(help_heading = "Deduplication", long, value_name = "KEY", conflicts_with = "unique_command")]
     unique: Option<String>,
-    #[arg(long)]
+    /// Derive the unique key from the command and the working directory
+    #[arg(help_heading = "Deduplication", long)]
     unique_command: bool,
-    /// With --unique or --unique-command: the key is free again once the job has started
-    #[arg(long)]
+    /// Release the unique key when the job starts instead of when the job finishes
+    #[arg(help_heading = "Deduplication", long)]
     until_start: bool,
-    #[arg(long, value_name = "JSON", value_parser = parse_json)]
+    /// Custom metadata as a JSON object or @FILE, up to 16 KiB [default: none]
+    #[arg(help_heading = "Labels", long, value_name = "JSON", value_parser = parse_json)]
     meta: Option<Box<RawValue>>,
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    /// Free-form comment to store with the job [default: none]
+    #[arg(help_heading = "Labels", long, value_name = "TEXT", allow_hyphen_values = true)]
     comment: Option<String>,
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = units::parse_reason)]
+    /// Reason for the submission, recorded with the job [default: none]
+    #[arg(
+        help_heading = "Labels",
+        long,
+        value_name = "TEXT",
+        allow_hyphen_values = true,
+        value_parser = units::parse_reason
+    )]
     reason: Option<String>,
 
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Start no earlier than this long after submission [default: no delay]
+    #[arg(help_heading = "Scheduling", long, value_name = "TIME", value_parser = units::parse_duration)]
     delay: Option<Duration>,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_wall_time, conflicts_with = "delay")]
+    /// Start no earlier than this time, such as 2026-11-21T18:00 (local), 2026-11-21T18:00:00Z or a Unix timestamp
+    /// [default: no delay]
+    #[arg(
+        help_heading = "Scheduling",
+        long,
+        value_name = "TIME",
+        value_parser = units::parse_wall_time,
+        conflicts_with = "delay"
+    )]
     run_at: Option<u64>,
-    #[arg(long, short, value_name = "ID[:STATUS,...]|group:NAME", value_parser = parse_depends)]
+    /// Wait for a job or a group to finish. Add statuses (success, error, canceled) to require an outcome, as in
+    /// `17:success`. Repeatable [default: none]
+    #[arg(
+        help_heading = "Scheduling",
+        long,
+        short,
+        value_name = "ID[:STATUS,...]|group:NAME",
+        value_parser = parse_depends
+    )]
     depends: Vec<Depends>,
 
-    #[arg(long, short, value_name = "N")]
+    /// Number of automatic retries after a failure [default: 0]
+    #[arg(help_heading = "Failure handling", long, short, value_name = "N")]
     retries: Option<u32>,
-    #[arg(long, value_name = "BASE[..CAP]", value_parser = parse_backoff)]
+    /// Delay before the first retry. Later delays grow exponentially up to CAP [default: 30s..30m]
+    #[arg(help_heading = "Failure handling", long, value_name = "BASE[..CAP]", value_parser = parse_backoff)]
     backoff: Option<Backoff>,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Do not retry an attempt that ran longer than this before failing [default: no limit]
+    #[arg(help_heading = "Failure handling", long, value_name = "TIME", value_parser = units::parse_duration)]
     no_retry_after: Option<Duration>,
-    #[arg(long, value_name = "WHAT")]
+    /// Status after the last attempt fails. With `bury`, dependent jobs keep waiting until you retry or cancel the job.
+    /// With `error`, the job finishes [default: bury]
+    #[arg(help_heading = "Failure handling", long, value_name = "WHAT")]
     on_failure: Option<OnFailureArg>,
-    /// Run this command if the job fails, instead of the cluster's (`raftq policy --on-failure`); '' runs none
-    #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
+    /// Shell command to run if the job fails, with a report on standard input. An empty string disables the command
+    /// [default: the command from `raftq policy --on-failure`]
+    #[arg(help_heading = "Failure handling", long, value_name = "COMMAND", allow_hyphen_values = true)]
     on_failure_run: Option<String>,
-    #[arg(long, value_name = "N")]
+    /// Maximum number of times to requeue the job after losing its worker [default: 3]
+    #[arg(help_heading = "Failure handling", long, value_name = "N")]
     lost_limit: Option<u32>,
-    #[arg(long)]
+    /// Fail the job instead of running it again if its worker is lost
+    #[arg(help_heading = "Failure handling", long)]
     no_rerun_on_loss: bool,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Time without a renewal after which the worker is considered lost, from 100ms to 24h [default: 60s]
+    #[arg(help_heading = "Failure handling", long, value_name = "TIME", value_parser = units::parse_duration)]
     lease: Option<Duration>,
-    #[arg(long)]
+    /// After a success, keep the head of the output in the job record as well as the tail
+    #[arg(help_heading = "Command environment", long)]
     keep_output: bool,
 
-    #[arg(long, alias = "cpus-per-task", value_name = "N", value_parser = units::parse_cores)]
+    /// Number of CPU cores to reserve, such as 2 or 0.5 [default: 0]
+    #[arg(
+        help_heading = "Resources",
+        long,
+        alias = "cpus-per-task",
+        value_name = "N",
+        value_parser = units::parse_cores
+    )]
     cores: Option<Cores>,
-    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    /// Memory to reserve. To enforce a maximum, use --ram-limit [default: 0]
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram: Option<u64>,
-    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    /// Disk space to reserve [default: 0]
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     disk: Option<u64>,
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Estimated run time, used only for scheduling. To enforce a maximum, use --time-limit [default: none]
+    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
     time: Option<Duration>,
-    #[arg(long, value_name = "NAME")]
+    /// Learn memory and time requests from earlier jobs in this resource group [default: none]
+    #[arg(help_heading = "Resources", long, value_name = "NAME")]
     resource_group: Option<String>,
-    #[arg(long, value_name = "0|1|2", value_parser = clap::value_parser!(u8).range(0..=2))]
+    /// Memory and time to reserve in a resource group: 0 prefers the learned values, 1 uses the larger of the learned
+    /// and requested values, and 2 uses the requested values [default: 0]
+    #[arg(help_heading = "Resources", long, value_name = "0|1|2", value_parser = clap::value_parser!(u8).range(0..=2))]
     needs_override: Option<u8>,
 }
 

@@ -26,50 +26,53 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct TokenArgs {
     #[command(subcommand)]
-    what: TokenCommand,
+    what: Option<TokenCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum TokenCommand {
-    /// Make a token and print it. The cluster doesn't know its secret, so it can't be shown again
-    #[command(
-        after_help = "Examples:\n  raftq token create ops --role admin\n  raftq token create ci --role submit --queue build --expires 90d"
-    )]
+    /// Create a token and print its secret
+    #[command(after_help = "The cluster does not store the secret, so you cannot display the secret again.\n\n\
+                            Examples:\n  \
+                            raftq token create ops --role admin\n  \
+                            raftq token create ci --role submit --queue build --expires 90d")]
     Create(CreateArgs),
-    /// Print a token that no cluster knows yet, for RAFTQ_BOOTSTRAP_TOKEN_FILE. A new cluster begins with it
-    #[command(after_help = "Examples:\n  raftq token draw > first-token")]
+    /// Generate a bootstrap token for a new cluster
+    #[command(after_help = "Pass the token's file to the nodes in RAFTQ_BOOTSTRAP_TOKEN_FILE.\n\n\
+                            Examples:\n  raftq token draw > first-token")]
     Draw,
     /// List tokens
-    #[command(after_help = "Examples:\n  raftq token list")]
+    #[command(alias = "ls", after_help = "Examples:\n  raftq token list\n  raftq tokens")]
     List,
-    /// End tokens at once, or all that a user has here
+    /// Revoke tokens immediately, or revoke all of a user's access
     #[command(after_help = "Examples:\n  raftq token revoke k3f9x2ab\n  raftq token revoke --user ann")]
     Revoke(revoke::RevokeArgs),
-    /// Change what tokens may do. They stay as they are in their files, so no client needs a new one
-    #[command(
-        after_help = "Examples:\n  raftq token edit k3f9x2ab --role submit,read\n  raftq token edit k3f9x2ab --queue '*'"
-    )]
+    /// Change the permissions of tokens without changing their secrets
+    #[command(after_help = "Examples:\n  \
+                            raftq token edit k3f9x2ab --role submit,read\n  \
+                            raftq token edit k3f9x2ab --queue '*'")]
     Edit(EditArgs),
-    /// Make a new token with the rights of an old one, which ends a little later
+    /// Replace a token with a new token that has the same permissions
     #[command(after_help = "Examples:\n  raftq token renew k3f9x2ab --overlap 24h > new-token")]
     Renew {
-        /// The id of the old one
+        /// ID of the token to replace
         #[arg(value_parser = units::parse_name)]
         id: String,
-        /// How long both are valid
+        /// Time for which the old token remains valid
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = units::parse_duration)]
         overlap: Duration,
-        /// The new one ends after this long, or `never`
+        /// Lifetime of the new token, or `never`
         #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_lifetime)]
         expires: TokenLifetime,
     },
-    /// Take ended tokens off the list
-    ///
-    /// While a revoked token is on it, the jobs of its user submit no others. Cancel them first: raftq token revoke
-    /// --cancel-jobs.
-    #[command(after_help = "Examples:\n  raftq token delete k3f9x2ab")]
+    /// Delete expired or revoked tokens from the list
+    #[command(
+        after_help = "While a revoked token is listed, its user's jobs cannot submit other jobs. Cancel those jobs \
+                      first with `raftq token revoke --cancel-jobs`.\n\n\
+                      Examples:\n  raftq token delete k3f9x2ab"
+    )]
     Delete {
-        /// The ids
+        /// Token IDs from `raftq token list`
         #[arg(required = true, value_parser = units::parse_name)]
         ids: Vec<String>,
     },
@@ -77,47 +80,47 @@ enum TokenCommand {
 
 #[derive(Debug, clap::Args)]
 struct CreateArgs {
-    /// What it is for
+    /// Name that describes the token's purpose
     #[arg(value_parser = units::parse_name)]
     name: String,
-    /// read, submit, work, operate or admin. May be repeated
+    /// Role to grant: read, submit, work, operate or admin. Repeatable
     #[arg(long, required = true, value_delimiter = ',', value_name = "ROLE")]
     role: Vec<Box<str>>,
-    /// Reach only this queue, or all whose names begin so (`build-*`). May be repeated [default: all]
+    /// Restrict the token to this queue, or to a prefix such as `build-*`. Repeatable [default: all queues]
     #[arg(long, value_delimiter = ',', value_name = "QUEUE")]
     queue: Vec<String>,
-    /// Who uses it. Jobs and idempotency keys belong to the user [default: the name]
+    /// User who owns the token's jobs and idempotency keys [default: the token's name]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Let its requests name any user, for a gateway that serves several people
+    /// Allow requests on behalf of any user, for a gateway that serves several people
     #[arg(long)]
     speaks_for_others: bool,
-    /// Run the commands of its jobs under this user, if the machines allow that
+    /// Run the token's jobs as this system user, if the worker allows that user [default: the worker's configured user]
     #[arg(long, value_name = "USER")]
     run_as: Option<String>,
-    /// It ends after this long, or `never`
+    /// Lifetime of the token, or `never`
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_lifetime)]
     expires: TokenLifetime,
 }
 
 #[derive(Debug, clap::Args)]
 struct EditArgs {
-    /// The ids, as `raftq token list` shows them
+    /// Token IDs from `raftq token list`
     #[arg(required = true, value_parser = units::parse_name)]
     ids: Vec<String>,
-    /// The new roles, in place of the old ones
+    /// Replace the token's roles. Repeatable [default: unchanged]
     #[arg(long, value_delimiter = ',', value_name = "ROLE")]
     role: Vec<Box<str>>,
-    /// The queues that it reaches from now on, in place of the old ones. `*` stands for all
+    /// Replace the token's queues. `*` allows all queues. Repeatable [default: unchanged]
     #[arg(long, value_delimiter = ',', value_name = "QUEUE")]
     queue: Vec<String>,
-    /// What it is for
+    /// Rename the token [default: unchanged]
     #[arg(long, value_parser = units::parse_name)]
     name: Option<String>,
-    /// Run the commands of its jobs under this user, if the machines allow that
+    /// Run the token's jobs as this system user, if the worker allows that user [default: unchanged]
     #[arg(long, value_name = "USER")]
     run_as: Option<String>,
-    /// Run them as the machines are configured
+    /// Run the token's jobs as the worker's configured user
     #[arg(long, conflicts_with = "run_as")]
     no_run_as: bool,
 }
@@ -149,7 +152,7 @@ fn time_from_now(time: Duration) -> WallMs {
 }
 
 pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
-    match args.what {
+    match args.what.unwrap_or(TokenCommand::List) {
         TokenCommand::Create(args) => create(context, args).await,
         TokenCommand::List => list(context).await,
         TokenCommand::Draw => {

@@ -17,16 +17,16 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct RevokeArgs {
-    /// The ids, as `raftq token list` shows them
+    /// Token IDs from `raftq token list`
     #[arg(required_unless_present = "user", value_parser = units::parse_name)]
     ids: Vec<String>,
-    /// Queue the jobs again that workers of its user hold. Their commands may still run for a moment
+    /// Requeue the jobs that the user's workers have claimed. Their commands can keep running briefly
     #[arg(long)]
     release: bool,
-    /// Cancel the jobs that its user has submitted, also those that run, and pause his schedules
+    /// Cancel the user's jobs, including running jobs, and pause the user's schedules
     #[arg(long)]
     cancel_jobs: bool,
-    /// End everything of this user: all his tokens, as with --release and --cancel-jobs
+    /// Revoke all of this user's tokens. Implies --release and --cancel-jobs
     #[arg(long, value_name = "NAME", value_parser = units::parse_name, conflicts_with = "ids")]
     user: Option<String>,
 }

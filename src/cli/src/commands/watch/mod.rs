@@ -35,7 +35,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct WatchArgs {
-    /// Job id
+    /// Job ID
     #[arg(value_parser = units::parse_job_id)]
     id: u64,
 }

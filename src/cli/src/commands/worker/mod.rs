@@ -46,50 +46,63 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct WorkerArgs {
-    /// Queues to take jobs from
+    /// Comma-separated queues to claim jobs from
     #[arg(long, short, default_value = "default", value_delimiter = ',')]
     queue: Vec<String>,
-    /// Number of jobs at once [default: the number of cores]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    /// Maximum number of concurrent jobs [default: the number of cores]
+    #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     slots: Option<u32>,
-    /// Cores for jobs [default: all]
-    #[arg(long, value_name = "N", value_parser = units::parse_cores)]
+    /// CPU cores available to jobs [default: all]
+    #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = units::parse_cores)]
     cores: Option<Cores>,
-    /// Memory for jobs [default: all]
-    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    /// Memory available to jobs, such as 8G [default: all]
+    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram: Option<u64>,
-    /// Disk space for jobs [default: all that is free]
-    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    /// Disk space available to jobs, such as 100G [default: all free space]
+    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     disk: Option<u64>,
-    /// End after this long. Jobs that need longer are not taken, and jobs that still run are given back
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    /// Exit after this time. The worker skips jobs whose estimate exceeds the remaining time, and requeues running jobs
+    /// on exit [default: unlimited]
+    #[arg(help_heading = "Lifetime", long, value_name = "TIME", value_parser = units::parse_duration)]
     max_time: Option<Duration>,
-    /// End when there is nothing to do
-    #[arg(long)]
+    /// Exit when there are no jobs to run
+    #[arg(help_heading = "Lifetime", long)]
     exit_when_idle: bool,
-    /// With --exit-when-idle: wait this long for more jobs [default: end at once]
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration, requires = "exit_when_idle")]
+    /// With --exit-when-idle, wait this long for more jobs [default: exit immediately]
+    #[arg(
+        help_heading = "Lifetime",
+        long,
+        value_name = "TIME",
+        value_parser = units::parse_duration,
+        requires = "exit_when_idle"
+    )]
     idle_time: Option<Duration>,
-    /// The worker's name [default: HOST-PID]
+    /// Worker name [default: HOST-PID]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Length of the leases [default: each job's own]
+    /// Lease duration for claimed jobs [default: each job's lease]
     #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     lease: Option<Duration>,
-    /// Where the worker makes a directory for files of running commands [default: $TMPDIR or /tmp]
-    #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
+    /// Directory for the temporary files of running commands [default: $TMPDIR or /tmp]
+    #[arg(help_heading = "Job commands", long, value_name = "DIR", value_parser = units::parse_path())]
     scratch_dir: Option<PathBuf>,
-    /// The user under which commands run. The worker must be root [default: its own user]
-    #[arg(long, value_name = "USER")]
+    /// User that commands run as. The worker must run as root [default: the worker's user]
+    #[arg(help_heading = "Job commands", long, value_name = "USER")]
     run_as: Option<String>,
-    /// Other users that a job may name
-    #[arg(long, value_name = "USER", value_delimiter = ',', requires = "run_as")]
+    /// Additional users that a job can select [default: none]
+    #[arg(help_heading = "Job commands", long, value_name = "USER", value_delimiter = ',', requires = "run_as")]
     run_as_allowed: Vec<String>,
-    /// How much of each stream of a command's output waits here until a node has it, in MiB [default: 64]
-    #[arg(long, value_name = "MB", env = "RAFTQ_OUTPUT_STREAM_MB")]
+    /// Maximum output to buffer per stream until a node has stored the output, in MiB [default: 64]
+    #[arg(help_heading = "Job commands", long, value_name = "MB", env = "RAFTQ_OUTPUT_STREAM_MB")]
     output_stream_mb: Option<u64>,
-    /// What to run: exec (commands), sleep
-    #[arg(long, value_name = "KIND", value_delimiter = ',', default_values = ["exec", "sleep"], value_parser = ["exec", "sleep"])]
+    /// Kinds of ops to run. `exec` runs commands
+    #[arg(
+        help_heading = "Job commands",
+        long,
+        value_name = "KIND",
+        value_delimiter = ',', default_values = ["exec", "sleep"],
+        value_parser = ["exec", "sleep"]
+    )]
     kinds: Vec<String>,
 }
 
