@@ -1,0 +1,106 @@
+//! Tests of the flags that describe a job.
+
+use clap::Parser;
+
+use super::*;
+
+#[derive(Parser)]
+struct TestCli {
+    #[command(flatten)]
+    spec: SpecArgs,
+}
+
+fn parse(line: &str) -> Result<Spec, String> {
+    let words = std::iter::once("submit").chain(line.split(' '));
+    let line = TestCli::try_parse_from(words).map_err(|error| error.to_string())?;
+    line.spec.into_spec().map_err(|failure| failure.to_string())
+}
+
+fn check(line: &str, expect: &str) {
+    let spec = parse(line).expect(line);
+    assert_eq!(serde_json::to_string(&spec).expect("specs encode"), expect, "{line}");
+}
+
+#[test]
+fn command_sets_argv_and_working_directory() {
+    check("--cwd /srv -- ./extract --day 2026-11-20", r#"{"argv":["./extract","--day","2026-11-20"],"cwd":"/srv"}"#);
+    let here = std::env::current_dir().expect("tests run somewhere");
+    check("-- true", &format!(r#"{{"argv":["true"],"cwd":{here:?}}}"#));
+    check("--cwd /srv -e A=1 -e B=x=y --shell ls", r#"{"shell":"ls","cwd":"/srv","env":{"A":"1","B":"x=y"}}"#);
+}
+
+#[test]
+fn every_job_kind_builds_a_spec() {
+    check("--sleep 90", r#"{"sleep":90}"#);
+    check("--sleep 250ms", r#"{"sleep":0.25}"#);
+    check("--kind resize --args {\"w\":10}", r#"{"kind":"resize","args":{"w":10}}"#);
+    check("--body hello", r#"{"body":"hello"}"#);
+    check("--kind resize --body hello", r#"{"kind":"resize","body":"hello"}"#);
+    check("--text @hello", r#"{"body":"@hello"}"#);
+    check("--text --wait", r#"{"body":"--wait"}"#);
+    check("--body -", r#"{"body":"-"}"#);
+}
+
+#[test]
+fn slurm_flags_are_equivalent_aliases() {
+    let slurm = parse("--partition etl --job-name load --chdir /srv --cpus-per-task 2 --wrap ls").expect("flags");
+    let ours = parse("--queue etl --name load --cwd /srv --cores 2 --shell ls").expect("flags");
+    let text = |spec: &Spec| serde_json::to_string(spec).expect("specs encode");
+    assert_eq!(text(&slurm), text(&ours));
+}
+
+#[test]
+fn labels_and_times_convert_to_api_units() {
+    check(
+        "-q etl -n nightly -g a -g b -p high --limit db:2 --unique k --until-start --delay 5m --sleep 1",
+        r#"{"queue":"etl","name":"nightly","groups":["a","b"],"priority":-10,"unique":"k","unique_until":"start","limits":["db:2"],"delay_ms":300000,"sleep":1}"#,
+    );
+    check(
+        "--stdout out-%j.txt --stderr err --cwd / -- a",
+        r#"{"argv":["a"],"cwd":"/","stdout_file":"out-%j.txt","stderr_file":"err"}"#,
+    );
+    check(
+        "--env-file secrets.env --run-as etl --cwd / -- a",
+        r#"{"argv":["a"],"cwd":"/","env_file":"secrets.env","run_as":"etl"}"#,
+    );
+    check(
+        "-p -5 -r 2 --backoff 1s..1m --no-retry-after 1h --on-failure error --lease 30 --no-rerun-on-loss --sleep 1",
+        r#"{"priority":-5,"lease_ms":30000,"on_failure":"error","rerun_on_loss":false,"retries":2,"backoff":{"base_ms":1000,"cap_ms":60000},"no_retry_after_ms":3600000,"sleep":1}"#,
+    );
+    check("-d 41:success -d 42 --sleep 1", r#"{"depends":[[41,["success"]],[42,[]]],"sleep":1}"#);
+    check(
+        "-d group:a:b -d group:success --sleep 1",
+        r#"{"depends":[["group:a:b",[]],["group:success",[]]],"sleep":1}"#,
+    );
+    check(
+        "--cores 1.5 --ram 2G --time 1h --sleep 1",
+        r#"{"needs":{"cores":1.5,"ram_mb":2048,"disk_mb":0,"time_s":3600},"sleep":1}"#,
+    );
+}
+
+#[test]
+fn unique_key_matches_only_identical_command() {
+    let key = |line: &str| parse(line).expect(line).unique.expect("a key");
+    assert_eq!(key("--unique-command --cwd /a -- ls"), key("--unique-command --cwd /a -p 3 -- ls"));
+    assert_ne!(key("--unique-command --cwd /a -- ls"), key("--unique-command --cwd /b -- ls"));
+    // The same key as in the first release, because jobs with such keys may still exist.
+    assert_eq!(&*key("--unique-command --cwd /a -- ls"), "command-1ddbc326091226ca2465eb43596d19a7");
+}
+
+#[test]
+fn conflicting_flags_are_rejected() {
+    for line in [
+        "--shell ls -- ls",
+        "--args {} --sleep 1",
+        "--kind k --args nonsense",
+        "--delay 1 --run-at 5 --sleep 1",
+        "-d x --sleep 1",
+        "-d 17:finished --sleep 1",
+        "-d group:night:success --sleep 1",
+        "-p urgent --sleep 1",
+        "-e NOVALUE -- ls",
+        "-q etl",
+    ] {
+        assert!(parse(line).is_err(), "{line}");
+    }
+}
