@@ -28,6 +28,7 @@ mod idempotency;
 mod nodes;
 pub mod raw;
 mod retry;
+mod retry_state;
 mod security;
 mod streaming;
 mod transport;
@@ -64,7 +65,6 @@ pub use {
     RawRequest as LaneRequest,
 };
 
-use raftq_api::ErrorBody;
 use raftq_common::{
     net::{Authority, NodeConnection},
     token::Secret,
@@ -72,7 +72,7 @@ use raftq_common::{
 
 use self::{
     call::AttemptHeaders, credential_reload::CredentialFiles, idempotency::KeyGenerator, nodes::NodeSelector,
-    retry::RetryDecision, security::SecurityConfig, transport::Transport,
+    retry::RetryDecision, retry_state::RetryState, security::SecurityConfig, transport::Transport,
 };
 
 /// Options that apply to all calls of a client.
@@ -364,190 +364,5 @@ impl ClientInner {
         let headers = AttemptHeaders { key: None, user: None, token: self.security.token(), timeout, forwards: false };
         let answer = self.transport.send(call.request(node, &headers).ok()?, end).await.ok()?;
         answer.json().ok()
-    }
-}
-
-/// The state of one call over all its attempts.
-struct RetryState<'a> {
-    shared: &'a ClientInner,
-    call: &'a Call,
-    key: Option<Arc<str>>,
-    started: Instant,
-    /// The number of failed attempts.
-    failures: u32,
-    /// Redirects since the last failure. Two nodes that redirect to each other must not cause a busy loop.
-    follows: u32,
-    /// A write was sent and its outcome is unknown.
-    maybe_done: bool,
-    /// The number of rejections that `doubts` considered specific to one node.
-    doubted: usize,
-    /// The error of a node that failed to serve this read.
-    node_failure: Option<ErrorBody>,
-    /// Consecutive attempts that could not connect.
-    unconnected: usize,
-    /// A node reported that there is no leader.
-    leaderless: bool,
-    /// The reason for that, if a node gave one.
-    problem: Option<String>,
-    last: Option<retry::RetryReason>,
-    /// The target of the last redirect.
-    led_to: Option<Authority>,
-    /// The client can't reach that leader, perhaps because it can only reach a load balancer, so a node must forward
-    /// the request.
-    forwards: bool,
-}
-
-/// The number of redirects that the client follows immediately. After that, it backs off before each one.
-const REDIRECTS_MAX: u32 = 3;
-const BACKOFF_FIRST: Duration = Duration::from_millis(15);
-const BACKOFF_MAX: Duration = Duration::from_millis(400);
-
-impl<'a> RetryState<'a> {
-    fn new(shared: &'a ClientInner, call: &'a Call, key: Option<Arc<str>>) -> Self {
-        Self {
-            shared,
-            call,
-            key,
-            started: Instant::now(),
-            failures: 0,
-            follows: 0,
-            maybe_done: false,
-            doubted: 0,
-            node_failure: None,
-            unconnected: 0,
-            leaderless: false,
-            problem: None,
-            last: None,
-            led_to: None,
-            forwards: false,
-        }
-    }
-
-    /// Returns the headers for the next attempt.
-    fn headers(&self) -> AttemptHeaders<'_> {
-        AttemptHeaders {
-            key: self.key.as_deref(),
-            user: self.shared.options.user.as_deref(),
-            token: self.shared.security.token(),
-            timeout: self.attempt_timeout(),
-            forwards: self.forwards,
-        }
-    }
-
-    fn attempt_timeout(&self) -> Duration {
-        let grown = self.shared.options.attempt.saturating_mul(1 << self.failures.min(6));
-        let left = self.call.deadline().saturating_duration_since(Instant::now());
-        (grown + self.call.wait()).min(left)
-    }
-
-    /// Returns when the client abandons an attempt. This is shortly after the timeout sent to the server, so that the
-    /// server's own response arrives first.
-    fn attempt_deadline(&self) -> Instant {
-        const GRACE: Duration = Duration::from_millis(100);
-        Instant::now() + self.attempt_timeout() + GRACE
-    }
-
-    /// Abandons the attempt in favor of another leader. The first node may still have received the write.
-    fn abandon_attempt(&mut self, leader: Authority) -> RetryDecision {
-        self.maybe_done |= self.call.is_write();
-        RetryDecision::Redirect(leader)
-    }
-
-    /// Returns whether to retry a rejected request on another node. Token expiry depends on the node's clock, which may
-    /// be wrong. An unknown path may be newer than the node's version. An internal error during a read may be caused by
-    /// that node's disk.
-    fn should_try_another_node(&mut self, refused: &ErrorBody) -> bool {
-        let has_ended = refused.details.get("reason").is_some_and(|reason| reason == "expired");
-        let has_failed = self.call.is_read() && refused.code == "internal";
-        if has_failed {
-            self.node_failure = Some(refused.clone());
-        }
-        let is_doubtful = has_ended || has_failed || self.call.is_new() && retry::is_unknown_route(refused);
-        self.doubted += usize::from(is_doubtful);
-        is_doubtful && self.doubted < self.shared.nodes.count()
-    }
-
-    /// Converts a rejection to an error. A rejection implies that nothing was applied, but if an earlier attempt may
-    /// have succeeded, only a rejection from the log proves that.
-    fn rejection_error(&self, refused: ErrorBody) -> ClientError {
-        match &self.key {
-            Some(key) if self.maybe_done && !retry::is_from_log(self.call, &refused) => {
-                ClientError::OutcomeUnknown { key: key.to_string(), cause: refused.message }
-            }
-            _ => ClientError::Refused(refused),
-        }
-    }
-
-    fn protocol_error(&self, node: &Authority, message: String) -> ClientError {
-        match &self.key {
-            Some(key) if self.maybe_done => ClientError::OutcomeUnknown { key: key.to_string(), cause: message },
-            _ => ClientError::Protocol { server: node.to_string(), message },
-        }
-    }
-
-    async fn record_redirect(&mut self) -> Result<(), ClientError> {
-        self.follows += 1;
-        if self.follows > REDIRECTS_MAX { self.back_off().await } else { self.check_deadline(Instant::now()) }
-    }
-
-    async fn record_failure(&mut self, why: retry::RetryReason) -> Result<(), ClientError> {
-        self.maybe_done |= self.call.is_write() && why.may_have_happened();
-        if let retry::RetryReason::NoLeader(problem) = &why {
-            self.leaderless = true;
-            self.problem = problem.clone().or(self.problem.take());
-        }
-        self.unconnected = if matches!(why, retry::RetryReason::NotSent(_)) { self.unconnected + 1 } else { 0 };
-        // The failed node has stopped and no other node runs, so its error is the best explanation.
-        if self.unconnected >= self.shared.nodes.count()
-            && let Some(error) = self.node_failure.take()
-        {
-            return Err(ClientError::Refused(error));
-        }
-        self.failures += 1;
-        self.follows = 0;
-        self.last = Some(why);
-        if self.should_fail_fast() {
-            return Err(self.give_up());
-        }
-        self.back_off().await
-    }
-
-    /// No node has ever been reached. A person at a terminal should learn that soon, not at the deadline.
-    fn should_fail_fast(&self) -> bool {
-        !self.maybe_done
-            && !self.shared.nodes.ever_reached()
-            && self.started.elapsed() >= self.shared.options.patience
-            && self.failures as usize >= self.shared.nodes.count()
-    }
-
-    async fn back_off(&mut self) -> Result<(), ClientError> {
-        let ceiling = BACKOFF_FIRST.saturating_mul(1 << self.failures.saturating_sub(1).min(10)).min(BACKOFF_MAX);
-        let until = Instant::now() + ceiling.mul_f64(rand::random_range(0.5..1.0));
-        self.check_deadline(until)?;
-        tokio::time::sleep_until(until).await;
-        Ok(())
-    }
-
-    fn check_deadline(&self, at: Instant) -> Result<(), ClientError> {
-        if at < self.call.deadline() { Ok(()) } else { Err(self.give_up()) }
-    }
-
-    fn give_up(&self) -> ClientError {
-        if let (Some(retry::RetryReason::Busy(error)), false) = (&self.last, self.maybe_done) {
-            return ClientError::Refused(error.clone());
-        }
-        let servers = self.shared.nodes.configured_list();
-        let unsaid = if self.follows > 0 { "redirected without end" } else { "no time was left for it" };
-        let cause = self.last.as_ref().map_or_else(|| unsaid.into(), ToString::to_string);
-        match &self.key {
-            Some(key) if self.maybe_done => ClientError::OutcomeUnknown { key: key.to_string(), cause },
-            _ if !self.shared.nodes.ever_reached() => ClientError::Unreachable { servers, cause },
-            // The missing leader matters more to the user than other nodes that are down, and may be caused by them.
-            _ if self.leaderless => ClientError::NoLeader { servers, problem: self.problem.clone() },
-            _ if matches!(self.last, Some(retry::RetryReason::NotSent(_))) => {
-                ClientError::Unreachable { servers, cause }
-            }
-            _ => ClientError::Timeout { servers, cause },
-        }
     }
 }
