@@ -49,6 +49,9 @@ pub struct Call {
     wait: Duration,
     /// Whether the request gets an idempotency key. Reads need none, and the lease ID makes lease calls safe to retry.
     keyed: bool,
+    /// The caller's idempotency key, which replaces a generated key.
+    key: Option<Arc<str>>,
+    is_persistent: bool,
     /// Sent as a header that only the node which handles the call needs.
     output_bytes: Option<String>,
     keeps_jobs: bool,
@@ -78,6 +81,8 @@ impl Call {
             deadline,
             wait: Duration::ZERO,
             keyed: false,
+            key: None,
+            is_persistent: false,
             output_bytes: None,
             keeps_jobs: false,
             time_zone: None,
@@ -155,7 +160,26 @@ impl Call {
     /// caller must detect that. A long-running call needs this if the client makes many other calls, which would use up
     /// the keys.
     pub fn without_key(self) -> Self {
-        Self { keyed: false, ..self }
+        Self { keyed: false, key: None, ..self }
+    }
+
+    /// Sends the write with this idempotency key instead of a generated key.
+    pub fn with_key(self, key: impl Into<Arc<str>>) -> Self {
+        Self { keyed: true, key: Some(key.into()), ..self }
+    }
+
+    /// Retries node failures until the deadline, as an application expects. Other reads fail once every node has
+    /// failed, because a person is waiting for the diagnosis.
+    pub(super) fn persistent(self) -> Self {
+        Self { is_persistent: true, ..self }
+    }
+
+    pub(super) fn is_persistent(&self) -> bool {
+        self.is_persistent
+    }
+
+    pub(super) fn key(&self) -> Option<Arc<str>> {
+        self.key.clone()
     }
 
     pub fn is_write(&self) -> bool {

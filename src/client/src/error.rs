@@ -1,8 +1,12 @@
 //! The ways in which a call may fail, sorted by what the caller should do.
 
-use raftq_api::ErrorBody;
+use std::borrow::Cow;
 
-#[derive(Debug, thiserror::Error)]
+use raftq_api::ErrorBody;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     /// Nothing was sent: the client could not connect to any node.
     #[error("cannot reach any of {servers} ({cause})")]
@@ -36,4 +40,29 @@ impl ClientError {
             _ => None,
         }
     }
+}
+
+/// An error in a response. Unlike [`ErrorBody`], this type accepts `"details": null`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct ResponseError {
+    code: String,
+    message: String,
+    details: Option<Map<String, Value>>,
+}
+
+impl From<ResponseError> for ErrorBody {
+    fn from(error: ResponseError) -> Self {
+        Self { code: Cow::Owned(error.code), message: error.message, details: error.details.unwrap_or_default() }
+    }
+}
+
+impl From<ResponseError> for ClientError {
+    fn from(error: ResponseError) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+/// Reports a successful response that does not have the expected content.
+pub(crate) fn unexpected_response(message: impl Into<String>) -> ClientError {
+    ClientError::Protocol { server: "the node".into(), message: message.into() }
 }

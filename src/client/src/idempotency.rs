@@ -1,27 +1,64 @@
-//! Idempotency keys `NAME/N` (docs/http.md, Idempotency keys). NAME is random, one for each client, and N counts up.
+//! Idempotency keys `NAME/N` (docs/http.md, Idempotency keys). NAME is random, and N counts up.
+//!
+//! The cluster remembers only the last 1,024 numbers of a name. If concurrent writes shared a name, fast writes could
+//! expire the key of a write that is still being retried. Each name therefore serves one write at a time.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-pub(super) struct KeyGenerator {
-    name: String,
-    next: AtomicU64,
+#[derive(Default)]
+pub(super) struct KeyPool {
+    /// A stack, so that a client uses few names and the cluster's table of names stays small.
+    idle: Mutex<Vec<KeySequence>>,
 }
 
-impl KeyGenerator {
-    /// Generates a name of 96 random bits, so that clients do not collide. Using one name per client keeps the
-    /// cluster's table of names small.
-    pub fn random() -> Self {
-        let random: [u8; 12] = rand::random();
-        let name = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        Self { name, next: AtomicU64::new(0) }
+#[derive(Clone, Copy)]
+struct KeySequence {
+    name: u128,
+    number: u64,
+}
+
+/// The key of one write and its retries. Dropping the key returns its name to the pool.
+pub(super) struct PooledKey<'a> {
+    pool: &'a KeyPool,
+    sequence: KeySequence,
+}
+
+impl KeyPool {
+    pub fn acquire(&self) -> PooledKey<'_> {
+        // 96 random bits are enough to prevent collisions between clients.
+        let sequence =
+            self.lock().pop().unwrap_or_else(|| KeySequence { name: rand::random::<u128>() >> 32, number: 0 });
+        PooledKey { pool: self, sequence }
     }
 
-    /// Returns the key for a new write. Retries of that write reuse the key.
-    pub fn next(&self) -> Arc<str> {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        Arc::from(format!("{}/{number}", self.name))
+    fn lock(&self) -> MutexGuard<'_, Vec<KeySequence>> {
+        self.idle.lock().expect("nothing panics under this lock")
+    }
+}
+
+impl PooledKey<'_> {
+    pub fn text(&self) -> Arc<str> {
+        format!("{:024x}/{}", self.sequence.name, self.sequence.number).into()
+    }
+}
+
+impl Drop for PooledKey<'_> {
+    fn drop(&mut self) {
+        self.pool.lock().push(KeySequence { number: self.sequence.number + 1, ..self.sequence });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn acquire_reuses_name_only_after_release() {
+        let pool = KeyPool::default();
+        let (first, second) = (pool.acquire(), pool.acquire());
+        assert_ne!(first.sequence.name, second.sequence.name);
+        let expected = second.text().replace("/0", "/1");
+        drop(second);
+        assert_eq!(*pool.acquire().text(), expected);
     }
 }

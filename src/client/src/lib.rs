@@ -1,5 +1,19 @@
-//! The client library. It finds the leader from any node in a list, and retries a write with the same idempotency key
-//! until the outcome is known. Its errors distinguish a failed write from one with an unknown outcome.
+//! The Rust client for raftq: submit typed jobs, wait for their results, and run them in an async worker.
+//!
+//! | Task | Start with |
+//! |---|---|
+//! | Connect | [`Client::from_env`], [`Client::builder`] |
+//! | Submit jobs | [`Kind`], [`Client::submit`], [`Client::submit_batch`], [`Client::set_schedule`] |
+//! | Run jobs | [`Worker`], [`Task`], [`Failure`] |
+//! | Test an application | [`testing::TestCluster`] |
+//! | Call any other route | [`Client::get`], [`Client::request`], [`Client::call`], [`api`] |
+//!
+//! The crate's README is the manual.
+//!
+//! # Retries
+//!
+//! The client finds the leader from any node in a list, and retries a write with the same idempotency key until the
+//! outcome is known. Its errors distinguish a failed write from a write with an unknown outcome.
 //!
 //! ```text
 //!   call ──► choose a node ──► send ──┬── a response ───────────► done
@@ -10,28 +24,35 @@
 //!              └───── back off, with jitter ◄─────────────────┘   until the call's deadline
 //! ```
 //!
-//! Every write has a key `NAME/N`, where NAME is random for each [`Client`] and N is a counter. A retry has the same
+//! Every write has a key `NAME/N`, where NAME is random and N is a counter. A retry has the same
 //! key and the same bytes, so the cluster returns the original response regardless of which node receives it. Reads are
 //! always safe to retry.
 //!
 //! When the deadline passes, the error reports what is known: nothing was sent ([`ClientError::Unreachable`]), there
 //! was no leader ([`ClientError::NoLeader`]), or a write got no response ([`ClientError::OutcomeUnknown`]).
 //!
-//! The client does not interpret responses. It returns a rejection with its code and details for the caller to handle.
+//! [`Client::call`] does not interpret responses, and returns a rejection with its code and details.
 
+mod batcher;
+mod builder;
 mod call;
 mod cluster_id_check;
 mod credential_reload;
 mod error;
 mod events;
 mod idempotency;
+mod jobs;
 mod nodes;
 pub mod raw;
+mod request;
 mod retry;
 mod retry_state;
 mod security;
 mod streaming;
+pub mod testing;
+mod trace;
 mod transport;
+mod worker;
 
 #[cfg(test)]
 mod tests;
@@ -47,12 +68,19 @@ use std::{
 
 use tokio::time::Instant;
 
+pub use builder::ClientBuilder;
 pub use call::{Call, Consistency, path_segment, path_with_query};
 pub use error::ClientError;
 pub use events::{Event, Events};
 pub use hyper::Method;
+pub use jobs::{
+    Batch, JobFailure, JobHandle, JobInfo, JobStatus, Kind, NewJob, Schedule, ScheduleInfo, Submit, WaitError,
+};
+pub use raftq_api as api;
 pub use streaming::Download;
+pub use trace::TraceContext;
 pub use transport::Answer;
+pub use worker::{Failure, Interrupt, Next, Task, Worker};
 
 pub use crate::raw::{
     connection::{RawAnswer, RawConnection, RawRequest},
@@ -71,8 +99,16 @@ use raftq_common::{
 };
 
 use self::{
-    call::AttemptHeaders, credential_reload::CredentialFiles, idempotency::KeyGenerator, nodes::NodeSelector,
-    retry::RetryDecision, retry_state::RetryState, security::SecurityConfig, transport::Transport,
+    batcher::Batcher,
+    call::AttemptHeaders,
+    credential_reload::CredentialFiles,
+    idempotency::{KeyPool, PooledKey},
+    jobs::{SubmitMiddleware, Submitted},
+    nodes::NodeSelector,
+    retry::RetryDecision,
+    retry_state::RetryState,
+    security::SecurityConfig,
+    transport::Transport,
 };
 
 /// Options that apply to all calls of a client.
@@ -107,15 +143,17 @@ impl Options {
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<ClientInner>,
+    submit_middleware: Arc<[SubmitMiddleware]>,
 }
 
 struct ClientInner {
     options: Options,
     nodes: NodeSelector,
-    keys: KeyGenerator,
+    keys: KeyPool,
+    submissions: Batcher<(), Submitted>,
     transport: Transport,
     security: SecurityConfig,
-    files: CredentialFiles,
+    files: Arc<CredentialFiles>,
     /// When the token expires, if that is soon, and otherwise 0.
     token_ends_at: AtomicU64,
 }
@@ -187,12 +225,38 @@ impl Client {
     }
 
     fn from_parts(options: Options, security: SecurityConfig, files: CredentialFiles) -> Result<Self, ClientError> {
-        let nodes = NodeSelector::new(&options.servers)?;
         let transport = Transport::new(security.connector());
-        let token_ends_at = AtomicU64::new(0);
-        let shared =
-            ClientInner { options, nodes, keys: KeyGenerator::random(), transport, security, files, token_ends_at };
-        Ok(Self { shared: Arc::new(shared) })
+        Self::with_transport(options, security, Arc::new(files), transport)
+    }
+
+    fn with_transport(
+        options: Options,
+        security: SecurityConfig,
+        files: Arc<CredentialFiles>,
+        transport: Transport,
+    ) -> Result<Self, ClientError> {
+        let shared = ClientInner {
+            nodes: NodeSelector::new(&options.servers)?,
+            options,
+            keys: KeyPool::default(),
+            submissions: Batcher::default(),
+            transport,
+            security,
+            files,
+            token_ends_at: AtomicU64::new(0),
+        };
+        Ok(Self { shared: Arc::new(shared), submit_middleware: Arc::default() })
+    }
+
+    /// Creates an equivalent client for another runtime. A connection is driven by the runtime that opened the
+    /// connection, so a shared pool would stall whenever either runtime is blocked.
+    fn with_own_connections(&self) -> Result<Self, ClientError> {
+        let ClientInner { options, security, files, transport, nodes, .. } = &*self.shared;
+        let transport = transport.with_own_connections(security.connector());
+        let client = Self::with_transport(options.clone(), security.clone(), Arc::clone(files), transport)?;
+        client.copy_nodes_from(self);
+        client.shared.nodes.prefer(nodes.current());
+        Ok(client)
     }
 
     /// Opens a dedicated connection to a node with the client's CA and token, for a load generator.
@@ -254,7 +318,8 @@ impl Client {
 
     /// Sends `call`, follows redirects to the leader, and retries until a response arrives or the deadline passes.
     pub async fn call(&self, call: Call) -> Result<Answer, ClientError> {
-        let key = call.is_write().then(|| self.shared.keys.next());
+        let pooled = (call.is_write() && call.key().is_none()).then(|| self.shared.keys.acquire());
+        let key = call.key().or_else(|| pooled.as_ref().map(PooledKey::text));
         let mut tries = RetryState::new(&self.shared, &call, key);
         loop {
             self.shared.files.reload_if_changed(&self.shared.security);

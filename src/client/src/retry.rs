@@ -2,11 +2,13 @@
 //! case.
 
 use hyper::{StatusCode, header};
-use raftq_api::{ErrorBody, ErrorEnvelope};
+use raftq_api::ErrorBody;
 use raftq_common::net::Authority;
+use serde::Deserialize;
 
 use super::{
     Call,
+    error::ResponseError,
     transport::{Answer, TransportError},
 };
 
@@ -39,6 +41,9 @@ pub(super) enum RetryReason {
     /// Too many requests wait on the node.
     #[error("{}", .0.message)]
     Busy(ErrorBody),
+    /// The node had an internal error during a read.
+    #[error("{}", .0.message)]
+    Failed(ErrorBody),
 }
 
 impl RetryReason {
@@ -73,8 +78,8 @@ fn decide_redirect(answer: &Answer) -> RetryDecision {
 
 /// The leader's api address from `details.leader`.
 fn leader_address(answer: &Answer) -> Option<Authority> {
-    let envelope: ErrorEnvelope = serde_json::from_slice(&answer.body).ok()?;
-    let leader = envelope.error.details.get("leader")?;
+    let error = decode_error(answer)?;
+    let leader = error.details.get("leader")?;
     Authority::parse(leader.as_str().or_else(|| leader["api"].as_str())?)
 }
 
@@ -85,7 +90,11 @@ fn no_leader_reason(error: &ErrorBody) -> Option<String> {
 
 /// Decodes the error in a node's response.
 pub(super) fn decode_error(answer: &Answer) -> Option<ErrorBody> {
-    serde_json::from_slice(&answer.body).ok().map(|ErrorEnvelope { error }| error)
+    #[derive(Deserialize)]
+    struct Envelope {
+        error: ResponseError,
+    }
+    serde_json::from_slice(&answer.body).ok().map(|Envelope { error }| error.into())
 }
 
 /// Returns whether this rejection came from the log, so that a retry with the same key gets the same result. Nodes
@@ -119,13 +128,13 @@ fn decide_rejection(call: &Call, answer: &Answer) -> RetryDecision {
         let message = format!("status {} without an error body", answer.status.as_u16());
         let is_gateway = matches!(answer.status.as_u16(), 502..=504);
         // A load balancer may have forwarded the write and lost the node's response.
-        return match is_gateway && call.is_write() {
+        return match is_gateway && (call.is_write() || call.is_persistent()) {
             true => RetryDecision::Retry(RetryReason::Lost(message)),
             false => RetryDecision::InvalidResponse(message),
         };
     };
     match &*error.code {
-        "no_leader" => match leader_address(answer) {
+        "no_leader" | "not_leader" => match leader_address(answer) {
             Some(leader) => RetryDecision::Redirect(leader),
             None => RetryDecision::Retry(RetryReason::NoLeader(no_leader_reason(&error))),
         },
@@ -135,6 +144,7 @@ fn decide_rejection(call: &Call, answer: &Answer) -> RetryDecision {
         "outcome_unknown" => RetryDecision::Retry(RetryReason::Unknown),
         // The node itself failed. A write is safe to retry with its key, and only a response reveals its outcome.
         "internal" if call.is_write() => RetryDecision::Retry(RetryReason::Unknown),
+        "internal" if call.is_persistent() => RetryDecision::Retry(RetryReason::Failed(error)),
         _ => RetryDecision::Rejected(error),
     }
 }

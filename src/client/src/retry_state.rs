@@ -150,7 +150,11 @@ impl<'a> RetryState<'a> {
         }
         self.failures += 1;
         self.follows = 0;
-        self.last = Some(why);
+        // A response from one node explains the failure better than a refused connection to the next node.
+        let is_explained = matches!(self.last, Some(retry::RetryReason::Busy(_) | retry::RetryReason::TimedOut));
+        if !(self.call.is_persistent() && is_explained && self.unconnected > 0) {
+            self.last = Some(why);
+        }
         if self.should_fail_fast() {
             return Err(self.give_up());
         }
@@ -181,12 +185,15 @@ impl<'a> RetryState<'a> {
         if let (Some(retry::RetryReason::Busy(error)), false) = (&self.last, self.maybe_done) {
             return ClientError::Refused(error.clone());
         }
+        let is_awaiting_response = self.call.is_persistent() && matches!(self.last, Some(retry::RetryReason::Lost(_)));
         let servers = self.shared.nodes.configured_list();
         let unsaid = if self.follows > 0 { "redirected without end" } else { "no time was left for it" };
         let cause = self.last.as_ref().map_or_else(|| unsaid.into(), ToString::to_string);
         match &self.key {
             Some(key) if self.maybe_done => ClientError::OutcomeUnknown { key: key.to_string(), cause },
-            _ if !self.shared.nodes.ever_reached() => ClientError::Unreachable { servers, cause },
+            _ if !self.shared.nodes.ever_reached() && !is_awaiting_response => {
+                ClientError::Unreachable { servers, cause }
+            }
             // The missing leader matters more to the user than other nodes that are down, and may be caused by them.
             _ if self.leaderless => ClientError::NoLeader { servers, problem: self.problem.clone() },
             _ if matches!(self.last, Some(retry::RetryReason::NotSent(_))) => {

@@ -1,6 +1,6 @@
 //! Sends one request to one node, over pooled connections. This module knows HTTP, but neither leaders nor keys.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited, combinators::UnsyncBoxBody};
@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::ClientError;
-use crate::raw::connection::RESPONSE_BYTES_MAX;
+use crate::{raw::connection::RESPONSE_BYTES_MAX, testing::MemoryNode};
 
 /// A response with any status.
 #[derive(Clone, Debug)]
@@ -56,8 +56,10 @@ pub(super) enum TransportError {
 /// What a request carries: bytes in memory, or a file as it is read.
 pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-pub(super) struct Transport {
-    pool: Pool<Connector, Body>,
+pub(super) enum Transport {
+    Http(Box<Pool<Connector, Body>>),
+    /// The test mode, in which requests never leave the process.
+    Memory(Arc<MemoryNode>),
 }
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -68,11 +70,22 @@ impl Transport {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)
             .build(connector);
-        Self { pool }
+        Self::Http(Box::new(pool))
+    }
+
+    /// Creates a transport to the same cluster that shares no connection with this transport.
+    pub fn with_own_connections(&self, connector: Connector) -> Self {
+        match self {
+            Self::Http(_) => Self::new(connector),
+            Self::Memory(node) => Self::Memory(Arc::clone(node)),
+        }
     }
 
     /// Sends the request and reads the full response, or returns why it did not arrive by `end`.
     pub async fn send(&self, request: Request<Body>, end: Instant) -> Result<Answer, TransportError> {
+        if let Self::Memory(node) = self {
+            return Ok(node.respond(request).await);
+        }
         match tokio::time::timeout_at(end, self.open(request)).await {
             Ok(response) => Answer::collect(response?, end).await,
             Err(_) => Err(TransportError::Lost("no answer in time".into())),
@@ -81,7 +94,10 @@ impl Transport {
 
     /// Returns once the response headers have arrived. The body is read later.
     pub async fn open(&self, request: Request<Body>) -> Result<Response<Incoming>, TransportError> {
-        self.pool.request(request).await.map_err(|error| {
+        let Self::Http(pool) = self else {
+            return Err(TransportError::NotSent("the test cluster does not support streams".into()));
+        };
+        pool.request(request).await.map_err(|error| {
             let cause = root_cause(&error);
             if error.is_connect() { TransportError::NotSent(cause) } else { TransportError::Lost(cause) }
         })

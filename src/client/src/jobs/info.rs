@@ -1,0 +1,70 @@
+//! The state of a submitted job.
+
+use std::fmt;
+
+use raftq_api::{JobId, WallMs};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The stage of a job's life (docs/jobs.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum JobStatus {
+    /// Ready for a worker.
+    Queued,
+    /// Waiting for its delay or its retry backoff.
+    Delayed,
+    /// Waiting for other jobs.
+    Blocked,
+    /// Failed or put on hold, until a user retries the job.
+    Buried,
+    /// Claimed, but not yet started.
+    Reserved,
+    /// Started by a worker.
+    Running,
+    /// Canceled, but still held by a worker.
+    Canceling,
+    /// Finished successfully.
+    Success,
+    /// Finished with a failure.
+    Error,
+    /// Finished because a user canceled the job.
+    Canceled,
+    /// A status that a later version of raftq added.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The most useful fields of a job. Use [`Client::get`](crate::Client::get) for the other fields.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct JobInfo {
+    pub id: JobId,
+    pub status: JobStatus,
+    pub kind: Option<String>,
+    pub queue: Option<String>,
+    /// The number of attempts that have started.
+    #[serde(default)]
+    pub attempts: u32,
+    /// Why the latest attempt failed, such as `error` or `panic`.
+    pub fail_reason: Option<String>,
+    /// The latest value that the handler reported.
+    pub progress: Option<Value>,
+    pub meta: Option<Value>,
+    pub started_at: Option<WallMs>,
+    pub ended_at: Option<WallMs>,
+}
+
+impl JobStatus {
+    /// Returns whether the job will not succeed unless a user retries the job.
+    pub fn is_unsuccessful(self) -> bool {
+        matches!(self, Self::Buried | Self::Error | Self::Canceled)
+    }
+}
+
+impl fmt::Display for JobStatus {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}

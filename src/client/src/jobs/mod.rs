@@ -1,0 +1,14 @@
+//! The typed API for submitting jobs, reading their results and defining schedules.
+
+mod handle;
+mod info;
+mod new_job;
+mod schedule;
+mod submit;
+
+pub use handle::{JobFailure, JobHandle, WaitError};
+pub use info::{JobInfo, JobStatus};
+pub use new_job::{Kind, NewJob};
+pub use schedule::{Schedule, ScheduleInfo};
+pub use submit::{Batch, Submit};
+pub(crate) use submit::{SubmitMiddleware, Submitted};

@@ -1,0 +1,117 @@
+//! Defines and manages schedules, which the cluster runs (docs/schedules.md).
+
+use std::time::Duration;
+
+use raftq_api::{JobId, Missed, Overlap, RunAnswer, ScheduleRequest, WallMs};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use serde_json::json;
+
+use super::{JobHandle, NewJob};
+use crate::{Call, Client, ClientError, Method, path_segment, request::millis};
+
+/// A job that the cluster submits repeatedly.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Schedule {
+    request: ScheduleRequest,
+    job: NewJob,
+}
+
+/// The state of a schedule.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct ScheduleInfo {
+    pub name: String,
+    pub cron: Option<String>,
+    pub time_zone: Option<String>,
+    pub every_ms: Option<u64>,
+    pub paused: bool,
+    /// The time of the next run, unless the schedule is paused or was just defined.
+    pub next_at: Option<WallMs>,
+    pub last_job: Option<JobId>,
+}
+
+#[derive(Deserialize)]
+struct ScheduleList {
+    schedules: Vec<ScheduleInfo>,
+}
+
+impl Schedule {
+    /// Submits `job` at the times of a cron expression, such as `30 7 * * MON`.
+    pub fn cron(expression: &str, job: NewJob) -> Self {
+        Self { request: ScheduleRequest { cron: Some(expression.into()), ..ScheduleRequest::default() }, job }
+    }
+
+    /// Submits `job` at a fixed interval of at least one second.
+    pub fn every(interval: Duration, job: NewJob) -> Self {
+        Self { request: ScheduleRequest { every_ms: Some(millis(interval)), ..ScheduleRequest::default() }, job }
+    }
+
+    /// Sets the time zone of the cron expression, such as `Europe/Berlin`. The default is UTC.
+    pub fn time_zone(mut self, name: &str) -> Self {
+        self.request.time_zone = Some(name.into());
+        self
+    }
+
+    /// Sets what happens to runs that were due during an outage.
+    pub fn missed(mut self, missed: Missed) -> Self {
+        self.request.missed = missed;
+        self
+    }
+
+    /// Sets what happens if the previous run has not finished.
+    pub fn overlap(mut self, overlap: Overlap) -> Self {
+        self.request.overlap = overlap;
+        self
+    }
+}
+
+impl Client {
+    /// Creates or replaces a schedule. Submit middleware does not apply, because the cluster submits the jobs.
+    pub async fn set_schedule(&self, name: &str, schedule: Schedule) -> Result<(), ClientError> {
+        if schedule.job.key().is_some() {
+            let message = "cannot define the schedule: its job has an idempotency key; use a unique key instead";
+            return Err(ClientError::Usage(message.into()));
+        }
+        let request = ScheduleRequest { spec: Some(Box::new(schedule.job.into_spec()?)), ..schedule.request };
+        self.request::<IgnoredAny>(Method::PUT, &schedule_path(name), &request).await.map(drop)
+    }
+
+    /// Lists the schedules.
+    pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, ClientError> {
+        Ok(self.get::<ScheduleList>("/v1/schedules").await?.schedules)
+    }
+
+    /// Submits a schedule's job now.
+    pub async fn run_schedule(&self, name: &str) -> Result<JobHandle, ClientError> {
+        let run: RunAnswer = self.act_on_schedule(name, "run").await?;
+        Ok(JobHandle { existed: run.existed, ..self.job(run.id) })
+    }
+
+    /// Stops a schedule from submitting jobs.
+    pub async fn pause_schedule(&self, name: &str) -> Result<(), ClientError> {
+        self.act_on_schedule::<IgnoredAny>(name, "pause").await.map(drop)
+    }
+
+    /// Resumes a schedule from the current time.
+    pub async fn resume_schedule(&self, name: &str) -> Result<(), ClientError> {
+        self.act_on_schedule::<IgnoredAny>(name, "resume").await.map(drop)
+    }
+
+    /// Deletes a schedule, but not the jobs that the schedule submitted.
+    pub async fn delete_schedule(&self, name: &str) -> Result<(), ClientError> {
+        let call = Call::write(Method::DELETE, schedule_path(name), &json!({}), self.deadline())?;
+        self.call(call).await.map(drop)
+    }
+
+    async fn act_on_schedule<T: DeserializeOwned>(&self, name: &str, action: &str) -> Result<T, ClientError> {
+        self.request(Method::POST, &format!("{}/{action}", schedule_path(name)), &json!({})).await
+    }
+}
+
+fn schedule_path(name: &str) -> String {
+    format!("/v1/schedules/{}", path_segment(name))
+}

@@ -1,0 +1,224 @@
+//! Submits single jobs, which are merged automatically, and explicit batches.
+
+use std::{marker::PhantomData, sync::Arc};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use raftq_api::{JobId, SubmitRequest};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{JobHandle, Kind, NewJob, new_job::encoding_error};
+use crate::{
+    Call, Client, ClientError, Method,
+    batcher::{self, BatchRequest, BatchRoute, Batcher},
+    error::{ResponseError, unexpected_response},
+};
+
+const PATH: &str = "/v1/jobs";
+
+pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;
+
+/// Makes a [`NewJob`] awaitable. `T` is the type of the job's result.
+pub struct Submit<T> {
+    client: Client,
+    output: PhantomData<fn() -> T>,
+}
+
+/// Jobs that are submitted in one request of their own.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Batch {
+    jobs: Vec<NewJob>,
+    atomic: bool,
+    once: bool,
+    key: Option<Arc<str>>,
+}
+
+pub(crate) struct Submitted {
+    id: JobId,
+    existed: bool,
+}
+
+#[derive(Deserialize)]
+struct SubmitResponse {
+    results: Vec<ItemResult>,
+}
+
+#[derive(Deserialize)]
+struct ItemResult {
+    id: Option<JobId>,
+    existed: Option<bool>,
+    error: Option<ResponseError>,
+}
+
+impl Client {
+    /// Prepares a job. Set its options, and then await the job to submit it.
+    ///
+    /// Concurrent submissions share requests automatically, and each caller gets its own result. If you drop the future
+    /// after polling it, the job might still be created.
+    pub fn submit<K: Kind>(&self, args: K) -> NewJob<Submit<K::Output>> {
+        self.prepare(NewJob::new(&args))
+    }
+
+    /// Like [`Client::submit`], for a job without a Rust type.
+    pub fn submit_job(&self, job: impl Into<NewJob>) -> NewJob<Submit<Value>> {
+        self.prepare(job.into())
+    }
+
+    /// Submits a batch, and returns one result for each job, in order.
+    ///
+    /// # Errors
+    /// If an atomic batch is rejected, the call fails with the error of the first job at fault.
+    pub async fn submit_batch(&self, batch: Batch) -> Result<Vec<Result<JobHandle, ClientError>>, ClientError> {
+        if batch.jobs.iter().any(|job| job.key().is_some()) {
+            let message = "cannot submit the batch: a job has its own idempotency key; set the key on the batch";
+            return Err(ClientError::Usage(message.into()));
+        }
+        if batch.jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let jobs = batch.jobs.into_iter().map(|job| match &batch.key {
+            Some(key) => job.idempotency_key(key),
+            None => job,
+        });
+        let jobs = jobs.map(|job| self.finalize(job).into_spec()).collect::<Result<_, _>>()?;
+        let request = SubmitRequest { jobs, atomic: batch.atomic, once: batch.once, ..SubmitRequest::default() };
+        let results = self.submit_separately(&request, batch.key).await?;
+        let errors = results.iter().filter_map(|result| result.as_ref().err());
+        if let Some(error) = errors.filter(|_| batch.atomic).min_by_key(|error| error.code() == Some("aborted")) {
+            return Err(error.clone());
+        }
+        Ok(results.into_iter().map(|result| Ok(result?.into_handle(self.clone()))).collect())
+    }
+
+    /// Returns a client that passes every submitted job through `middleware`, after any earlier middleware.
+    ///
+    /// The middleware runs in the submitting task, so it can read the current span or other task-local values.
+    pub fn with_submit_middleware(mut self, middleware: impl Fn(NewJob) -> NewJob + Send + Sync + 'static) -> Self {
+        let middleware: SubmitMiddleware = Arc::new(middleware);
+        self.submit_middleware = self.submit_middleware.iter().cloned().chain([middleware]).collect();
+        self
+    }
+
+    fn prepare<T>(&self, job: NewJob) -> NewJob<Submit<T>> {
+        job.replace_target(Submit { client: self.clone(), output: PhantomData }).0
+    }
+
+    fn finalize(&self, job: NewJob) -> NewJob {
+        let job = self.submit_middleware.iter().fold(job, |job, middleware| middleware(job));
+        if job.key().is_some() { job } else { job.with_trace_in_meta() }
+    }
+
+    async fn submit_one(&self, job: NewJob) -> Result<Submitted, ClientError> {
+        if job.can_merge() {
+            let item = serde_json::to_vec(&job.into_spec()?).map_err(|error| encoding_error("the job", &error))?;
+            return batcher::send(self, Bytes::from(item), None, self.deadline()).await;
+        }
+        let key = job.key();
+        let request = SubmitRequest { jobs: vec![job.into_spec()?], ..SubmitRequest::default() };
+        self.submit_separately(&request, key).await?.swap_remove(0)
+    }
+
+    async fn submit_separately(
+        &self,
+        request: &SubmitRequest,
+        key: Option<Arc<str>>,
+    ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+        let mut call = Call::write(Method::POST, PATH, request, self.deadline())?;
+        if let Some(key) = key {
+            call = call.with_key(key);
+        }
+        let results = self.send_submission(call).await?;
+        if results.len() != request.jobs.len() {
+            return Err(unexpected_response(format!("{} results for {} jobs", results.len(), request.jobs.len())));
+        }
+        Ok(results)
+    }
+
+    async fn send_submission(&self, call: Call) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+        let response: SubmitResponse = self.fetch(call).await?;
+        Ok(response.results.into_iter().map(ItemResult::into_result).collect())
+    }
+}
+
+impl BatchRoute for Client {
+    type Attachment = ();
+    type Reply = Submitted;
+
+    fn client(&self) -> &Client {
+        self
+    }
+
+    fn batcher(&self) -> &Batcher<(), Submitted> {
+        &self.shared.submissions
+    }
+
+    async fn send(&self, request: BatchRequest<()>) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+        let mut body = batcher::begin_object("jobs", &request.items);
+        body.push(b'}');
+        let call = Call::write_bytes(Method::POST, PATH, body.into(), request.deadline);
+        self.send_submission(call.with_key(request.key)).await
+    }
+}
+
+impl<T: 'static> IntoFuture for NewJob<Submit<T>> {
+    type Output = Result<JobHandle<T>, ClientError>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let (job, Submit { client, .. }) = self.replace_target(());
+        let job = client.finalize(job);
+        Box::pin(async move { Ok(client.submit_one(job).await?.into_handle(client)) })
+    }
+}
+
+impl Batch {
+    /// Creates an empty batch whose jobs are accepted or rejected independently.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Appends a job.
+    pub fn job(mut self, job: impl Into<NewJob>) -> Self {
+        self.jobs.push(job.into());
+        self
+    }
+
+    /// Submits all jobs or none.
+    pub fn atomic(self) -> Self {
+        Self { atomic: true, ..self }
+    }
+
+    /// Also skips a job whose unique key belongs to a job that has succeeded. Every job needs a unique key.
+    pub fn once(self) -> Self {
+        Self { once: true, ..self }
+    }
+
+    /// Sets the idempotency key, so that you can repeat the same batch safely for 15 minutes.
+    pub fn idempotency_key(self, key: &str) -> Self {
+        Self { key: Some(key.into()), ..self }
+    }
+}
+
+impl FromIterator<NewJob> for Batch {
+    fn from_iter<I: IntoIterator<Item = NewJob>>(jobs: I) -> Self {
+        Self { jobs: jobs.into_iter().collect(), ..Self::default() }
+    }
+}
+
+impl Submitted {
+    fn into_handle<T>(self, client: Client) -> JobHandle<T> {
+        JobHandle { client, id: self.id, existed: self.existed, output: PhantomData }
+    }
+}
+
+impl ItemResult {
+    fn into_result(self) -> Result<Submitted, ClientError> {
+        match (self.error, self.id) {
+            (Some(error), _) => Err(error.into()),
+            (None, Some(id)) => Ok(Submitted { id, existed: self.existed.unwrap_or_default() }),
+            (None, None) => Err(unexpected_response("a result without a job ID or an error")),
+        }
+    }
+}

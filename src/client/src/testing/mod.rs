@@ -1,0 +1,87 @@
+//! Tests an application without a cluster.
+//!
+//! A [`TestCluster`] replaces only the network, so a test runs the real client, worker, handlers and middleware.
+
+mod node;
+mod queue;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+pub(crate) use node::MemoryNode;
+
+use crate::{
+    Client, ClientError, JobHandle, JobStatus, Kind, Options, Worker, credential_reload::CredentialFiles,
+    request::millis, security::SecurityConfig, transport::Transport,
+};
+
+/// An in-memory cluster with a clock that moves only when you [advance](TestCluster::advance) it.
+///
+/// The cluster supports queues, priorities, delays, retries, unique keys, dependencies, cancellation, progress, logs and
+/// checkpoints. The cluster does not enforce limit groups or expire leases, and a schedule runs only through
+/// [`Client::run_schedule`].
+#[derive(Clone, Default)]
+pub struct TestCluster {
+    node: Arc<MemoryNode>,
+}
+
+/// A job in a [`TestCluster`].
+#[non_exhaustive]
+pub struct TestJob<K: Kind> {
+    pub handle: JobHandle<K::Output>,
+    pub args: K,
+    pub status: JobStatus,
+    /// The job as submitted, with all its options.
+    pub spec: raftq_api::Spec,
+}
+
+impl TestCluster {
+    /// Creates an empty cluster.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Creates a client of this cluster. The client ignores the environment and opens no connection.
+    pub fn client(&self) -> Client {
+        let options = Options::new(vec!["test-cluster.invalid:1".to_owned()]);
+        let (files, transport) = (CredentialFiles::new(None, None), Transport::Memory(Arc::clone(&self.node)));
+        Client::with_transport(options, SecurityConfig::default(), Arc::new(files), transport).expect("a valid address")
+    }
+
+    /// Returns the jobs of the kind `K`, oldest first.
+    ///
+    /// # Panics
+    /// If the payload of such a job cannot be decoded.
+    pub fn jobs<K: Kind>(&self) -> Vec<TestJob<K>> {
+        let client = self.client();
+        let jobs = self.node.inspect(|queue| queue.jobs.clone());
+        jobs.into_iter()
+            .filter(|job| job.kind() == K::NAME)
+            .map(|job| TestJob {
+                handle: client.job(job.id),
+                args: serde_json::from_str(job.spec.args.as_ref().map_or("null", |args| args.get()))
+                    .unwrap_or_else(|error| panic!("cannot decode the payload of job {}: {error}", job.id)),
+                status: job.status,
+                spec: job.spec,
+            })
+            .collect()
+    }
+
+    /// Runs a copy of `worker` until none of its jobs is due or running. The worker must use a client of this cluster.
+    pub async fn drain(&self, worker: &Worker) -> Result<(), ClientError> {
+        if !matches!(worker.transport(), Transport::Memory(node) if Arc::ptr_eq(node, &self.node)) {
+            let message = "cannot drain the test cluster: the worker uses another cluster; use TestCluster::client";
+            return Err(ClientError::Usage(message.into()));
+        }
+        let is_active = |job: &queue::Job| {
+            (job.status == JobStatus::Queued || job.lease.is_some()) && worker.serves(job.queue(), job.kind())
+        };
+        worker.clone().run_until(self.node.wait_until(|queue| !queue.jobs.iter().any(is_active))).await
+    }
+
+    /// Advances the cluster's clock, which makes delayed jobs and retries due.
+    pub fn advance(&self, duration: Duration) {
+        self.node.change(|queue| queue.now_ms = queue.now_ms.saturating_add(millis(duration)));
+    }
+}

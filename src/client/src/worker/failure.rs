@@ -1,0 +1,128 @@
+//! The ways in which a handler can end without a result.
+
+use std::{any::Any, error::Error, fmt, time::Duration};
+
+use raftq_api::LeaseItem;
+
+use super::{lease, updates::truncate};
+use crate::request::millis;
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// The longest delay that the cluster accepts, which is ten years.
+const DELAY_MS_MAX: u64 = 316_224_000_000;
+
+/// The error of a handler. `?` converts any error or string to a failure that uses one of the job's retries.
+///
+/// Like `anyhow::Error`, this type does not implement [`Error`], which would rule out that conversion.
+#[derive(Debug)]
+pub struct Failure {
+    action: Action,
+    /// Formatted on creation, so that the worker's thread never runs the application's `Display` code.
+    message: String,
+    source: Option<BoxError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    Retry,
+    RetryAfter(Duration),
+    Permanent,
+    Snooze(Duration),
+    Panic,
+}
+
+/// The reason why a handler should stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Interrupt {
+    /// A user canceled the job.
+    #[error("the job was canceled")]
+    Canceled,
+    /// Another worker might already run the job, so the handler's outcome is discarded.
+    #[error("the job's lease was lost")]
+    LeaseLost,
+    /// The grace period of a shutdown has expired. An error requeues the job without using a retry.
+    #[error("the worker is shutting down")]
+    Shutdown,
+    /// The attempt has an outcome, for example because middleware stopped waiting for a blocking handler.
+    #[error("the attempt has ended")]
+    Ended,
+}
+
+impl Failure {
+    /// Fails the job without using its remaining retries.
+    pub fn permanent(error: impl Into<BoxError>) -> Self {
+        Self { action: Action::Permanent, ..Self::from(error) }
+    }
+
+    /// Fails the attempt, and replaces the job's backoff with `delay`.
+    pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
+        Self { action: Action::RetryAfter(delay), ..Self::from(error) }
+    }
+
+    /// Runs the job again after `delay`, without using a retry.
+    pub fn snooze(delay: Duration) -> Self {
+        Self { action: Action::Snooze(delay), message: format!("the job is snoozed for {delay:?}"), source: None }
+    }
+
+    /// Returns whether the failure is [permanent](Self::permanent).
+    pub fn is_permanent(&self) -> bool {
+        self.action == Action::Permanent
+    }
+
+    /// Returns whether the handler [snoozed](Self::snooze).
+    pub fn is_snooze(&self) -> bool {
+        matches!(self.action, Action::Snooze(_))
+    }
+
+    /// Returns whether the handler panicked.
+    pub fn is_panic(&self) -> bool {
+        self.action == Action::Panic
+    }
+
+    /// Returns the original error if its type is `E`.
+    pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
+        self.source.as_ref()?.downcast_ref()
+    }
+
+    pub(super) fn from_panic(payload: Box<dyn Any + Send>) -> Self {
+        let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
+        let message = format!("the handler panicked: {}", text.unwrap_or("no message"));
+        Self { action: Action::Panic, message, source: None }
+    }
+
+    pub(super) fn into_lease_call(self, interrupt: Option<Interrupt>) -> LeaseItem {
+        let delay_ms = |delay| Some(millis(delay).min(DELAY_MS_MAX));
+        let failure = LeaseItem {
+            outcome: Some("failure".into()),
+            fail_reason: Some("error".into()),
+            error: Some(truncate(&self.message).into()),
+            ..lease::call("finish")
+        };
+        match self.action {
+            // Libraries rarely preserve the cause, so any ordinary error after an interrupt counts as its consequence.
+            Action::Retry | Action::RetryAfter(_) if interrupt.is_some() => lease::call("release"),
+            Action::Retry => failure,
+            Action::RetryAfter(delay) => LeaseItem { delay_ms: delay_ms(delay), ..failure },
+            Action::Permanent => LeaseItem { retryable: Some(false), ..failure },
+            Action::Snooze(delay) => LeaseItem { delay_ms: delay_ms(delay), ..lease::call("release") },
+            Action::Panic => LeaseItem { fail_reason: Some("panic".into()), ..failure },
+        }
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        let chain = std::iter::successors(Some(&*error as &dyn Error), |&error| error.source());
+        let message = chain.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+        Self { action: Action::Retry, message, source: Some(error) }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}

@@ -1,0 +1,93 @@
+//! Turns typed functions and middleware into one chain that takes a task and returns JSON.
+
+use std::{
+    panic::{AssertUnwindSafe, resume_unwind},
+    sync::Arc,
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use raftq_api::LeaseItem;
+use serde_json::value::{RawValue, to_raw_value};
+use tracing::{Instrument, Span};
+
+use super::{Failure, Task, lease};
+use crate::{Kind, TraceContext};
+
+pub(super) type HandlerResult = Result<Box<RawValue>, Failure>;
+pub(super) type Handler = Arc<dyn Fn(Task) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
+pub(super) type Middleware = Arc<dyn Fn(Task, Next) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
+
+/// The remaining middleware and the handler.
+#[derive(Clone)]
+pub struct Next {
+    handler: Handler,
+}
+
+impl Next {
+    /// Runs the rest of the chain, and returns the handler's result as JSON. A panic is returned as a [`Failure`].
+    pub async fn run(self, task: Task) -> Result<Box<RawValue>, Failure> {
+        let call = AssertUnwindSafe(async move { (self.handler)(task).await });
+        call.catch_unwind().await.unwrap_or_else(|payload| Err(Failure::from_panic(payload)))
+    }
+
+    pub(super) fn new(handler: &Handler, middleware: &[Middleware]) -> Self {
+        middleware.iter().rev().cloned().fold(Self { handler: Arc::clone(handler) }, |next, middleware| Self {
+            handler: Arc::new(move |task| middleware(task, next.clone())),
+        })
+    }
+
+    /// Runs the whole chain in the job's span and trace context, and returns the lease call for the outcome.
+    pub(super) async fn run_job(self, task: Task) -> LeaseItem {
+        let span = tracing::info_span!("job", id = task.id().0, kind = task.kind(), attempt = task.attempt());
+        match task.trace_context().scope(self.run(task.clone())).instrument(span.clone()).await {
+            Ok(result) => LeaseItem { outcome: Some("success".into()), result: Some(result), ..lease::call("finish") },
+            Err(failure) => {
+                let call = failure.into_lease_call(task.interrupt());
+                if let Some(error) = call.error.as_deref() {
+                    tracing::warn!(parent: &span, error, "job failed");
+                }
+                call
+            }
+        }
+    }
+}
+
+pub(super) fn from_async<K, F, R>(function: F) -> Handler
+where
+    K: Kind,
+    F: Fn(K, Task) -> R + Send + Sync + 'static,
+    R: Future<Output = Result<K::Output, Failure>> + Send + 'static,
+{
+    Arc::new(move |task: Task| {
+        let call = decode_args(&task).map(|args| function(args, task));
+        Box::pin(async move {
+            let output = call?.await?;
+            to_raw_value(&output).map_err(|error| Failure::permanent(format!("cannot encode the result: {error}")))
+        })
+    })
+}
+
+pub(super) fn from_blocking<K, F>(function: F) -> Handler
+where
+    K: Kind,
+    F: Fn(K, Task) -> Result<K::Output, Failure> + Send + Sync + 'static,
+{
+    let function = Arc::new(function);
+    from_async(move |args: K, task: Task| {
+        let (function, span, trace) = (Arc::clone(&function), Span::current(), TraceContext::current());
+        let threads = task.threads().clone();
+        let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(|| function(args, task))));
+        async move {
+            match thread.await {
+                Ok(result) => result,
+                Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+                Err(_runtime_shut_down) => Err(Failure::snooze(std::time::Duration::ZERO)),
+            }
+        }
+    })
+}
+
+fn decode_args<K: Kind>(task: &Task) -> Result<K, Failure> {
+    serde_json::from_str(task.raw_args().get())
+        .map_err(|error| Failure::permanent(format!("cannot decode the payload of kind '{}': {error}", K::NAME)))
+}

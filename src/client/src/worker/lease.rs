@@ -1,0 +1,97 @@
+//! Tracks one lease on the local clock, and retries its calls.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use raftq_api::{JobId, LeaseId, LeaseItem};
+use tokio::time::Instant;
+
+use super::{
+    claim::{Grant, Slot},
+    session::Session,
+};
+use crate::{ClientError, batcher};
+
+const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(15);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// The exclusive right to run one job. A lease has one call in flight at a time, so its calls arrive in order.
+pub(super) struct Lease {
+    session: Arc<Session>,
+    job: JobId,
+    id: LeaseId,
+    pub duration: Duration,
+    /// When the latest successful call was first sent. The cluster starts counting later, so the lease expires here
+    /// first.
+    pub renewed_at: Instant,
+    pub is_canceled: bool,
+}
+
+/// The result of a successful lease call.
+pub(super) struct LeaseStatus {
+    pub is_canceled: bool,
+    pub duration: Option<Duration>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LeaseError {
+    #[error("the lease has expired")]
+    Expired,
+    #[error("the worker no longer holds the job: {0}")]
+    Revoked(ClientError),
+    /// The cluster rejected the call's content. The lease is still held, but was not renewed.
+    #[error("{0}")]
+    Rejected(ClientError),
+    #[error("the handler did not stop in time for the shutdown")]
+    Abandoned,
+}
+
+/// Creates a lease call, which [`Lease::send`] addresses to its job.
+pub(super) fn call(verb: &str) -> LeaseItem {
+    LeaseItem { verb: verb.into(), ..LeaseItem::default() }
+}
+
+impl Lease {
+    pub fn new(session: Arc<Session>, grant: &Grant, renewed_at: Instant) -> Self {
+        let duration = Duration::from_millis(grant.lease_ms);
+        Self { session, job: grant.job.id, id: grant.lease, duration, renewed_at, is_canceled: false }
+    }
+
+    pub fn expiry(&self) -> Instant {
+        self.renewed_at + self.duration
+    }
+
+    /// Retries a call until the cluster accepts or rejects the call, or until `deadline`. If the call gives up the job,
+    /// `slot` lets the same request claim a replacement.
+    pub async fn send(&mut self, call: LeaseItem, slot: Option<Slot>, deadline: Instant) -> Result<(), LeaseError> {
+        let call = LeaseItem { job: self.job, lease: self.id, ..call };
+        let item = Bytes::from(serde_json::to_vec(&call).expect("the application's values are already JSON"));
+        let sent_at = Instant::now();
+        let status = tokio::time::timeout_at(deadline, self.retry(item, slot, deadline)).await;
+        let status = status.unwrap_or(Err(LeaseError::Expired))?;
+        self.renewed_at = sent_at;
+        self.duration = status.duration.unwrap_or(self.duration);
+        self.is_canceled |= status.is_canceled;
+        Ok(())
+    }
+
+    async fn retry(&self, item: Bytes, mut slot: Option<Slot>, deadline: Instant) -> Result<LeaseStatus, LeaseError> {
+        let mut pause = RETRY_PAUSE_FIRST;
+        loop {
+            let error = match batcher::send(&self.session, item.clone(), slot.take(), deadline).await {
+                Ok(status) => return Ok(status),
+                Err(error) => error,
+            };
+            match error.code() {
+                Some("stale_lease" | "not_claimed" | "not_found" | "finished") => {
+                    return Err(LeaseError::Revoked(error));
+                }
+                Some("invalid" | "too_large" | "conflict" | "aborted") => return Err(LeaseError::Rejected(error)),
+                // An identical lease call is idempotent, even under a new key.
+                _ => tracing::debug!(job = self.job.0, %error, "cannot send a lease call; retrying"),
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+        }
+    }
+}

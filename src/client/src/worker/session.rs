@@ -1,0 +1,159 @@
+//! One run of a worker: its shared state, its registration and the steps of its shutdown.
+
+use std::{collections::BTreeMap, ffi::CStr, sync::Arc, time::Duration};
+
+use raftq_api::{ClaimRequest, WorkerRef, WorkerRequest};
+use serde::de::IgnoredAny;
+use serde_json::json;
+use tokio::{
+    runtime::Handle,
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    Next, Worker,
+    claim::{self, Slot},
+    lease::LeaseStatus,
+};
+use crate::{Call, Client, ClientError, Method, batcher::Batcher, path_segment, request::millis, transport::Transport};
+
+const REGISTRATION_TTL: Duration = Duration::from_secs(60);
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the application's runtime has to drop the futures of handlers that ignored the shutdown.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Handlers learn of a cancellation from a renewal, which a test must not have to wait for.
+const TEST_RENEWAL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct Session {
+    /// Used only on the worker's thread.
+    pub client: Client,
+    pub application_client: Client,
+    pub application_runtime: Handle,
+    pub chains: BTreeMap<Arc<str>, Next>,
+    /// The fields that all claims share.
+    pub claim: ClaimRequest,
+    pub slots: Arc<Semaphore>,
+    pub lease_calls: Batcher<Slot, LeaseStatus>,
+    pub attempts: TaskTracker,
+    pub stop_timeout: Duration,
+    pub renewal_interval_max: Duration,
+    /// The first step of a shutdown stops claims.
+    pub stopping: CancellationToken,
+    /// The second step interrupts the handlers.
+    pub interrupting: CancellationToken,
+    /// The last step stops waiting for handlers that block.
+    pub abandoning: CancellationToken,
+    slot_count: u32,
+    grace_period: Duration,
+}
+
+impl Session {
+    /// Must be called on the runtime that runs the handlers.
+    pub fn new(worker: Worker, stopping: CancellationToken) -> Result<Arc<Self>, ClientError> {
+        let (host, pid) = (hostname(), std::process::id());
+        let id = worker.id.clone().unwrap_or_else(|| format!("{host}-{pid}-{:04x}", rand::random::<u16>()));
+        let claim = ClaimRequest {
+            worker: WorkerRef { id: id.into(), host: host.into(), pid },
+            queues: Some(worker.served_queues().iter().cloned().collect()),
+            kinds: Some(worker.handlers.keys().cloned().collect()),
+            ..ClaimRequest::default()
+        };
+        let chains =
+            worker.handlers.iter().map(|(kind, handler)| (Arc::clone(kind), Next::new(handler, &worker.middleware)));
+        Ok(Arc::new(Self {
+            client: worker.client.with_own_connections()?,
+            chains: chains.collect(),
+            renewal_interval_max: match worker.transport() {
+                Transport::Http(_) => Duration::MAX,
+                Transport::Memory(_) => TEST_RENEWAL_INTERVAL,
+            },
+            application_client: worker.client,
+            application_runtime: Handle::current(),
+            claim,
+            slots: Arc::new(Semaphore::new((worker.slots as usize).min(Semaphore::MAX_PERMITS))),
+            lease_calls: Batcher::default(),
+            attempts: TaskTracker::new(),
+            stop_timeout: worker.stop_timeout,
+            stopping,
+            interrupting: CancellationToken::new(),
+            abandoning: CancellationToken::new(),
+            slot_count: worker.slots,
+            grace_period: worker.grace_period,
+        }))
+    }
+
+    pub async fn run(self: Arc<Self>) -> Result<(), ClientError> {
+        let path = format!("/v1/workers/{}", path_segment(&self.claim.worker.id));
+        let result = tokio::select! {
+            result = self.work() => result,
+            never = self.stay_registered(&path) => match never {},
+        };
+        self.unregister(path).await;
+        result
+    }
+
+    async fn work(self: &Arc<Self>) -> Result<(), ClientError> {
+        let result = tokio::select! {
+            // Jobs from a claim that has already returned are released instead of being left to expire.
+            biased;
+            error = claim::claim_jobs(self) => Err(error),
+            () = self.stopping.cancelled() => Ok(()),
+        };
+        self.stopping.cancel();
+        self.attempts.close();
+        self.wait_for_attempts(self.grace_period).await;
+        self.interrupting.cancel();
+        self.wait_for_attempts(self.stop_timeout.saturating_add(ABORT_TIMEOUT)).await;
+        self.abandoning.cancel();
+        self.wait_for_attempts(self.client.shared.options.timeout).await;
+        if !self.attempts.is_empty() {
+            tracing::warn!(jobs = self.attempts.len(), "cannot report all outcomes; the jobs might run again");
+        }
+        result
+    }
+
+    async fn wait_for_attempts(&self, limit: Duration) {
+        // The next step of the shutdown deals with the remaining attempts.
+        let _ = timeout(limit, self.attempts.wait()).await;
+    }
+
+    /// Lists the worker in `raftq workers`. Claims work without a registration, so errors are only logged.
+    async fn stay_registered(&self, path: &str) -> std::convert::Infallible {
+        let registration = WorkerRequest {
+            kind: Some("rust".into()),
+            host: Some(self.claim.worker.host.to_string()),
+            pid: Some(self.claim.worker.pid),
+            version: Some(env!("CARGO_PKG_VERSION").into()),
+            slots: Some(self.slot_count),
+            ttl_ms: Some(millis(REGISTRATION_TTL)),
+            ..WorkerRequest::default()
+        };
+        loop {
+            if let Err(error) = self.client.request::<IgnoredAny>(Method::PUT, path, &registration).await {
+                tracing::warn!(%error, "cannot register the worker");
+            }
+            sleep(REGISTRATION_TTL / 3).await;
+        }
+    }
+
+    async fn unregister(&self, path: String) {
+        let deadline = Instant::now() + UNREGISTER_TIMEOUT;
+        let result = async { self.client.call(Call::write(Method::DELETE, path, &json!({}), deadline)?).await };
+        if let Err(error) = result.await
+            && error.code() != Some("not_found")
+        {
+            tracing::warn!(%error, "cannot unregister the worker; the registration will expire");
+        }
+    }
+}
+
+/// The standard library has no stable function for the hostname.
+fn hostname() -> String {
+    let mut buffer = [0_u8; 128];
+    // SAFETY: the pointer and the length describe `buffer`, and the last byte stays NUL.
+    let status = unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len() - 1) };
+    let name = CStr::from_bytes_until_nul(&buffer).ok().filter(|name| status == 0 && !name.is_empty());
+    name.map_or_else(|| "unknown".to_owned(), |name| name.to_string_lossy().into_owned())
+}

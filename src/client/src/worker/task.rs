@@ -1,0 +1,186 @@
+//! A handler's view of its job.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
+};
+
+use raftq_api::{JobId, LeaseId};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{
+    Map, Value,
+    value::{RawValue, to_raw_value},
+};
+use tokio::sync::Notify;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{Interrupt, claim::Grant, updates::Updates};
+use crate::{Client, ClientError, TraceContext};
+
+const PROGRESS_BYTES_MAX: usize = 4 << 10;
+const CHECKPOINT_BYTES_MAX: usize = 256 << 10;
+
+/// One attempt to run a job. Clones refer to the same attempt.
+///
+/// The methods that report progress never block. Their updates reach the cluster within about a second, and before the
+/// job's outcome.
+#[derive(Clone)]
+pub struct Task {
+    state: Arc<TaskState>,
+}
+
+struct TaskState {
+    client: Client,
+    grant: Grant,
+    meta: Map<String, Value>,
+    interrupt: OnceLock<Interrupt>,
+    interrupted: CancellationToken,
+    updates: Mutex<Updates>,
+    updated: Notify,
+    /// Blocking handlers, which outlive their futures.
+    threads: TaskTracker,
+}
+
+impl Task {
+    /// Returns the job's ID.
+    pub fn id(&self) -> JobId {
+        self.state.grant.job.id
+    }
+
+    /// Returns the job's kind.
+    pub fn kind(&self) -> &str {
+        &self.state.grant.op.kind
+    }
+
+    /// Returns the job's queue.
+    pub fn queue(&self) -> &str {
+        &self.state.grant.job.queue
+    }
+
+    /// Returns the number of this attempt, starting at 1.
+    pub fn attempt(&self) -> u32 {
+        self.state.grant.op.attempts
+    }
+
+    /// Returns the lease number, which increases with every claim and can serve as a fencing token.
+    pub fn lease(&self) -> LeaseId {
+        self.state.grant.lease
+    }
+
+    /// Returns the payload as JSON.
+    pub fn raw_args(&self) -> &RawValue {
+        self.state.grant.op.args.as_deref().unwrap_or(RawValue::NULL)
+    }
+
+    /// Returns the application data that the submitter attached.
+    pub fn meta(&self) -> &Map<String, Value> {
+        &self.state.meta
+    }
+
+    /// Returns the submitter's trace context.
+    pub fn trace_context(&self) -> TraceContext {
+        TraceContext::from_meta(self.meta())
+    }
+
+    /// Returns the worker's client, for example to submit more jobs.
+    pub fn client(&self) -> &Client {
+        &self.state.client
+    }
+
+    /// Completes when the handler should stop. This method is cancel safe.
+    pub async fn interrupted(&self) -> Interrupt {
+        self.state.interrupted.cancelled().await;
+        self.interrupt().expect("the reason is set before the token is canceled")
+    }
+
+    /// Returns an error if the handler should stop, for use with `?` in a loop.
+    pub fn check_interrupt(&self) -> Result<(), Interrupt> {
+        self.interrupt().map_or(Ok(()), Err)
+    }
+
+    /// Appends a line to the job's log. The line is truncated to 4 KiB.
+    pub fn log(&self, line: impl AsRef<str>) {
+        let line = line.as_ref();
+        self.update(|updates| updates.push_log(line));
+    }
+
+    /// Shows a value while the job runs. Fails if the value is not JSON of at most 4 KiB.
+    pub fn set_progress(&self, progress: impl Serialize) -> Result<(), ClientError> {
+        let progress = encode("progress", &progress, PROGRESS_BYTES_MAX)?;
+        self.update(|updates| updates.progress = Some(progress));
+        Ok(())
+    }
+
+    /// Saves a value for the next attempt. Fails if the value is not JSON of at most 256 KiB.
+    pub fn save_checkpoint(&self, checkpoint: impl Serialize) -> Result<(), ClientError> {
+        let checkpoint = encode("checkpoint", &checkpoint, CHECKPOINT_BYTES_MAX)?;
+        self.update(|updates| updates.checkpoint = Some(checkpoint));
+        Ok(())
+    }
+
+    /// Returns the checkpoint that an earlier attempt saved.
+    pub fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, serde_json::Error> {
+        self.state.grant.job.checkpoint.as_deref().map(|saved| serde_json::from_str(saved.get())).transpose()
+    }
+
+    pub(super) fn new(client: Client, grant: Grant) -> Self {
+        // `meta` is decoded separately, so that one job's unusual data cannot invalidate a whole claim.
+        let meta = grant.job.meta.as_deref().and_then(|meta| serde_json::from_str(meta.get()).ok());
+        let state = TaskState {
+            client,
+            grant,
+            meta: meta.unwrap_or_default(),
+            interrupt: OnceLock::new(),
+            interrupted: CancellationToken::new(),
+            updates: Mutex::default(),
+            updated: Notify::new(),
+            threads: TaskTracker::new(),
+        };
+        Self { state: Arc::new(state) }
+    }
+
+    pub(super) fn interrupt(&self) -> Option<Interrupt> {
+        self.state.interrupt.get().copied()
+    }
+
+    /// Asks the handler to stop. The first reason takes precedence.
+    pub(super) fn signal(&self, reason: Interrupt) {
+        self.state.interrupt.get_or_init(|| reason);
+        self.state.interrupted.cancel();
+    }
+
+    pub(super) fn threads(&self) -> &TaskTracker {
+        &self.state.threads
+    }
+
+    pub(super) fn updates(&self) -> MutexGuard<'_, Updates> {
+        self.state.updates.lock().expect("nothing panics under this lock")
+    }
+
+    pub(super) async fn wait_for_updates(&self) {
+        while self.updates().pending_touches() == 0 {
+            self.state.updated.notified().await;
+        }
+    }
+
+    fn update(&self, edit: impl FnOnce(&mut Updates)) {
+        edit(&mut self.updates());
+        self.state.updated.notify_one();
+    }
+}
+
+impl fmt::Debug for Task {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Task").field("id", &self.id()).field("kind", &self.kind()).finish_non_exhaustive()
+    }
+}
+
+fn encode(name: &str, value: &impl Serialize, limit: usize) -> Result<Box<RawValue>, ClientError> {
+    let json = to_raw_value(value).map_err(|error| ClientError::Usage(format!("cannot encode the {name}: {error}")))?;
+    match json.get().len() {
+        bytes if bytes > limit => {
+            Err(ClientError::Usage(format!("cannot store the {name}: {bytes} bytes exceed the limit of {limit} bytes")))
+        }
+        _ => Ok(json),
+    }
+}
