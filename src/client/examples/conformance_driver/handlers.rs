@@ -1,0 +1,106 @@
+//! The kinds that every driver runs.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use raftq_client::{Client, Failure, Interrupt, Kind, Next, Task, Worker};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json, value::RawValue};
+
+use crate::output::emit;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Serialize, Deserialize)]
+struct Echo(Value);
+
+#[derive(Serialize, Deserialize)]
+struct Fail {
+    message: String,
+    #[serde(default)]
+    permanent: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Crash(Value);
+
+#[derive(Serialize, Deserialize)]
+struct Snooze {
+    delay_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Hold {
+    path: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    progress: Value,
+    log: String,
+    path: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Block {
+    path: PathBuf,
+}
+
+macro_rules! kinds {
+    ($($payload:ty => $name:literal),*) => {
+        $(impl Kind for $payload {
+            const NAME: &'static str = $name;
+            type Output = Value;
+        })*
+    };
+}
+
+kinds!(Echo => "echo", Fail => "fail", Crash => "crash", Snooze => "snooze");
+kinds!(Hold => "hold", Report => "report", Block => "block");
+
+pub fn worker(client: Client) -> Worker {
+    Worker::new(client)
+        .middleware(emit_events)
+        .handle(async |Echo(args), _task| Ok(args))
+        .handle(async |job: Fail, _task| {
+            Err(if job.permanent { Failure::permanent(job.message) } else { job.message.into() })
+        })
+        .handle(async |_: Crash, _task| panic!("the job asked for a crash"))
+        .handle(async |job: Snooze, _task| Err(Failure::snooze(Duration::from_millis(job.delay_ms))))
+        .handle(async |job: Hold, task| hold(&job.path, &task).await)
+        .handle(async |job: Report, task: Task| {
+            task.set_progress(job.progress)?;
+            task.log(job.log);
+            hold(&job.path, &task).await
+        })
+        // This deliberately blocks a thread of the runtime, which is harder on the worker than `handle_blocking`.
+        .handle(async |job: Block, _task| {
+            while !job.path.exists() {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            Ok(Value::Null)
+        })
+}
+
+async fn emit_events(task: Task, next: Next) -> Result<Box<RawValue>, Failure> {
+    let (job, meta) = (task.id(), Some(task.meta()).filter(|meta| !meta.is_empty()));
+    emit(json!({ "event": "started", "job": job, "attempt": task.attempt(), "lease": task.lease(), "meta": meta }));
+    next.run(task).await.inspect(|_| emit(json!({ "event": "ended", "job": job })))
+}
+
+async fn hold(path: &Path, task: &Task) -> Result<Value, Failure> {
+    while !path.exists() {
+        if let Ok(interrupt) = tokio::time::timeout(POLL_INTERVAL, task.interrupted()).await {
+            let cause = match interrupt {
+                Interrupt::Canceled => "canceled",
+                Interrupt::LeaseLost => "lost",
+                _ => "shutdown",
+            };
+            emit(json!({ "event": "interrupted", "job": task.id(), "cause": cause }));
+            return Err(interrupt.into());
+        }
+    }
+    Ok(Value::Null)
+}

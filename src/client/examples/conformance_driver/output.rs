@@ -1,0 +1,42 @@
+//! Writes the driver's messages, and maps the client's errors to the suite's codes.
+
+use raftq_client::{ClientError, WaitError, api::ErrorBody};
+use serde::Serialize;
+use serde_json::Value;
+
+#[derive(Serialize)]
+pub struct DriverError(ErrorBody);
+
+pub fn emit(message: Value) {
+    println!("{message}");
+}
+
+impl From<ClientError> for DriverError {
+    fn from(error: ClientError) -> Self {
+        let message = error.to_string();
+        Self(match error {
+            ClientError::Refused(body) => body,
+            ClientError::OutcomeUnknown { key, .. } => ErrorBody::new("outcome_unknown", message).with("key", key),
+            ClientError::Unreachable { .. } => ErrorBody::new("unreachable", message),
+            ClientError::NoLeader { .. } => ErrorBody::new("no_leader", message),
+            ClientError::Timeout { .. } => ErrorBody::new("timeout", message),
+            ClientError::Protocol { .. } => ErrorBody::new("protocol", message),
+            ClientError::Usage(_) => ErrorBody::new("usage", message),
+        })
+    }
+}
+
+impl From<WaitError> for DriverError {
+    fn from(error: WaitError) -> Self {
+        let message = error.to_string();
+        match error {
+            WaitError::Client(error) => error.into(),
+            WaitError::Timeout(_) => Self(ErrorBody::new("wait_timeout", message)),
+            WaitError::Failed(failure) => {
+                let body = ErrorBody::new("job_failed", message).with("status", failure.status.to_string());
+                Self(body.with("reason", failure.reason).with("error", failure.error))
+            }
+            _ => Self(ErrorBody::new("protocol", message)),
+        }
+    }
+}

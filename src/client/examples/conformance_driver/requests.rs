@@ -1,0 +1,118 @@
+//! Executes the suite's requests with the client's public API.
+
+use std::time::Duration;
+
+use raftq_client::{
+    Batch, Client, ClientBuilder, ClientError, JobHandle, NewJob, Schedule,
+    api::{Depends, JobId},
+};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    handlers,
+    output::{DriverError, emit},
+};
+
+#[derive(Clone)]
+pub struct Driver {
+    pub builder: ClientBuilder,
+    /// The suite expects a configuration error, such as a malformed token, as the response to a call.
+    pub client: Result<Client, ClientError>,
+    pub stop: CancellationToken,
+    pub stopped: CancellationToken,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+pub enum Request {
+    Ping,
+    Submit { job: Job, key: Option<String>, token: Option<String> },
+    SubmitBatch { jobs: Vec<Job>, atomic: bool, once: bool },
+    Get { job: JobId },
+    Wait { job: JobId, timeout_ms: u64 },
+    Cancel { job: JobId },
+    Schedule { name: String, cron: String, job: Job },
+    Work { queue: String, slots: u32, grace_ms: u64 },
+    Stop,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Job {
+    kind: String,
+    queue: String,
+    args: Value,
+    retries: Option<u32>,
+    delay_ms: Option<u64>,
+    unique: Option<String>,
+    meta: Option<Map<String, Value>>,
+    depends: Vec<Depends>,
+}
+
+impl Driver {
+    pub async fn execute(self, request: Request) -> Result<Value, DriverError> {
+        match request {
+            Request::Ping => {}
+            Request::Submit { job, key, token } => {
+                let client = token.map_or(self.client, |token| self.builder.token(token).build())?;
+                let mut job = NewJob::from(job);
+                if let Some(key) = key {
+                    job = job.idempotency_key(&key);
+                }
+                return Ok(describe(&client.submit_job(job).await?));
+            }
+            Request::SubmitBatch { jobs, atomic, once } => {
+                let batch: Batch = jobs.into_iter().map(NewJob::from).collect();
+                let batch = if atomic { batch.atomic() } else { batch };
+                let batch = if once { batch.once() } else { batch };
+                let results = self.client?.submit_batch(batch).await?.into_iter().map(|result| match result {
+                    Ok(job) => describe(&job),
+                    Err(error) => json!({ "error": DriverError::from(error) }),
+                });
+                return Ok(json!({ "results": results.collect::<Vec<_>>() }));
+            }
+            Request::Get { job } => {
+                return Ok(json!({ "status": self.client?.job::<Value>(job).info().await?.status }));
+            }
+            Request::Wait { job, timeout_ms } => {
+                let result: Value = self.client?.job(job).wait_timeout(Duration::from_millis(timeout_ms)).await?;
+                return Ok(json!({ "result": result }));
+            }
+            Request::Cancel { job } => self.client?.job::<Value>(job).cancel().await?,
+            Request::Schedule { name, cron, job } => {
+                self.client?.set_schedule(&name, Schedule::cron(&cron, job.into())).await?;
+            }
+            Request::Work { queue, slots, grace_ms } => {
+                let grace_period = Duration::from_millis(grace_ms);
+                let worker = handlers::worker(self.client?).queue(&queue).slots(slots).grace_period(grace_period);
+                tokio::spawn(async move {
+                    emit(match worker.run_until(self.stop.cancelled()).await {
+                        Ok(()) => json!({ "event": "stopped" }),
+                        Err(error) => json!({ "event": "stopped", "error": DriverError::from(error) }),
+                    });
+                    self.stopped.cancel();
+                });
+            }
+            Request::Stop => self.stop.cancel(),
+        }
+        Ok(json!({}))
+    }
+}
+
+impl From<Job> for NewJob {
+    fn from(job: Job) -> Self {
+        let new_job = NewJob::of_kind(&job.kind, &job.args).queue(&job.queue).customize(|spec| {
+            spec.retries = job.retries;
+            spec.delay_ms = job.delay_ms;
+            spec.unique = job.unique.map(Into::into);
+            spec.depends = job.depends;
+        });
+        job.meta.into_iter().flatten().fold(new_job, |new_job, (name, value)| new_job.meta(&name, value))
+    }
+}
+
+fn describe(job: &JobHandle) -> Value {
+    json!({ "job": job.id(), "existed": job.existed() })
+}
