@@ -105,7 +105,7 @@ impl Queue {
         let is_canceling = job.status == JobStatus::Canceling;
         match &*call.verb {
             "start" if job.status == JobStatus::Reserved => {
-                (job.status, job.attempts) = (JobStatus::Running, job.attempts + 1)
+                (job.status, job.attempts) = (JobStatus::Running, job.attempts + 1);
             }
             "start" | "touch" => job.touch(call, now_ms),
             _ => job.give_up_lease(call, now_ms),
