@@ -49,7 +49,7 @@ export function keyed(parent, items, key, make) {
 /** A table with a body for `keyed`. A column may be `[name, class]`. */
 export function table(label, columns) {
   const body = h("tbody"), heads = columns.map(column => [column].flat());
-  const head = h("thead", {}, h("tr", {}, heads.map(([name, kind]) => h(kind ? `th.${kind}` : "th", { scope: "col" }, name))));
+  const head = h("thead", {}, h("tr", {}, heads.map(([name, kind]) => h(kind ? `th.${kind}` : "th", { scope: "col" }, name || h("span.visually-hidden", {}, "Actions")))));
   return { node: h("div.wide", {}, h("table", { "aria-label": label }, head, body)), body, classes: heads.map(([, kind]) => kind) };
 }
 
@@ -91,38 +91,11 @@ export function when(at) {
 }
 /** "at 12:06, in 5 h", "tomorrow 01:10, in 7 h" */
 export const coming = at => at - now() < HOUR ? when(at) : h("span", {}, date(at) === clock(at) && "at ", when(at), `, in ${duration(at - now())}`);
-/** 5022 is "5 022". */
-export const digits = many => many.toLocaleString("en").replaceAll(",", "\u202f");
+/** 5022 is "5,022". */
+export const digits = many => many.toLocaleString("en");
 /** 1536 MB are "1.5 GB". */
 export const memory = mb => mb < 1024 ? `${digits(mb)} MB` : `${(mb / 1024).toFixed(mb % 1024 && mb < 10_240 ? 1 : 0)} GB`;
 export const count = (many, one, more = `${one}s`) => `${digits(many)} ${many === 1 ? one : more}`;
-
-/** What people call a status. The page knows two more: what the API calls buried or canceled may be something else to people. */
-export const STATES = { buried: "failed", error: "failed", reserved: "starting", canceling: "stopping", queued: "waiting", aside: "set aside" };
-/** A status as a word with a colour. */
-export const state = status => h(`span.state.${status}`, {}, STATES[status] ?? status);
-
-/** Reasons that say nothing about the command. */
-const STOPPED = ["killed", "interrupted"];
-/** Whether somebody has set it aside, perhaps after a failure. */
-export const isAside = job => Boolean(job.held_by?.some(text => text.startsWith("put aside")));
-/** The same as `state`, for a job whose `fail_reason` is known. */
-export function stateOf(job) {
-  const { missing, status, fail_reason: reason } = job;
-  if (missing) return state("deleted");
-  if (status === "buried" && (isAside(job) || [null, "resources_impossible"].includes(reason))) return state("aside");
-  return state(status === "canceled" && reason && !STOPPED.includes(reason) ? "discarded" : status);
-}
-
-const REASONS = { not_found: "program not found", not_executable: "the file can't be executed", time: "stopped at its time limit", ram: "out of memory",
-  lost_contact: "worker lost", signal: "ended by a signal", killed: "stopped", cwd_missing: "directory not found", start_failed: "could not be started",
-  resources_impossible: "needs more than any worker has", dependency: "a job before it failed", preceding_op: "the step before it failed" };
-/** Why an attempt failed: "exit code 3", "out of memory". */
-export function failure({ exit_code: code, fail_reason: reason, error }) {
-  const signal = reason === "signal" && error?.match(/signal \d+/)?.[0];
-  if (signal) return `ended by ${signal}`;
-  return reason === "exit_nonzero" || !reason ? `exit code ${code}` : REASONS[reason] ?? reason.replaceAll("_", " ");
-}
 
 /** A sentence of the node, with what it has between backquotes as code. */
 export const sentence = text => h("span", {}, text.split("`").map((part, at) => at % 2 ? h("code", {}, part) : part));

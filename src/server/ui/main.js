@@ -1,133 +1,179 @@
-// Addresses, the line that says how things are, and the clock that keeps the view current.
+// Selects the view for the URL and refreshes that view periodically.
 //
-// An address is `#/jobs/17?queue=mail`. A view is `{ node, route({ path, query }), refresh() }`. It lives as long as the
-// first word of the address stays the same, so a list keeps its place while jobs beside it are opened and closed.
+// A view lives as long as the first segment of the URL stays the same, so the job list keeps its scroll position while
+// the user opens and closes jobs.
 
-import { NoAnswer } from "./api.js";
-import { h, put, sentence } from "./dom.js";
-import { elsewhere, health, latest } from "./health.js";
-import { jobs, lookFor } from "./jobs.js";
-import { greet, isLocked } from "./login.js";
-import { overview } from "./overview.js";
-import { timeOf } from "./range.js";
-import { schedules } from "./schedules.js";
+import { NoAnswer, Refusal } from "./api.js";
 import { cluster } from "./cluster.js";
-import { queues } from "./queues.js";
-import { workers } from "./workers.js";
+import { elementById, showError } from "./controls.js";
+import { h } from "./dom.js";
+import { groupsView } from "./groups-view.js";
+import { renderHealth } from "./health-banner.js";
+import { health, latest } from "./health.js";
+import { icon } from "./icons.js";
+import { JobsView } from "./jobs-view.js";
+import { greet, isLocked } from "./login.js";
+import { OverviewView } from "./overview-view.js";
+import { queuesView } from "./queues-view.js";
+import { timeOf } from "./range.js";
+import { render } from "./render.js";
+import { currentRoute, href } from "./routes.js";
+import { schedules } from "./schedules.js";
+import { SearchBox } from "./search-box.js";
+import { installThemeSwitch } from "./theme.js";
+import { workersView } from "./workers-view.js";
 
-const VIEWS = { "": ["Overview", overview], jobs: ["Jobs", jobs], queues: ["Queues", queues], schedules: ["Schedules", schedules],
-  workers: ["Workers", workers], cluster: ["Cluster", cluster] };
-const VIEW_EVERY_MS = 2000, HEALTH_EVERY_MS = 4000;
+const VIEW_INTERVAL_MS = 2000;
+const HEALTH_INTERVAL_MS = 4000;
 
-const main = document.getElementById("main"), line = document.getElementById("health"), words = document.getElementById("words");
-const note = h("p.stale", { role: "status", hidden: true });
-const wait = h("p.loading", { role: "status" }, "Loading…");
-let shown = null, view = null, barred = null;
-/** Half a view would move under the pointer when the rest of it comes. The list of jobs says itself how far it is. */
-function show(isThere) {
-  wait.hidden = isThere;
-  view.node.hidden = !isThere;
-}
+/** @type {{ path: string, title: string, icon: import("./icons.js").IconName, create: () => View }[]} */
+const PAGES = [
+  { path: "", title: "Overview", icon: "overview", create: () => new OverviewView() },
+  { path: "jobs", title: "Jobs", icon: "jobs", create: () => new JobsView() },
+  { path: "queues", title: "Queues", icon: "queues", create: queuesView },
+  { path: "groups", title: "Groups", icon: "groups", create: groupsView },
+  { path: "schedules", title: "Schedules", icon: "schedules", create: schedules },
+  { path: "workers", title: "Workers", icon: "workers", create: workersView },
+  { path: "cluster", title: "Cluster", icon: "cluster", create: cluster },
+];
 
-const links = new Map(Object.entries(VIEWS).map(([name, [title]]) => [name, h("a", { href: `#/${name}` }, title)]));
-document.querySelector("nav").append(...links.values());
+const main = elementById("main");
+const staleWarning = h("p.stale", { role: "status", hidden: true });
+const loading = h("p.loading", { role: "status" }, "Loading…");
+const search = new SearchBox(elementById("search"));
 
-function address() {
-  const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
-  // Links to the charts of a day were once written like this.
-  return { path: path.split("/").map(decodeURIComponent), query: new URLSearchParams(query?.replace("range=day", "ended=day")) };
-}
+/**
+ * @typedef {object} OpenView
+ * @property {string} path
+ * @property {View} view
+ * @property {"idle" | "running" | "repeat"} refreshState `repeat` requests another refresh after the running one.
+ * @property {boolean} isForbidden Stops the periodic refresh, which would only repeat the denied requests.
+ */
+
+/** @type {OpenView | null} */
+let current = null;
 
 function navigate() {
-  // A question belongs to the view in which it was asked, except the one for a token.
-  document.querySelectorAll("dialog:not(:has([type=password]))").forEach(dialog => dialog.close());
-  const route = address(), name = route.path[0] in VIEWS ? route.path[0] : "";
-  if (name !== shown) {
-    shown = name;
-    view = VIEWS[name][1]();
-    main.replaceChildren(note, wait, view.node);
-    show(name === "jobs");
-    note.hidden = true;
+  // A dialog belongs to the view that opened it, except for the login dialog.
+  for (const dialog of document.querySelectorAll("dialog"))
+    if (!dialog.querySelector("[type=password]")) dialog.close();
+  const route = currentRoute();
+  const page = PAGES.find(({ path }) => path === route.path[0]) ?? PAGES[0];
+  if (page.path !== current?.path) {
+    current = { path: page.path, view: page.create(), refreshState: "idle", isForbidden: false };
+    // A partially loaded view would move under the pointer. The job list has its own loading state.
+    current.view.node.hidden = page.path !== "jobs";
+    loading.hidden = !current.view.node.hidden;
+    staleWarning.hidden = true;
+    main.replaceChildren(staleWarning, loading, current.view.node);
     main.scrollTop = 0;
-    for (const [other, link] of links) other === name ? link.setAttribute("aria-current", "page") : link.removeAttribute("aria-current");
+    showError(null);
   }
-  // Overview and jobs look at one time.
-  if (["", "jobs"].includes(name)) {
-    const time = new URLSearchParams(timeOf(route.query));
-    ["", "jobs"].forEach(other => links.get(other).setAttribute("href", `#/${other}${time.size ? `?${time}` : ""}`));
-  }
-  document.title = `${[...route.path].reverse().filter(Boolean).join(" · ") || "overview"} – raftq`;
-  words.value = route.query.get("q") ?? "";
-  view.route?.(route);
+  renderNavigation(page.path, route);
+  renderHealth();
+  document.title = [route.path[1], page.title, "raftq"].filter(Boolean).join(" · ");
+  search.route(route);
+  current.view.route?.(route);
   refresh();
 }
 
-/** Who may only submit sees the jobs of his own. */
-const notAllowed = error => h("span", {}, `Your token does not show all of this: ${error.message}. `, h("a", { href: "#/jobs" }, "See your jobs"));
-
-// One refresh at a time. What is asked for meanwhile is done once afterwards.
-let refreshing = false, again = false;
-async function refresh() {
-  if (refreshing) { again = true; return; }
-  refreshing = true;
-  do {
-    again = false;
-    const current = view;
-    try {
-      await current.refresh();
-      barred = null;
-      if (current === view) {
-        note.hidden = true;
-        show(true);
-      }
-    } catch (error) {
-      if (!(error instanceof NoAnswer) && !error.code) console.error(error);
-      // What the token does not show is not asked for again and again.
-      barred = error.code === "forbidden" ? current : null;
-      if (current === view) {
-        wait.hidden = true;
-        // The form asks for a token.
-        note.hidden = error.code === "unauthorized";
-        put(note, error.code === "invalid" ? error.message : error.code === "forbidden" ? notAllowed(error) : `What you see below is not current: ${error.message}.`);
-      }
-    }
-  } while (again);
-  refreshing = false;
+/**
+ * @param {string} currentPath
+ * @param {Route} route
+ */
+function renderNavigation(currentPath, route) {
+  const links = PAGES.map((page) => {
+    // The Overview and Jobs views share the time range.
+    const params = ["", "jobs"].includes(page.path) ? timeOf(route.query) : {};
+    const properties = {
+      href: href(page.path, params),
+      title: page.title,
+      "aria-current": page.path === currentPath ? "page" : null,
+    };
+    return h("a", properties, icon(page.icon), h("span", {}, page.title));
+  });
+  render(elementById("views"), links);
 }
-addEventListener("refresh", refresh);
 
-addEventListener("health", () => {
-  const { level, problems, text } = latest;
-  line.className = level;
-  const first = problems[0];
-  const link = first?.href ? h("a", { href: first.href }, sentence(first.text)) : first && sentence(first.text);
-  const more = problems.length > 1 ? h("a.more", { href: "#/" }, `and ${problems.length - 1} more`) : null;
-  put(line, h("span", {}, [first ? link : text, more, first?.others ? elsewhere() : null].filter(Boolean).flatMap((part, at) => at ? [" ", part] : [part])));
-});
+async function refresh() {
+  const target = current;
+  if (!target) return;
+  if (target.refreshState !== "idle") {
+    target.refreshState = "repeat";
+    return;
+  }
+  target.refreshState = "running";
+  try {
+    await target.view.refresh();
+    target.isForbidden = false;
+    target.view.node.hidden = false;
+    if (target === current) staleWarning.hidden = loading.hidden = true;
+  } catch (error) {
+    target.isForbidden = error instanceof Refusal && error.code === "forbidden";
+    if (target === current) showRefreshError(error);
+  }
+  const repeats = /** @type {string} */ (target.refreshState) === "repeat";
+  target.refreshState = "idle";
+  if (repeats && target === current) await refresh();
+}
 
-const every = (ms, what) => {
-  const turn = async () => {
-    if (!document.hidden && !isLocked()) await what();
-    setTimeout(turn, ms);
-  };
-  turn();
-};
+/** @param {unknown} error */
+function showRefreshError(error) {
+  if (!(error instanceof NoAnswer || error instanceof Refusal)) console.error(error);
+  const code = error instanceof Refusal ? error.code : undefined;
+  const message = error instanceof Error ? error.message : String(error);
+  loading.hidden = true;
+  // The login dialog already explains a missing token.
+  staleWarning.hidden = code === "unauthorized";
+  if (code === "forbidden")
+    render(
+      staleWarning,
+      `Your token does not allow this view: ${message}. `,
+      h("a", { href: "#/jobs" }, "See your jobs"),
+    );
+  else render(staleWarning, `Cannot refresh this view: ${message}. The data below may be out of date.`);
+}
 
-document.getElementById("find").onsubmit = event => {
-  event.preventDefault();
-  location.hash = lookFor(words.value.trim(), address());
-};
-addEventListener("keydown", event => {
+/**
+ * @param {number} intervalMs
+ * @param {() => unknown} task
+ */
+function repeat(intervalMs, task) {
+  setTimeout(async () => {
+    if (!document.hidden && !isLocked()) await task();
+    repeat(intervalMs, task);
+  }, intervalMs);
+}
+
+/** @param {KeyboardEvent} event */
+function handleKey(event) {
+  const { target } = event;
   if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog")) return;
-  const isTyping = event.target.matches("input:not([type=checkbox]), select, textarea");
-  if (event.key === "Escape" && isTyping) event.target.blur();
-  else if (event.key === "/" && !isTyping) { event.preventDefault(); words.focus(); words.select(); }
-  else if (!isTyping) view.key?.(event);
-});
+  if (target instanceof HTMLElement && target.matches("input:not([type=checkbox]), select, textarea")) {
+    if (event.key === "Escape") target.blur();
+  } else if (event.key === "/") {
+    event.preventDefault();
+    search.focus();
+  } else {
+    current?.view.key?.(event);
+  }
+}
+
+// Following the link would change the URL's fragment, which selects the view.
+elementById("skip").onclick = (event) => {
+  event.preventDefault();
+  main.focus();
+};
+addEventListener("keydown", handleKey);
 addEventListener("hashchange", navigate);
-addEventListener("visibilitychange", () => { if (!document.hidden) refresh(); });
+addEventListener("refresh", refresh);
+addEventListener("health", renderHealth);
+addEventListener("visibilitychange", () => document.hidden || refresh());
+
+installThemeSwitch(elementById("theme"));
 navigate();
-every(HEALTH_EVERY_MS, () => latest.isBarred || health());
-// If the node asks for a token, the form says more.
+health();
+// If the node requires a token, the login dialog handles the error.
 greet().catch(() => {});
-setTimeout(() => every(VIEW_EVERY_MS, () => view === barred || refresh()), VIEW_EVERY_MS);
+repeat(HEALTH_INTERVAL_MS, () => latest.isBarred || health());
+repeat(VIEW_INTERVAL_MS, () => current?.isForbidden || refresh());

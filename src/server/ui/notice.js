@@ -7,16 +7,16 @@ const place = document.getElementById("notice");
 let hiding = 0;
 
 /** `undo` takes the action back, and may return what could not be undone. */
-export function done(text, { href, undo } = {}) {
+export function done(text, { href, undo, undoLabel = "Undo" } = {}) {
   const back = undo && h("button.quiet", { type: "button", onclick: async () => {
     back.disabled = true;
     try {
       done(await undo() ?? "Undone.");
     } catch (error) {
-      done(`Not undone: ${error.message}`);
+      done(`Cannot undo: ${error.message}`);
     }
     refreshSoon();
-  } }, "Undo");
+  } }, undoLabel);
   place.replaceChildren(h("span", {}, text), ...[href && h("a", { href }, "Show"), back].filter(Boolean),
     h("button.quiet", { type: "button", "aria-label": "Close", onclick: hide }, "×"));
   place.hidden = false;

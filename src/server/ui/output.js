@@ -1,6 +1,8 @@
 // All that a command has written to one of its streams: how much it is, a search through it, a download, and a tab for it. Or the file that has it.
 
+import { withoutControlLines } from "./control-lines.js";
 import { count, digits, h, put } from "./dom.js";
+import { toPlainText } from "./terminal.js";
 
 /** What is shorter stands on the page anyway: after a success the record keeps so many bytes. */
 const SHORT = 4096;
@@ -21,7 +23,7 @@ export function files({ args }, id) {
 export function written(id, name) {
   const download = h("a", { download: `job-${id}-${name}.txt` }, "Download"), open = h("a", { target: "_blank", rel: "noopener" }, "Open"), label = h("span"), said = h("span.dim", { role: "status" });
   const wanted = h("input", { type: "search", "aria-label": `Find in all of ${name}`, placeholder: "Find a line" });
-  const found = h("pre", { tabindex: "0", hidden: true, "aria-label": "Lines found" });
+  const found = h("pre", { tabindex: "0", hidden: true, role: "group", "aria-label": "Lines found" });
   let searching = null;
 
   async function search(event) {
@@ -42,7 +44,8 @@ export function written(id, name) {
         done = piece.done;
         const read = (rest + (piece.value ?? "")).split("\n");
         rest = done ? "" : read.pop();
-        for (const line of read) {
+        for (const raw of read) {
+          const line = toPlainText(name === "stdout" ? withoutControlLines(raw) : raw);
           number += 1;
           if (lines.length < MATCHES && line.toLowerCase().includes(text)) lines.push(`${number}: ${line}`);
         }
@@ -60,7 +63,7 @@ export function written(id, name) {
   return { node, update({ op, attempt, lease }, bytes) {
     const which = lease ? `lease=${lease}` : `op=${op}&attempt=${attempt}`;
     node.hidden = !(bytes > SHORT);
-    put(label, `${size(bytes ?? 0)} in all`);
+    put(label, `${size(bytes ?? 0)} in total`);
     for (const link of [download, open]) link.setAttribute("href", `/v1/jobs/${id}/output/${name}?${which}`);
   } };
 }

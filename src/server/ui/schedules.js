@@ -1,14 +1,16 @@
 // Schedules: when each is due and how its last jobs went; created, changed and removed.
 
-import { ask, jsonText, plain } from "./api.js";
-import { action, coming, command, confirm, count, date, digits, duration, failure, firstCommand, form, h, keyed, put, row, state, stateOf, table, when } from "./dom.js";
+import { ask, jsonText } from "./api.js";
+import { action, coming, command, confirm, count, date, digits, duration, firstCommand, form, h, keyed, put, row, table, when } from "./dom.js";
+import { STATUSES, statusBadge, statusOf } from "./job-status.js";
+import { failureSummary } from "./job-text.js";
 import { done } from "./notice.js";
 import { change, either, exactly, milliseconds, search, silently } from "./settings.js";
 
 const pathOf = name => `/v1/schedules/${encodeURIComponent(name.trim())}`;
 const timing = ({ cron, time_zone: zone, every_ms: every }) => cron ? `${cron} ${zone}` : `every ${exactly(every)}`;
 /** Why the last slot gave no job. */
-const SKIPPED = { missed: "missed", overlapped: "skipped: the last job still runs", existed: "skipped: the job exists", refused: "refused" };
+const SKIPPED = { missed: "missed", overlapped: "skipped: the last job still runs", existed: "skipped: the job exists", refused: "rejected" };
 
 /** The command of a job with one op, or null. In a schedule's spec an op has `shell` or `argv` itself, and not in `args`. */
 const commandOf = ([op, ...others]) => !others.length && (op.shell ?? op.argv) ? command({ kind: "exec", args: op }) : null;
@@ -25,7 +27,7 @@ async function define(name) {
   const fields = [!name && { name: "name", label: "Name", hint: "nightly" },
     { name: "due", label: "When: a cron expression, or “every 5 min”, “every day at 3:00”", hint: "30 2 * * *", value: before.due },
     { name: "zone", label: "Time zone", value: before.zone },
-    before.line != null && { name: "line", label: "Command", hint: "./extract --all", value: before.line }, before.line != null && { name: "cwd", label: "Directory in which it runs", hint: "/srv/etl", value: before.cwd },
+    before.line != null && { name: "line", label: "Command", hint: "./extract --all", value: before.line }, before.line != null && { name: "cwd", label: "Working directory", hint: "/srv/etl", value: before.cwd },
     { name: "queue", label: "Queue", value: before.queue }].filter(Boolean);
   return form(name ? `Change the schedule ${name}` : "A schedule submits a job each time it is due.", name ? "Save" : "Create schedule", fields, async values => {
     const isEdited = field => field in values && values[field] !== before[field];
@@ -78,7 +80,7 @@ async function readRuns(schedules) {
   return new Map(jobs.map(job => [job.id, job]));
 }
 const runsOf = (schedule, runs) => (schedule.recent_jobs ?? []).slice(-RUNS).map(id => runs.get(id)).filter(job => job && !job.missing);
-const dot = job => h(`a.dot.${job.status}`, { href: `#/jobs/${job.id}`, title: `job ${job.id}, ${date(job.received_at)}: ${job.status === "success" ? "success" : job.fail_reason ? failure({ ...job, error: job.error_line }) : job.status}`, "aria-label": `job ${job.id}: ${job.status}` });
+const dot = job => h(`a.dot.${statusOf(job)}`, { href: `#/jobs/${job.id}`, title: `job ${job.id}, ${date(job.received_at)}: ${statusOf(job) === "failed" ? failureSummary(job) : STATUSES[statusOf(job)].label}`, "aria-label": `job ${job.id}: ${STATUSES[statusOf(job)].label}` });
 
 export function schedules() {
   let known = [], runs = new Map(), name = null;
@@ -91,6 +93,8 @@ export function schedules() {
   });
   const heading = h("h2"), one = h("section.one", { hidden: true }, h("header", {}, heading, edit, remove, h("a.button", { href: "#/schedules" }, "Close")), facts);
   find.node.append(action("New schedule", async () => void await define()));
+  find.node.querySelector("button").className = "primary";
+  remove.querySelector("button").className = "danger";
   const outcome = schedule => {
     const { last } = schedule, dots = runsOf(schedule, runs).map(dot);
     const skipped = last && !last.job && h("span.said", {}, SKIPPED[last.outcome] ?? last.outcome, last.error && `: ${last.error.message}`, " ", when(last.slot_at));
@@ -102,7 +106,7 @@ export function schedules() {
       const { id } = await change(`${pathOf(name)}/run`, "POST", {})();
       done(`Job ${id} started.`, { href: `#/jobs/${id}` });
     });
-    const made = row(list, schedule => [h("a", { href: `#/schedules/${encodeURIComponent(name)}` }, name), timing(schedule), schedule.paused ? state("paused") : when(schedule.next_at),
+    const made = row(list, schedule => [h("a", { href: `#/schedules/${encodeURIComponent(name)}` }, name), timing(schedule), schedule.paused ? h("span.badge.on-hold", {}, "paused") : when(schedule.next_at),
       outcome(schedule), digits(schedule.submitted), digits(schedule.skipped)], h("span", {}, run, act.node));
     const { update } = made;
     made.update = schedule => { update(schedule); act.show(schedule.paused); };
@@ -125,8 +129,8 @@ export function schedules() {
       h("p", {}, `${timing(schedule)} · `, schedule.paused ? "paused" : schedule.next?.length ? ["next ", coming(schedule.next[0]), schedule.next.length > 1 && !(schedule.every_ms < 60_000) && `, then ${schedule.next.slice(1, 4).map(date).join(", ")}`] : "no next time", ` · queue ${queue}`),
       lines.map(line => h("pre", { tabindex: "0" }, line)), ops[0].cwd ? h("p.dim", {}, `in ${ops[0].cwd}`) : null,
       h("h3", {}, last.length ? `Last ${count(last.length, "run")}${failed ? `, ${failed} failed` : ""}` : "It has not run yet."),
-      last.length > 0 && h("div.wide", {}, h("table", { "aria-label": "Last runs" }, h("tbody", {}, last.map(job => h("tr", {}, h("td", {}, h("a", { href: `#/jobs/${job.id}` }, String(job.id))), h("td", {}, stateOf(job)),
-        h("td", {}, when(job.received_at)), h("td", {}, job.run_ms == null ? "" : duration(job.run_ms)), h("td.said", {}, job.status !== "success" && job.fail_reason && `${failure({ ...job, error: job.error_line })}${job.error_line ? ` · ${plain(job.error_line).slice(0, 120)}` : ""}`)))))),
+      last.length > 0 && h("div.wide", {}, h("table", { "aria-label": "Last runs" }, h("tbody", {}, last.map(job => h("tr", {}, h("td", {}, h("a", { href: `#/jobs/${job.id}` }, String(job.id))), h("td", {}, statusBadge(job)),
+        h("td", {}, when(job.received_at)), h("td", {}, job.run_ms == null ? "" : duration(job.run_ms)), h("td.said", {}, job.status !== "success" && job.fail_reason && failureSummary(job).slice(0, 160))))))),
       h("details", {}, h("summary", {}, "Definition, as JSON"), h("pre", { tabindex: "0" }, jsonText({ queue, ...spec, ops }))));
   }
   return { node: h("div.page", {}, h("h1", {}, "Schedules"), missing, one, find.node, list.node, nothing), route: ({ path }) => { name = path[1] || null; }, async refresh() {

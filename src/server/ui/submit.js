@@ -4,7 +4,7 @@ import { ask } from "./api.js";
 import { action, form } from "./dom.js";
 
 export const newJob = () => action("New job", async () => {
-  const fields = [{ name: "shell", label: "Command", hint: "./extract --all" }, { name: "cwd", label: "Directory in which it runs", hint: "/srv/etl" }, { name: "queue", label: "Queue", value: "default" }];
+  const fields = [{ name: "shell", label: "Command", hint: "./extract --all" }, { name: "cwd", label: "Working directory", hint: "/srv/etl" }, { name: "queue", label: "Queue", value: "default" }];
   await form("New job", "Submit", fields, async ({ shell, cwd, queue }) => {
     const { results: [job] } = await ask("/v1/jobs", "POST", { shell, cwd: cwd.trim() || undefined, queue: queue.trim() });
     if (!job.ok) throw new Error(job.error.message);

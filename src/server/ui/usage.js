@@ -1,8 +1,8 @@
 // What a job takes of what it may take: run time and memory, each beside its limit.
 
 import { ask, now, number } from "./api.js";
-import { hasEnded, isAtWork } from "./acts.js";
 import { duration, h, memory } from "./dom.js";
+import { isFinished as hasEnded, isRunning as isAtWork } from "./job-status.js";
 import { elapsed, runsSince } from "./progress.js";
 
 /** What every command of the job may take before it is killed. Steps with different limits have none in common. */

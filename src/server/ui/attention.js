@@ -1,0 +1,213 @@
+// The "Needs attention" card of the Overview: failures grouped by cause, and the cluster's other problems.
+
+import { plain } from "./api.js";
+import { selectJobs } from "./bulk.js";
+import { QueryCache } from "./cache.js";
+import { button, capitalize, card, emptyState, joined } from "./controls.js";
+import { count, digits, h, shorten, when } from "./dom.js";
+import { causeFilter, loadFailures } from "./failure-groups.js";
+import { problemKey, problemText, stopsWork } from "./health-banner.js";
+import { latest } from "./health.js";
+import { icon } from "./icons.js";
+import { ACTIONS, runAction } from "./job-actions.js";
+import { withFilter, withStatus } from "./job-queries.js";
+import { commandLine, errorLine, failureCause } from "./job-text.js";
+import { ended, ranged, timeOf } from "./range.js";
+import { render } from "./render.js";
+import { href } from "./routes.js";
+import { change } from "./settings.js";
+
+/** More groups would push the rest of the Overview off the screen. A group that blocks jobs is always shown. */
+const INITIAL_GROUPS = 4;
+
+/** @typedef {import("./failure-groups.js").RankedFailures} RankedFailures */
+/** @typedef {RankedFailures["groups"][number]} RankedGroup */
+
+export class Attention {
+  node = h("div.attention");
+  /** @type {QueryCache<RankedFailures>} */
+  #cache = new QueryCache();
+  /** @type {RankedFailures} */
+  #failures = { groups: [], after: null, isBlockedCountExact: true };
+  #query = new URLSearchParams();
+  #showsAll = false;
+  /** @type {HTMLElement[]} */
+  #rows = [];
+  /** Whether the user ran an action whose effect must appear even though the pointer is still over the list. */
+  #hasActed = false;
+
+  /** @param {URLSearchParams} query */
+  async load(query) {
+    const hadActed = this.#hasActed;
+    this.#hasActed = false;
+    this.#failures = await this.#cache.get(String(query), () => loadFailures(query));
+    if (hadActed || String(query) !== String(this.#query)) this.#rows = [];
+    this.#query = query;
+  }
+
+  render() {
+    const { groups, after } = this.#failures;
+    const visible = groups.filter((group, index) => this.#showsAll || index < INITIAL_GROUPS || group.blocks > 0);
+    // The groups say more than the number of failed jobs.
+    const problems = latest.problems.filter(
+      ({ code }) => code !== "buried" || (!ranged(this.#query) && groups.length === 0),
+    );
+    this.#rows = this.#inStableOrder([
+      ...problems.filter(stopsWork).map((problem) => this.#problemRow(problem)),
+      ...visible.map((group) => this.#failureRow(group)),
+      ...problems.filter((problem) => !stopsWork(problem)).map((problem) => this.#problemRow(problem)),
+    ]);
+    const showAll = () => {
+      this.#showsAll = true;
+      this.render();
+    };
+    const retryAll = () => this.#act(ACTIONS.retry, withStatus(withFilter({}, ended(this.#query)), "failed"));
+    const olderHref = href("jobs", { status: "failed", after: Number(after) + 1, ...timeOf(this.#query) });
+    const footer = [
+      groups.length > visible.length &&
+        button(`Show ${count(groups.length - visible.length, "more cause")}`, showAll, { kind: "quiet" }),
+      after &&
+        h("span.dim", {}, "Only the newest failures are grouped. ", h("a", { href: olderHref }, "Show older failures")),
+      ranged(this.#query) &&
+        groups.length === 0 &&
+        h("span.dim", {}, "No unresolved failures in this time range. ", h("a", { href: "#/" }, "Show all failures")),
+    ];
+    render(
+      this.node,
+      card(
+        "Needs attention",
+        groups.length > 1 && button("Retry all failed", retryAll, { icon: "retry" }),
+        this.#rows.length > 0
+          ? h("ul.rows", {}, this.#rows)
+          : !footer.some(Boolean) &&
+              emptyState("succeeded", "All clear", h("p", {}, "No jobs have failed, and nothing is paused.")),
+        footer.some(Boolean) && h("footer", {}, footer),
+      ),
+    );
+  }
+
+  /**
+   * Keeps the order of the rows while the pointer is over them, so that a click cannot hit another row's button.
+   * @param {HTMLElement[]} rows
+   */
+  #inStableOrder(rows) {
+    const list = this.node.querySelector("ul:hover");
+    if (!list || this.#rows.length === 0) return rows;
+    const byKey = new Map(rows.map((row) => [row.dataset.key, row]));
+    const kept = [...list.querySelectorAll("li")].map((row) => {
+      const updated = byKey.get(row.dataset.key);
+      byKey.delete(row.dataset.key);
+      return updated ?? resolvedRow(row);
+    });
+    return [...kept, ...byKey.values()];
+  }
+
+  /**
+   * @param {import("./job-actions.js").JobAction} action
+   * @param {Params} selection
+   * @param {Content} [context]
+   */
+  async #act(action, selection, context) {
+    if (await runAction(action, await selectJobs(selection), context)) this.#hasActed = true;
+  }
+
+  /** @param {RankedGroup} group */
+  #failureRow(group) {
+    const { after, isBlockedCountExact } = this.#failures;
+    const time = timeOf(this.#query);
+    const cause = capitalize(failureCause(group));
+    const line = errorLine(group);
+    const context = () => h("p", {}, h("b", {}, cause), line && [": ", h("code", {}, line)]);
+    // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
+    const dismiss = group.select.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
+    const example = group.job && (group.job.name ? plain(group.job.name) : shorten(commandLine(group.job.ops), 44));
+    const listHref = href("jobs", {
+      status: "failed",
+      q: `${causeFilter(group)} and status = ${group.select.status}`,
+      ...time,
+    });
+    return h(
+      "li.failure",
+      { "data-key": `${group.select.status} ${causeFilter(group)}` },
+      h(
+        "a.amount.failed",
+        { href: listHref, "aria-label": `${digits(group.count)} failed, show the jobs` },
+        digits(group.count),
+      ),
+      h(
+        "div.summary",
+        {},
+        h(
+          "p",
+          {},
+          h("a.headline", { href: listHref }, line || cause),
+          " ",
+          group.blocks > 0 &&
+            h(
+              "span.badge.on-hold",
+              {},
+              `blocks ${isBlockedCountExact ? "" : "at least "}${count(group.blocks, "job")}`,
+            ),
+        ),
+        h(
+          "p.dim.truncate",
+          {},
+          joined([
+            line && cause,
+            group.queues.join(", "),
+            h("a", { href: href(`jobs/${group.example}`, time) }, example ?? `job ${group.example}`),
+            when(group.last_at),
+          ]),
+        ),
+      ),
+      h(
+        "div.actions",
+        {},
+        button("Retry", () => this.#act(ACTIONS.retry, { ...group.select, after }, context()), { icon: "retry" }),
+        button(dismiss.label, () => this.#act(dismiss, { ...group.select, after }, context()), dismiss),
+      ),
+    );
+  }
+
+  /** @param {HealthProblem} problem */
+  #problemRow(problem) {
+    const remedy = remedyFor(problem);
+    const apply = async () => {
+      this.#hasActed = true;
+      if (remedy) await change(remedy.path, "PUT", remedy.body)();
+    };
+    return h(
+      "li.problem",
+      { "data-key": problemKey(problem) },
+      h(`span.amount.${stopsWork(problem) ? "failed" : "on-hold"}`, {}, icon("warning")),
+      h("div.summary", {}, problemText(problem)),
+      h(
+        "div.actions",
+        {},
+        remedy && button(remedy.label, apply, { icon: "play" }),
+        problem.href && h("a.button", { href: problem.href }, "Show"),
+      ),
+    );
+  }
+}
+
+/**
+ * Returns an inactive copy of a row whose problem no longer exists.
+ * @param {HTMLElement} row
+ */
+function resolvedRow(row) {
+  const copy = /** @type {HTMLElement} */ (row.cloneNode(true));
+  for (const action of copy.querySelectorAll("button")) action.disabled = true;
+  return copy;
+}
+
+/** @param {HealthProblem} problem */
+function remedyFor({ code, queue }) {
+  if (code === "closed") return { label: "Accept jobs", path: "/v1/drain", body: { drained: false } };
+  if (code === "all_paused") return { label: "Resume all", path: "/v1/queues/*", body: { paused: false } };
+  if (code === "pool_off") return { label: "Enable", path: "/v1/pool", body: { active: true } };
+  // With many paused queues, the last problem only counts the remaining queues and names none.
+  if (code === "queue_paused" && queue)
+    return { label: "Resume", path: `/v1/queues/${encodeURIComponent(queue)}`, body: { paused: false } };
+  return null;
+}

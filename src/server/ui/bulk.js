@@ -1,0 +1,136 @@
+// Sends bulk requests and reports their outcome.
+
+import { ask } from "./api.js";
+import { capitalize } from "./controls.js";
+import { count, digits, h, refreshSoon } from "./dom.js";
+import { batches, BRIEF_FIELDS, idsOf, scanJobs } from "./job-queries.js";
+import { statusBadge } from "./job-status.js";
+import { jobName } from "./job-text.js";
+import { done } from "./notice.js";
+import { href } from "./routes.js";
+
+/** The most jobs that one action changes. The confirmation dialog states the actual number. */
+const MAX_SELECTED_JOBS = 100_000;
+/** A link with more IDs would be too long to share. */
+const MAX_LINKED_JOBS = 200;
+const MAX_LISTED_JOBS = 100;
+const MAX_REPORTED_ERRORS = 3;
+
+/** @typedef {{ id: number, code: string, message: string }} Rejection */
+/** @typedef {{ changed: number[], rejections: Rejection[] }} BulkResult */
+/** @typedef {{ results?: { id: number, changed?: boolean, error?: { code: string, message: string } }[] }} BulkResponse */
+
+/**
+ * Reads the jobs that an action should change.
+ * @param {Params} selection
+ */
+export async function selectJobs(selection) {
+  return (await scanJobs({ ...selection, fields: BRIEF_FIELDS }, { maxJobs: MAX_SELECTED_JOBS })).jobs;
+}
+
+/**
+ * @param {string} verb The API's name for the action.
+ * @param {number[]} ids
+ * @param {{ status?: string, kill?: boolean, priority?: string | number }} [options] `status` skips the jobs whose
+ *     status changed after the user saw them.
+ */
+export async function applyBulk(verb, ids, { status, ...fields } = {}) {
+  /** @type {BulkResult} */
+  const result = { changed: [], rejections: [] };
+  for (const batch of batches(ids)) {
+    /** @type {BulkResponse} */
+    const response = await ask("/v1/jobs/bulk", "POST", { do: verb, select: { ids: batch.join(), status }, ...fields });
+    for (const { id, changed, error } of response.results ?? []) {
+      if (changed) result.changed.push(id);
+      if (error) result.rejections.push({ id, ...error });
+    }
+  }
+  return result;
+}
+
+/**
+ * Requeues jobs that may depend on each other. The server rejects a job whose dependency is in a later batch, or whose
+ * dependents are still being canceled, so rejected jobs are sent again while that makes progress.
+ * @param {number[]} ids
+ * @param {string} status
+ * @returns {Promise<BulkResult>}
+ */
+export async function requeue(ids, status) {
+  const result = await applyBulk(
+    "kick",
+    ids.toSorted((a, b) => a - b),
+    { status },
+  );
+  if (result.changed.length === 0 || result.rejections.length === 0) return result;
+  const rest = await requeue(
+    result.rejections.map(({ id }) => id),
+    status,
+  );
+  return { changed: [...result.changed, ...rest.changed], rejections: rest.rejections };
+}
+
+/**
+ * Shows a notice for the changed jobs, and throws if the server rejected any job or changed none.
+ * @param {BulkResult} result
+ * @param {{ verb: string, outcome: string, undo?: () => Promise<string>, undoLabel?: string }} wording
+ */
+export function report({ changed, rejections }, { verb, outcome, undo, undoLabel }) {
+  refreshSoon();
+  if (changed.length > 0) {
+    const link = changed.length <= MAX_LINKED_JOBS ? href("jobs", { ids: changed.join() }) : undefined;
+    done(`${capitalize(describeIds(changed))} ${outcome}.`, { href: link, undo, undoLabel });
+  }
+  if (rejections.length > 0) throw new Error(`cannot ${verb} ${describeRejections(rejections)}`);
+  if (changed.length === 0) throw new Error(`cannot ${verb}: no job needed the change; check the current status`);
+}
+
+/**
+ * Describes the outcome of an undo, including any jobs that it could not change.
+ * @param {string} verb In the past tense.
+ * @param {BulkResult} result
+ * @param {number} expected
+ */
+export function describeUndo(verb, { changed, rejections }, expected) {
+  if (changed.length === expected) return `${verb} ${describeIds(changed)}.`;
+  const cause =
+    rejections.length > 0
+      ? `Cannot change ${describeRejections(rejections)}`
+      : "The rest changed status in the meantime.";
+  return `${verb} only ${digits(changed.length)} of ${count(expected, "job")}. ${cause}`;
+}
+
+/**
+ * Returns "job 17" or "3 jobs".
+ * @param {Job[]} jobs
+ */
+export function describeJobs(jobs) {
+  return describeIds(idsOf(jobs));
+}
+
+/**
+ * Lists jobs in a confirmation dialog.
+ * @param {string} title
+ * @param {Job[]} jobs
+ */
+export function affectedJobs(title, jobs) {
+  if (jobs.length === 0) return null;
+  const items = jobs
+    .slice(0, MAX_LISTED_JOBS)
+    .map((job) =>
+      h("li", {}, h("span.dim", {}, String(job.id)), h("span.truncate", {}, jobName(job)), statusBadge(job)),
+    );
+  const rest = jobs.length > MAX_LISTED_JOBS && h("li.dim", {}, `and ${digits(jobs.length - MAX_LISTED_JOBS)} more`);
+  return [h("p", {}, title), h("ul.affected", { tabindex: "0", "aria-label": title }, items, rest)];
+}
+
+/** @param {number[]} ids */
+function describeIds(ids) {
+  return ids.length === 1 ? `job ${ids[0]}` : count(ids.length, "job");
+}
+
+/** @param {Rejection[]} rejections */
+function describeRejections(rejections) {
+  if (rejections.length === 1) return `job ${rejections[0].id}: ${rejections[0].message}`;
+  const examples = rejections.slice(0, MAX_REPORTED_ERRORS).map(({ id, message }) => `job ${id}: ${message}`);
+  return `${count(rejections.length, "job")}, including ${examples.join("; ")}`;
+}

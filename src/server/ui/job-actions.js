@@ -1,0 +1,179 @@
+// The actions that apply to one or more jobs. An action asks for confirmation unless it is harmless for a single job.
+
+import { ask, plain } from "./api.js";
+import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } from "./bulk.js";
+import { cancelJobs } from "./cancel.js";
+import { button } from "./controls.js";
+import { findEndedDependents } from "./dependencies.js";
+import { confirm, count, form, h, refreshSoon, typed } from "./dom.js";
+import { idsOf } from "./job-queries.js";
+import { isFinished, isWaiting, statusOf } from "./job-status.js";
+import { done } from "./notice.js";
+import { jobHref } from "./routes.js";
+
+const WAITING = "queued,delayed,blocked";
+
+/**
+ * @typedef {object} JobAction
+ * @property {string} label
+ * @property {import("./icons.js").IconName} icon
+ * @property {"primary" | "danger"} [kind]
+ * @property {(job: Job) => boolean} appliesTo
+ * @property {(jobs: Job[], context?: Content) => Promise<boolean>} run Resolves to whether the user confirmed.
+ */
+
+/** @satisfies {Record<string, JobAction>} */
+export const ACTIONS = {
+  retry: {
+    label: "Retry",
+    icon: "retry",
+    kind: "primary",
+    appliesTo: (job) => ["failed", "canceled"].includes(statusOf(job)),
+    run: retry,
+  },
+  unhold: {
+    label: "Unhold",
+    icon: "play",
+    kind: "primary",
+    appliesTo: (job) => statusOf(job) === "on-hold",
+    run: unhold,
+  },
+  start: { label: "Start now", icon: "play", appliesTo: (job) => job.status === "delayed", run: startNow },
+  hold: {
+    label: "Hold",
+    icon: "pause",
+    appliesTo: (job) => isWaiting(job) || (job.status === "buried" && statusOf(job) === "failed"),
+    run: hold,
+  },
+  priority: { label: "Priority", icon: "priority", appliesTo: isWaiting, run: changePriority },
+  archive: { label: "Archive", icon: "archive", appliesTo: (job) => isFinished(job) && !job.archived, run: archive },
+  cancel: { label: "Cancel", icon: "close", kind: "danger", appliesTo: (job) => !isFinished(job), run: cancelJobs },
+};
+
+/**
+ * Runs an action on the jobs that it applies to.
+ * @param {JobAction} action
+ * @param {Job[]} jobs
+ * @param {Content} [context] Describes the selection in the dialog.
+ */
+export async function runAction(action, jobs, context) {
+  const targets = jobs.filter(action.appliesTo);
+  if (targets.length > 0) return action.run(targets, context);
+  refreshSoon();
+  throw new Error(`cannot ${action.label.toLowerCase()}: no matching jobs remain`);
+}
+
+/**
+ * Returns a button for each action that applies to at least one of the jobs.
+ * @param {Job[]} jobs
+ * @param {() => void} [onConfirmed]
+ */
+export function actionButtons(jobs, onConfirmed) {
+  /** @type {JobAction[]} */
+  const actions = Object.values(ACTIONS);
+  return actions
+    .filter((action) => jobs.some(action.appliesTo))
+    .map((action) => button(action.label, async () => (await runAction(action, jobs)) && onConfirmed?.(), action));
+}
+
+/** @param {Job} job */
+export async function rerun(job) {
+  /** @type {{ id: number }} */
+  const { id } = await ask(`/v1/jobs/${job.id}/rerun`, "POST", {});
+  done(`Job ${job.id} resubmitted as job ${id}.`, { href: jobHref(id) });
+  refreshSoon();
+}
+
+/** @type {JobAction["run"]} */
+async function retry(jobs, context) {
+  const dependents = await findEndedDependents(jobs);
+  const all = [...jobs, ...dependents];
+  const question = `Retry ${describeJobs(jobs)}${dependents.length > 0 ? ` and ${count(dependents.length, "dependent job")}` : ""}?`;
+  const about = [context, affectedJobs("These dependent jobs could not run, and will also be retried:", dependents)];
+  if ((all.length > 1 || context) && !(await confirm(question, `Retry ${describeJobs(all)}`, null, { about })))
+    return false;
+  const result = await requeue(idsOf(all), "buried,error,canceled");
+  // A retry cannot be undone, but a hold stops the jobs that have not started yet.
+  report(result, {
+    verb: "retry",
+    outcome: "queued for retry",
+    undo: () => holdAgain(result.changed),
+    undoLabel: "Hold",
+  });
+  return true;
+}
+
+/** @type {JobAction["run"]} */
+async function unhold(jobs) {
+  if (jobs.length > 1 && !(await confirmPlain("Unhold", jobs))) return false;
+  const result = await requeue(idsOf(jobs), "buried");
+  report(result, { verb: "unhold", outcome: "no longer on hold", undo: () => holdAgain(result.changed) });
+  return true;
+}
+
+/** @type {JobAction["run"]} */
+async function startNow(jobs) {
+  const about = h("p", {}, "This discards the scheduled start time, and cannot be undone.");
+  if (!(await confirm(`Start ${describeJobs(jobs)} now?`, "Start now", null, { about }))) return false;
+  report(await requeue(idsOf(jobs), "delayed"), { verb: "start", outcome: "queued" });
+  return true;
+}
+
+/** @type {JobAction["run"]} */
+async function hold(jobs) {
+  const warning =
+    jobs.some((job) => job.status === "delayed") &&
+    h("p", {}, "A hold discards the scheduled start time. A delayed job can start as soon as you unhold it.");
+  if ((jobs.length > 1 || warning) && !(await confirmPlain("Hold", jobs, warning))) return false;
+  const result = await applyBulk("bury", idsOf(jobs));
+  // Unholding would start a delayed or failed job instead of restoring its previous state.
+  const isReversible = jobs.every((job) => job.status === "queued" || job.status === "blocked");
+  const undo = async () => describeUndo("Restored", await requeue(result.changed, "buried"), result.changed.length);
+  report(result, { verb: "hold", outcome: "put on hold", undo: isReversible ? undo : undefined });
+  return true;
+}
+
+/** @type {JobAction["run"]} */
+async function changePriority(jobs) {
+  const field = {
+    name: "priority",
+    label: "Priority: high, normal, low, or a number (lower numbers run first)",
+    value: plain(jobs[0].priority),
+  };
+  async function undo() {
+    const results = [];
+    for (const priority of new Set(jobs.map((job) => job.priority))) {
+      results.push(await applyBulk("priority", idsOf(jobs.filter((job) => job.priority === priority)), { priority }));
+    }
+    const rejections = results.flatMap((result) => result.rejections);
+    const changed = results.flatMap((result) => result.changed);
+    return describeUndo("Restored the priority of", { changed, rejections }, changed.length + rejections.length);
+  }
+  const values = await form(`Change the priority of ${describeJobs(jobs)}`, "Save", [field], async ({ priority }) => {
+    const result = await applyBulk("priority", idsOf(jobs), { priority: typed(priority) });
+    report(result, { verb: "change the priority of", outcome: "reprioritized", undo });
+  });
+  return Boolean(values);
+}
+
+/** @type {JobAction["run"]} */
+async function archive(jobs, context) {
+  if ((jobs.length > 1 || context) && !(await confirmPlain("Archive", jobs, context))) return false;
+  report(await applyBulk("archive", idsOf(jobs)), { verb: "archive", outcome: "archived" });
+  return true;
+}
+
+/** @param {number[]} ids */
+async function holdAgain(ids) {
+  return describeUndo("Held", await applyBulk("bury", ids, { status: WAITING }), ids.length);
+}
+
+/**
+ * @param {string} verb
+ * @param {Job[]} jobs
+ * @param {Content} [about]
+ */
+function confirmPlain(verb, jobs, about) {
+  const label = `${verb} ${describeJobs(jobs)}`;
+  return confirm(`${label}?`, label, null, { about });
+}

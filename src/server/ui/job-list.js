@@ -1,0 +1,104 @@
+// One page of the job list. Rows stay in place while the user works with them, even if the search results change.
+
+import { QueryCache } from "./cache.js";
+import { BRIEF_FIELDS, fetchJobs, idsOf, scanJobs, withStatus } from "./job-queries.js";
+import { endOf } from "./range.js";
+import { selectionOf } from "./search-query.js";
+
+export const PAGE_ROWS = 50;
+
+/** After this time, the list shows what it has found and offers to continue the search. */
+const SEARCH_MS = 4000;
+
+const ROW_FIELDS = `${BRIEF_FIELDS},kind,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,ready_at,progress,worker`;
+
+/** @type {Record<string, string>} The API's `order` for each `sort` parameter. */
+const ORDERS = { oldest: "id", next: "priority" };
+
+export class JobList {
+  /** @type {Job[]} */
+  rows = [];
+  /** @type {string | null} */
+  next = null;
+  /** The number of matching jobs that are not shown yet, because the rows are frozen. */
+  newJobs = 0;
+  /** If no job matches, the number of archived jobs that match, up to one more than a page. */
+  archivedMatches = 0;
+  isLoaded = false;
+  /** @type {QueryCache<JobPage>} */
+  #matches = new QueryCache();
+  /** @type {Map<number, Op[]>} Ops include the output of every attempt, so they are read only once per row. */
+  #ops = new Map();
+  #query;
+
+  /** @param {URLSearchParams} query */
+  constructor(query) {
+    this.#query = query;
+    this.selection = withStatus(selectionOf(query), query.get("status"));
+    this.order = ORDERS[query.get("sort") ?? ""] ?? "newest";
+  }
+
+  /** @param {() => boolean} isFrozen Whether the user is pointing at, reading or selecting rows. */
+  async refresh(isFrozen) {
+    const page = await this.#matches.get("", () => this.#search());
+    const keepsRows = this.rows.length > 0 && isFrozen();
+    const rows = await this.#load(keepsRows ? this.rows : page.jobs);
+    const shown = new Set(idsOf(this.rows));
+    // The user can start to interact while the rows are loading.
+    if (this.rows.length > 0 && (keepsRows || isFrozen())) {
+      const updated = new Map(rows.map((job) => [job.id, job]));
+      this.rows = this.rows.map((job) => updated.get(job.id) ?? job);
+      this.newJobs = page.jobs.filter((job) => !shown.has(job.id)).length;
+      return;
+    }
+    Object.assign(this, { rows, next: page.next, newJobs: 0, isLoaded: true });
+  }
+
+  /** Returns the `after` parameter of the previous page, or `null` for the first page. */
+  async previousCursor() {
+    if (this.order === "priority") return null;
+    const [order, step] = this.order === "newest" ? ["id", 1] : ["newest", -1];
+    const after = this.rows[0]?.id ?? Number(this.#query.get("after")) - step;
+    // One additional job reveals whether the previous page is the first page.
+    const { jobs, next } = await scanJobs(
+      { ...this.selection, order, after, fields: "id" },
+      { maxJobs: PAGE_ROWS + 1, maxMs: SEARCH_MS },
+    );
+    const first = jobs.length > PAGE_ROWS || next ? jobs.slice(0, PAGE_ROWS).at(-1) : undefined;
+    return first ? first.id + step : null;
+  }
+
+  async #search() {
+    if (this.selection.ids) return scanJobs({ ...this.selection, fields: "id" });
+    const after = this.#query.get("after") ?? (this.order === "newest" ? await endOf(this.#query) : null);
+    const params = { ...this.selection, order: this.order, after, fields: "id" };
+    const page = await scanJobs(params, { maxJobs: PAGE_ROWS, maxMs: SEARCH_MS });
+    if (page.jobs.length === 0 && !page.next && !this.selection.archived) {
+      const archived = await scanJobs({ ...params, archived: true }, { maxJobs: PAGE_ROWS + 1, maxMs: SEARCH_MS });
+      this.archivedMatches = archived.jobs.length;
+    }
+    return page;
+  }
+
+  /**
+   * Reads the current state of the jobs. A row whose job was deleted remains, marked as missing.
+   * @param {Job[]} jobs
+   * @returns {Promise<Job[]>}
+   */
+  async #load(jobs) {
+    const ids = idsOf(jobs);
+    const [current, withOps] = await Promise.all([
+      fetchJobs(ids, ROW_FIELDS),
+      fetchJobs(
+        ids.filter((id) => !this.#ops.has(id)),
+        "id,ops",
+      ),
+    ]);
+    this.#ops = new Map([
+      ...[...this.#ops].filter(([id]) => ids.includes(id)),
+      ...withOps.map((job) => /** @type {const} */ ([job.id, job.ops])),
+    ]);
+    const byId = new Map(current.map((job) => [job.id, { ...job, ops: this.#ops.get(job.id) ?? [] }]));
+    return jobs.flatMap((job) => byId.get(job.id) ?? (job.status ? { ...job, missing: true } : []));
+  }
+}

@@ -1,0 +1,96 @@
+// Reads lists of jobs. The server examines a bounded number of jobs per request, so most queries need several pages.
+
+import { ask } from "./api.js";
+import { parseStatus, STATUSES } from "./job-status.js";
+import { queryString } from "./routes.js";
+import { HOLD_FIELDS } from "./server-text.js";
+
+/** The most jobs in one page, and the most IDs in one request. */
+const PAGE_SIZE = 1000;
+
+/** The fields needed to name a job, show its status and decide which actions apply. */
+export const BRIEF_FIELDS = `id,name,queue,priority,archived,fail_reason,blocked_by,${HOLD_FIELDS}`;
+
+/**
+ * @param {Params} params
+ * @returns {Promise<JobPage>}
+ */
+export function fetchPage(params) {
+  return ask(`/v1/jobs?${queryString(params)}`);
+}
+
+/**
+ * Reads pages until the list ends or a limit is reached. `next` is `null` if the result is complete.
+ * @param {Params} params
+ * @param {{ maxJobs?: number, maxMs?: number }} [limits]
+ * @returns {Promise<JobPage>}
+ */
+export async function scanJobs(params, { maxJobs = Infinity, maxMs = Infinity } = {}) {
+  const deadline = Date.now() + maxMs;
+  /** @type {JobPage} */
+  const result = { jobs: [], next: null };
+  do {
+    const limit = Math.min(PAGE_SIZE, maxJobs - result.jobs.length);
+    const page = await fetchPage({ ...params, limit, after: result.next ?? params.after });
+    result.jobs.push(...page.jobs.filter((job) => !job.missing));
+    result.next = page.next;
+  } while (result.next && result.jobs.length < maxJobs && Date.now() < deadline);
+  return result;
+}
+
+/**
+ * Reads jobs by ID, omitting deleted jobs and jobs that do not match `selection`.
+ * @param {number[]} ids
+ * @param {string} fields
+ * @param {JobSelection} [selection]
+ */
+export async function fetchJobs(ids, fields, selection = {}) {
+  const jobs = [];
+  for (const batch of batches(ids)) {
+    const page = await fetchPage({ ...selection, ids: batch.join(), archived: true, fields });
+    jobs.push(...page.jobs.filter((job) => !job.missing));
+  }
+  return jobs;
+}
+
+/**
+ * @template T
+ * @param {T[]} items
+ */
+export function batches(items, size = PAGE_SIZE) {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, index) =>
+    items.slice(index * size, (index + 1) * size),
+  );
+}
+
+/**
+ * @param {JobSelection} selection
+ * @param {string | null | undefined} filter
+ * @returns {JobSelection}
+ */
+export function withFilter(selection, filter) {
+  if (!filter) return selection;
+  return { ...selection, filter: selection.filter ? `(${selection.filter}) and (${filter})` : filter };
+}
+
+/**
+ * @param {JobSelection} selection
+ * @param {string | null} value A status that users see, or a list of API statuses.
+ * @returns {JobSelection}
+ */
+export function withStatus(selection, value) {
+  const status = parseStatus(value);
+  if (!status) return value ? { ...selection, status: value } : selection;
+  return withFilter({ ...selection, status: STATUSES[status].apiStatuses.join() }, STATUSES[status].filter);
+}
+
+/**
+ * Quotes a string for use in a filter expression.
+ * @param {string} text
+ */
+export function quote(text) {
+  return `"${text.replace(/["\\]/g, "\\$&")}"`;
+}
+
+/** @param {Job[]} jobs */
+export const idsOf = (jobs) => jobs.map((job) => job.id);

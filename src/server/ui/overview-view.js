@@ -1,0 +1,166 @@
+// The Overview: current counts, throughput, problems, and the busiest queues and running jobs.
+
+import { ask, now } from "./api.js";
+import { Attention } from "./attention.js";
+import { QueryCache } from "./cache.js";
+import { capitalize, card, emptyState } from "./controls.js";
+import { count, digits, duration, firstCommand, h } from "./dom.js";
+import { health, latest } from "./health.js";
+import { icon } from "./icons.js";
+import { countFinishedFailures, queueCounts } from "./job-counts.js";
+import { fetchPage } from "./job-queries.js";
+import { STATUSES, sum } from "./job-status.js";
+import { render } from "./render.js";
+import { href } from "./routes.js";
+import { RUNNING_FIELDS, runningJobs } from "./running-jobs.js";
+import { statusBar } from "./status-bar.js";
+import { newJob } from "./submit.js";
+import { Throughput } from "./throughput.js";
+import { liveMemory } from "./usage.js";
+import { estimateBacklogs, roughly } from "./wait-estimate.js";
+
+const MAX_QUEUES = 6;
+const MAX_RUNNING_JOBS = 8;
+
+/** @typedef {Map<string, number | null>} Backlogs The time until each queue's ready jobs have started. */
+
+/** @implements {View} */
+export class OverviewView {
+  /** @type {Route} */
+  #route = { path: [""], query: new URLSearchParams() };
+  #throughput = new Throughput();
+  #attention = new Attention();
+  #memory = liveMemory();
+  /** @type {QueryCache<[Map<string, number>, Backlogs]>} */
+  #queueDetails = new QueryCache();
+  #tiles = h("div.tiles");
+  #cards = h("div.overview-cards");
+  #welcome = h(
+    "div.card",
+    { hidden: true },
+    emptyState(
+      "jobs",
+      "No jobs yet",
+      h("p", {}, "Submit your first job from a terminal:"),
+      firstCommand("submit --follow echo hello"),
+      h(
+        "p",
+        {},
+        h("span.primary-action", {}, newJob()),
+        " ",
+        h("a.button", { href: "#/schedules" }, "Create a schedule"),
+      ),
+    ),
+  );
+  #dashboard = h("div.dashboard", {}, this.#tiles, this.#throughput.node, this.#attention.node, this.#cards);
+  node = h("div.page", {}, h("h1.visually-hidden", {}, "Overview"), this.#welcome, this.#dashboard);
+
+  /** @param {Route} route */
+  route(route) {
+    this.#route = route;
+  }
+
+  async refresh() {
+    const route = this.#route;
+    const [stats, list, { jobs: running }] = await Promise.all([
+      /** @type {Promise<{ totals: { submitted: number, success: number } }>} */ (ask("/v1/stats")),
+      /** @type {Promise<QueueList>} */ (ask("/v1/queues")),
+      fetchPage({ status: "running", limit: MAX_RUNNING_JOBS, fields: RUNNING_FIELDS }),
+      this.#throughput.load(route.query),
+      this.#attention.load(route.query),
+      latest.text || health(),
+    ]);
+    const [failures, backlogs] = await this.#queueDetails.get("", () =>
+      Promise.all([countFinishedFailures(list.queues), estimateBacklogs(list)]),
+    );
+    // Memory usage is supplementary.
+    await this.#memory.refresh(running).catch(() => false);
+
+    const counts = { ...queueCounts(list.queues, failures), succeeded: stats.totals.success };
+    this.#welcome.hidden = stats.totals.submitted > 0;
+    this.#dashboard.hidden = !this.#welcome.hidden && latest.problems.length === 0;
+    render(this.#tiles, tiles(counts, list, backlogs));
+    this.#throughput.render(route);
+    this.#attention.render();
+    render(
+      this.#cards,
+      card("Queues", h("a", { href: "#/queues" }, "All queues"), queueSummary(list, failures)),
+      card(
+        "Running now",
+        counts.running > running.length &&
+          h("a", { href: href("jobs", { status: "running" }) }, `All ${digits(counts.running)}`),
+        running.length > 0 ? runningJobs(running, this.#memory.of) : h("p.dim.card-text", {}, "No jobs are running."),
+      ),
+    );
+  }
+}
+
+/**
+ * @param {StatusCounts} counts
+ * @param {QueueList} list
+ * @param {Backlogs} backlogs
+ */
+function tiles(counts, { queues }, backlogs) {
+  const perMinute = sum(queues.map((queue) => queue.ended_per_hour ?? 0)) / 60;
+  /** @type {[Status, string][]} */
+  const notes = [
+    ["waiting", waitingNote(queues, backlogs)],
+    ["running", `in ${count(queues.filter((queue) => queue.counts.running).length, "queue")}`],
+    ["failed", counts.failed > 0 ? "unresolved" : "none unresolved"],
+    ["on-hold", counts["on-hold"] > 0 ? "will not start on their own" : "none"],
+    ["succeeded", perMinute >= 1 ? `${digits(Math.round(perMinute))}/min, 10-min average` : "in total"],
+  ];
+  return notes.map(([status, note]) =>
+    h(
+      `a.tile.${status}`,
+      { href: href("jobs", { status, archived: status === "succeeded" }) },
+      h("span.label", {}, icon(status), capitalize(STATUSES[status].label)),
+      " ",
+      h("b", {}, digits(counts[status])),
+      " ",
+      h("span.dim.truncate", {}, note),
+    ),
+  );
+}
+
+/**
+ * @param {Queue[]} queues
+ * @param {Backlogs} backlogs
+ */
+function waitingNote(queues, backlogs) {
+  const backlogged = queues.filter((queue) => queue.counts.queued);
+  if (backlogged.length === 0) return "no backlog";
+  const estimates = backlogged.map((queue) => backlogs.get(queue.name) ?? NaN);
+  const estimate = roughly(Math.max(...estimates));
+  if (estimate) return `backlog clears in ${estimate}`;
+  return `longest wait ${duration(Math.max(0, ...backlogged.map((queue) => now() - (queue.waiting_since ?? now()))))}`;
+}
+
+/**
+ * @param {QueueList} list
+ * @param {Map<string, number>} failures
+ */
+function queueSummary({ queues, paused }, failures) {
+  /** @type {(queue: Queue) => number} */
+  const load = (queue) => sum(Object.values(queue.counts));
+  const busiest = queues
+    .toSorted((a, b) => load(b) - load(a))
+    .slice(0, MAX_QUEUES)
+    .sort((a, b) => a.name.localeCompare(b.name));
+  return h(
+    "ul.queue-summary",
+    {},
+    busiest.map((queue) => {
+      const counts = queueCounts([queue], failures);
+      return h(
+        "li",
+        { "data-key": queue.name },
+        h("a.truncate", { href: href("jobs", { queue: queue.name }) }, queue.name),
+        statusBar(counts),
+        paused || queue.paused
+          ? h("span.badge.on-hold", {}, "paused")
+          : h("span.dim", {}, `${digits(counts.waiting)} waiting`),
+      );
+    }),
+  );
+}

@@ -1,0 +1,88 @@
+// Converts what the user types and the parameters of the URL into a selection of jobs.
+
+import { withFilter } from "./job-queries.js";
+import { ended, timeOf } from "./range.js";
+import { href } from "./routes.js";
+
+/** The URL parameters that can be typed as `NAME:VALUE`. */
+export const QUALIFIERS = ["status", "queue", "group", "worker", "name"];
+
+/** The job fields that a filter can compare. A browser test checks this list against the server. */
+export const FILTER_FIELDS =
+  `id queue name status kind priority groups resource_group unique limits needs effective_needs
+  needs_override lease_ms on_failure on_failure_run rerun_on_loss retries lost_limit backoff no_retry_after_ms meta
+  comment reasons submitted_by parent keep_output ops attempts retries_left lost exit_code fail_reason error_line run_ms
+  peak_ram_mb worker received_at started_at run_started_at ended_at changed_at archived version log_serial log_dropped
+  progress checkpoint blocked_by held_by ready_at`.split(/\s+/);
+
+const QUALIFIER = new RegExp(`(?:^|\\s)(${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
+const COMPARISON = /^\s*(?:not\b\s*|\(\s*)*([a-z]\w*)[\w.]*\s*(?:[=<>~]|!=|!~|in\s*\()/i;
+
+/**
+ * Returns whether the text starts with a comparison of a job field. `DAY=1 ./load` is searched as words instead.
+ * @param {string} text
+ */
+export function isFilter(text) {
+  return FILTER_FIELDS.includes(COMPARISON.exec(text)?.[1] ?? "");
+}
+
+/**
+ * Returns the ID in `191`, `#191` or `job 191`.
+ * @param {string} text
+ */
+export function jobIdIn(text) {
+  return /^\s*(?:job\s*)?#?\s*(\d+)\s*$/i.exec(text)?.[1];
+}
+
+/**
+ * Returns the URL for a search. In the Jobs view, a search narrows the current filters.
+ * @param {string} text
+ * @param {Route} route
+ */
+export function searchHref(text, { path, query }) {
+  const id = jobIdIn(text);
+  if (id) return href(`jobs/${id}`);
+  /** @type {Params} */
+  const params = path[0] === "jobs" ? Object.fromEntries(query) : timeOf(query);
+  const words = isFilter(text)
+    ? text
+    : text.replace(QUALIFIER, (_, name, quoted, bare) => {
+        params[name] = bare ?? quoted.replace(/\\(.)/g, "$1");
+        return "";
+      });
+  return href("jobs", { ...params, q: words.trim(), after: null, ids: null });
+}
+
+/**
+ * Returns the API's selection for a URL, without the status.
+ * @param {URLSearchParams} query
+ */
+export function selectionOf(query) {
+  /** @type {JobSelection} */
+  const selection = {};
+  for (const name of ["ids", ...QUALIFIERS]) {
+    const value = query.get(name);
+    if (value && name !== "status") selection[name] = value;
+  }
+  const text = query.get("q")?.trim();
+  if (text && isFilter(text)) selection.filter = text;
+  else if (text) selection.words = text.split(/\s+/).map(withoutPunctuation).join(" ");
+  if (query.get("archived") || impliesArchived(query)) selection.archived = "true";
+  return withFilter(selection, ended(query));
+}
+
+/**
+ * Returns whether the URL asks about jobs that would be incomplete without the archived jobs.
+ * @param {URLSearchParams} query
+ */
+export function impliesArchived(query) {
+  return Boolean(query.get("ids") || query.get("group") || ended(query));
+}
+
+/**
+ * The server searches the raw error text, where a color sequence often separates a word from its punctuation.
+ * @param {string} word
+ */
+function withoutPunctuation(word) {
+  return word.replace(/^[[(]+|[:,\])]+$/g, "") || word;
+}

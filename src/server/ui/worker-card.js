@@ -1,0 +1,127 @@
+// A worker with its slots, resources and current jobs.
+
+import { number } from "./api.js";
+import { meter } from "./controls.js";
+import { digits, h, memory } from "./dom.js";
+import { icon } from "./icons.js";
+import { sum } from "./job-status.js";
+import { href } from "./routes.js";
+import { runningJobs } from "./running-jobs.js";
+import { unresponsiveText } from "./worker-status.js";
+
+/** A worker with more slots gets a continuous bar instead of one mark per slot. */
+const MAX_SLOT_MARKS = 32;
+export const MAX_JOBS_PER_WORKER = 6;
+
+/**
+ * @typedef {object} WorkerDetails
+ * @property {string} title
+ * @property {string[]} queues
+ * @property {Job[]} jobs All jobs that the worker holds.
+ * @property {Job[]} shownJobs The jobs to list, with their commands and progress.
+ * @property {boolean} [isDisabled]
+ * @property {Content} [footer]
+ */
+
+/**
+ * @param {RegisteredWorker} worker
+ * @param {WorkerDetails} details
+ */
+export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled, footer }) {
+  const slots = number(worker.slots ?? 0);
+  // The built-in workers claim jobs in advance, so they can hold more jobs than they have slots.
+  const busy = slots > 0 ? Math.min(worker.held, slots) : worker.held;
+
+  return h(
+    "section.card.worker",
+    { "aria-label": title, "data-key": worker.id },
+    h("header", {}, h("h2.truncate", {}, icon("workers"), title), workerBadge(worker, isDisabled)),
+    h(
+      "div.worker-facts",
+      {},
+      h(
+        "p.tags",
+        {},
+        worker.host && h("span.dim", {}, worker.host),
+        queues.map((queue) => h("a.tag", { href: href("jobs", { queue }), title: `Queue ${queue}` }, queue)),
+      ),
+      worker.trouble && h("p.error-text", {}, worker.trouble),
+      h(
+        "dl.capacity",
+        {},
+        usage(
+          "Slots",
+          slotMarks(busy, slots),
+          slots > 0 ? `${digits(busy)} of ${digits(slots)} busy` : `${digits(busy)} busy`,
+        ),
+        resourceUsage(worker.resources, jobs),
+      ),
+    ),
+    shownJobs.length > 0 && runningJobs(shownJobs),
+    worker.held + shownJobs.length === 0 && h("p.dim.card-text", {}, "No jobs are running."),
+    worker.held > MAX_JOBS_PER_WORKER &&
+      h(
+        "p.card-text",
+        {},
+        h(
+          "a",
+          { href: href("jobs", { worker: worker.id, status: "running" }) },
+          `Show all ${digits(worker.held)} jobs`,
+        ),
+      ),
+    footer && h("footer", {}, footer),
+  );
+}
+
+/**
+ * @param {RegisteredWorker} worker
+ * @param {boolean} [isDisabled]
+ */
+function workerBadge(worker, isDisabled) {
+  const problem = unresponsiveText(worker) || (worker.trouble && "unhealthy");
+  if (problem) return h("span.badge.failed", {}, problem);
+  if (isDisabled) return h("span.badge.on-hold", {}, "disabled");
+  return worker.held > 0 ? h("span.badge.running", {}, "busy") : h("span.badge.succeeded", {}, "idle");
+}
+
+/**
+ * @param {number} busy
+ * @param {number} slots
+ */
+function slotMarks(busy, slots) {
+  if (!(slots > 0 && slots <= MAX_SLOT_MARKS)) return meter(busy, slots);
+  return h(
+    "span.slots",
+    { "aria-hidden": "true" },
+    Array.from({ length: slots }, (_, index) => h(index < busy ? "span.busy" : "span")),
+  );
+}
+
+/**
+ * Compares what the jobs requested with what the worker offers.
+ * @param {Resources | null} resources
+ * @param {Job[]} jobs
+ */
+function resourceUsage(resources, jobs) {
+  /** @type {[keyof Resources, string, (amount: number) => string][]} */
+  const kinds = [
+    ["cores", "Cores", digits],
+    ["ram_mb", "Memory", memory],
+    ["disk_mb", "Disk", memory],
+  ];
+  return kinds.map(([field, label, format]) => {
+    const capacity = number(resources?.[field] ?? 0);
+    const reserved = sum(jobs.map((job) => number(job.effective_needs[field])));
+    const isRelevant = capacity > 0 && (field !== "disk_mb" || reserved > 0);
+    return isRelevant && usage(label, meter(reserved, capacity), `${format(reserved)} of ${format(capacity)} reserved`);
+  });
+}
+
+/**
+ * @param {string} label
+ * @param {Content} graphic
+ * @param {string} text
+ */
+function usage(label, graphic, text) {
+  return h("div", {}, h("dt", {}, label), h("dd", {}, graphic, h("span", {}, text)));
+}

@@ -1,0 +1,48 @@
+// Detects workers that have stopped sending heartbeats.
+
+import { ask, now, number } from "./api.js";
+import { duration } from "./dom.js";
+import { latest } from "./health.js";
+import { isRunning } from "./job-status.js";
+
+/** How late a heartbeat may be. */
+const GRACE_MS = 5000;
+/** A worker that does not report its heartbeat interval is assumed to renew its registration this often per lifetime. */
+const RENEWALS_PER_TTL = 3;
+
+/**
+ * Returns a text such as "unresponsive for 15 s", or an empty string if the worker is on time.
+ * @param {RegisteredWorker} worker
+ */
+export function unresponsiveText(worker) {
+  const silentMs = now() - worker.last_seen_at;
+  const intervalMs = number(
+    worker.metadata?.heartbeat_ms ?? (Number(worker.expires_in_ms) + silentMs) / RENEWALS_PER_TTL,
+  );
+  return worker.kind !== "pool" && silentMs > intervalMs + GRACE_MS ? `unresponsive for ${duration(silentMs)}` : "";
+}
+
+/**
+ * Returns a warning for each unresponsive worker, by worker ID, if any of the jobs is running.
+ * @param {Job[]} jobs
+ * @returns {Promise<Map<string | null, string>>}
+ */
+export async function fetchWorkerWarnings(jobs) {
+  if (latest.isBarred || !jobs.some(isRunning)) return new Map();
+  // The warnings are supplementary, so a failed request must not hide the jobs.
+  const { workers } = await /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")).catch(() => ({
+    workers: [],
+  }));
+  return new Map(
+    workers.filter(unresponsiveText).map((worker) => [worker.id, `${worker.id} is ${unresponsiveText(worker)}`]),
+  );
+}
+
+/**
+ * Returns the queues that an external worker reports. Workers can put any value in their metadata.
+ * @param {RegisteredWorker} worker
+ */
+export function reportedQueues(worker) {
+  const queues = worker.metadata?.queues;
+  return Array.isArray(queues) ? queues.map(String) : [];
+}
