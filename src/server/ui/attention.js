@@ -113,7 +113,7 @@ export class Attention {
 
   /** @param {RankedGroup} group */
   #failureRow(group) {
-    const { after, isBlockedCountExact } = this.#failures;
+    const { isBlockedCountExact } = this.#failures;
     const time = timeOf(this.#query);
     const cause = capitalize(failureCause(group));
     const line = errorLine(group);
@@ -163,8 +163,8 @@ export class Attention {
       h(
         "div.actions",
         {},
-        button("Retry", () => this.#act(ACTIONS.retry, { ...group.select, after }, context()), { icon: "retry" }),
-        button(dismiss.label, () => this.#act(dismiss, { ...group.select, after }, context()), dismiss),
+        button("Retry", () => this.#act(ACTIONS.retry, group.select, context()), { icon: "retry" }),
+        button(dismiss.label, () => this.#act(dismiss, group.select, context()), dismiss),
       ),
     );
   }

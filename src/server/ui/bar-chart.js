@@ -5,7 +5,7 @@ import { sum } from "./job-status.js";
 import { render, styled } from "./render.js";
 
 const GRID_LINES = 4;
-const TIME_LABELS = 6;
+const TIME_LABELS = 8;
 const DAY_MS = 86_400_000;
 
 /** @typedef {import("./throughput-data.js").Bucket} Bucket */
@@ -84,9 +84,7 @@ export class BarChart {
       h("div", {}, h("span", {}, compact((GRID_LINES - line) * step))),
     );
     const bars = buckets.map((bucket, index) =>
-      h(
-        "div.bar",
-        { class: `bar${index === selected ? " selected" : ""}${bucket.hasData ? "" : " gap"}` },
+      h("div", { class: `bar${index === selected ? " selected" : ""}${bucket.hasData ? "" : " gap"}` },
         series.map(
           ({ tone, values }) =>
             values[index] > 0 &&

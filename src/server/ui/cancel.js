@@ -1,7 +1,7 @@
 // Cancels jobs. The server also cancels their dependents, so the dialog lists those jobs and Undo restores them.
 
 import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } from "./bulk.js";
-import { BlockedJobs, DEPENDENT_STATUSES, fetchDependents } from "./dependencies.js";
+import { BlockedJobs, dependenciesOf, DEPENDENCY_FIELDS, DEPENDENT_STATUSES, fetchDependents } from "./dependencies.js";
 import { confirm, count, h } from "./dom.js";
 import { BRIEF_FIELDS, fetchJobs, idsOf } from "./job-queries.js";
 import { isFinished, isRunning, isWaiting, statusOf } from "./job-status.js";
@@ -36,7 +36,9 @@ export async function cancelJobs(jobs, context) {
  * @returns {Promise<CancelPlan>}
  */
 async function planCancel(jobs) {
-  const targets = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
+  // Ops can be large, and only a job on hold needs them.
+const fields = jobs.some((job) => statusOf(job) === "on-hold") ? DEPENDENCY_FIELDS : BRIEF_FIELDS;
+const targets = (await fetchJobs(idsOf(jobs), fields)).filter((job) => !isFinished(job));
   // One job rarely has dependents, and checking that is cheaper than reading every blocked job.
   const isIsolated =
     targets.length === 1 &&
@@ -50,7 +52,7 @@ async function planCancel(jobs) {
  * @param {Content} context
  */
 function needsConfirmation({ targets, canceled, released }, context) {
-  return Boolean(context) || targets.length + canceled.length + released.length > 1 || !targets.every(isRestorable);
+  return Boolean(context) || targets.length + canceled.length + released.length > 1 || !areRestorable(targets);
 }
 
 /**
@@ -64,12 +66,14 @@ function isCoveredBy(plan, confirmed) {
 }
 
 /**
- * Returns whether Undo can return the job to its current state. The API can only requeue a canceled job, so a failed job
- * would run again, and a job on hold could start before a second request restores the hold.
- * @param {Job} job
+ * Returns whether Undo can return the jobs to their current state. The API can only requeue a canceled job, so a failed job
+ * would run again, and a job on hold could start before a second request restores the hold, unless it
+ * depends on another of the jobs.
+ * @param {Job[]} jobs
  */
-function isRestorable(job) {
-  return isWaiting(job) || (statusOf(job) === "on-hold" && job.blocked_by.length > 0);
+function areRestorable(jobs) {
+  const ids = new Set(idsOf(jobs));
+  return jobs.every((job) => isWaiting(job) || (statusOf(job) === "on-hold" && dependenciesOf(job).some(({ id }) => ids.has(id))));
 }
 
 /**
@@ -104,7 +108,7 @@ async function execute({ targets, canceled }) {
   const accepted = new Set(result.changed);
   const changed = affected.filter((job) => isAllAccepted || accepted.has(job.id) || alreadyCanceled.has(job.id));
 
-  const undoLabel = changed.every(isRestorable) ? "Undo" : "Undo and retry";
+  const undoLabel = areRestorable(changed) ? "Undo" : "Undo and retry";
   report(
     { changed: idsOf(changed), rejections },
     { verb: "cancel", outcome: "canceled", undo: () => restore(changed), undoLabel },
@@ -114,9 +118,10 @@ async function execute({ targets, canceled }) {
 /** @param {Job[]} jobs The jobs as they were before the cancellation. */
 async function restore(jobs) {
   const result = await requeue(idsOf(jobs), "canceled");
-  const held = jobs.filter((job) => statusOf(job) === "on-hold" && isRestorable(job));
+  const held = jobs.filter((job) => statusOf(job) === "on-hold" );
   const holds = await applyBulk("bury", idsOf(held), { status: "queued,delayed,blocked" });
-  const lostHolds = new Set(idsOf(held).filter((id) => !holds.changed.includes(id)));
+  const heldAgain = new Set(holds.changed);
+const lostHolds = new Set(idsOf(held).filter((id) => !heldAgain.has(id)));
   const changed = result.changed.filter((id) => !lostHolds.has(id));
   return describeUndo("Restored", { changed, rejections: [...result.rejections, ...holds.rejections] }, jobs.length);
 }

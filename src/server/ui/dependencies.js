@@ -83,7 +83,7 @@ export class BlockedJobs {
 
   /** @param {{ maxJobs?: number, maxMs?: number }} [limits] */
   static async load(limits) {
-    const search = { status: DEPENDENT_STATUSES, filter: "status = blocked or blocked_by.id > 0" };
+    const search = { status: DEPENDENT_STATUSES, filter: "status = blocked or ops.depends > 0" };
     return new BlockedJobs(await scanJobs({ ...search, fields: DEPENDENCY_FIELDS }, limits));
   }
 
@@ -92,7 +92,9 @@ export class BlockedJobs {
     this.jobs = jobs;
     this.isComplete = next === null;
     for (const job of jobs) {
-      for (const target of [...job.blocked_by.map((blocker) => blocker.id), ...awaitedGroups(job)]) {
+      // `blocked_by` is empty while a job is delayed or on hold, although the job still has to wait afterward.
+const awaited = job.status === "blocked" ? job.blocked_by : dependenciesOf(job);
+for (const target of [...awaited.map(({ id }) => id), ...awaitedGroups(job)]) {
         if (!this.#byTarget.has(target)) this.#byTarget.set(target, []);
         this.#byTarget.get(target)?.push(job);
       }

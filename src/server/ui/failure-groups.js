@@ -1,14 +1,18 @@
 // Reads the server's groups of failures, and ranks them by how many jobs they block.
 
 import { ask } from "./api.js";
-import { awaitedGroups, BlockedJobs } from "./dependencies.js";
-import { fetchJobs, fetchPage, idsOf } from "./job-queries.js";
+import { awaitedGroups, BlockedJobs, dependenciesOf } from "./dependencies.js";
+import { BRIEF_FIELDS, fetchJobs, fetchPage, idsOf } from "./job-queries.js";
+import { statusOf } from "./job-status.js";
+import { failureSummary } from "./job-text.js";
 import { span } from "./range.js";
 import { queryString } from "./routes.js";
 
 const BLOCKED_SCAN_LIMITS = { maxJobs: 10_000, maxMs: 2000 };
 const MAX_AWAITED_GROUPS = 20;
-const BLOCKER_FIELDS = "id,groups,exit_code,fail_reason";
+/** Keeps the filter for a group of older failures within the server's length limit. */
+const MAX_OLDER_JOBS = 200;
+const BLOCKER_FIELDS = `${BRIEF_FIELDS},groups,exit_code,error_line,changed_at`;
 
 /**
  * @typedef {object} RankedFailures
@@ -25,25 +29,23 @@ export async function loadFailures(query) {
   const [since, until] = span(query).map((at) => at && Math.round(at));
   /** @type {{ groups: FailureGroup[], after: string | null }} */
   const { groups, after } = await ask(`/v1/failures?${queryString({ since, until })}`);
-  if (groups.length === 0) return { groups: [], after, isBlockedCountExact: true };
+  if (groups.length === 0 && !after) return { groups: [], after, isBlockedCountExact: true };
 
-  const [examples, blocked] = await Promise.all([
-    fetchJobs(
-      groups.map((group) => group.example),
-      "id,name,ops",
-    ),
-    BlockedJobs.load(BLOCKED_SCAN_LIMITS),
-  ]);
-  const blockers = await fetchBuriedBlockers(blocked);
-  const ranked = await Promise.all(
-    groups.map(async (group) => ({
-      ...group,
-      blocks: blocked.blockedBy(await membersAmong(group, blockers)).length,
-      job: examples.find((job) => job.id === group.example),
-    })),
-  );
-  ranked.sort((a, b) => b.blocks - a.blocks || b.count - a.count);
-  return { groups: ranked, after, isBlockedCountExact: blocked.isComplete };
+  const blocked = await BlockedJobs.load(BLOCKED_SCAN_LIMITS);
+  const blockers = (await fetchBuriedBlockers(blocked)).filter((job) => statusOf(job) === "failed" && job.changed_at >= (since ?? 0) && job.changed_at < (until ?? Infinity));
+  const examined = blockers.filter((job) => job.id > Number(after));
+  const reported = await Promise.all(groups.map(async (group) => ({ ...group, select: { ...group.select, after }, blocks: blocked.blockedBy(await membersAmong(group, examined)).length })));
+  // The server groups only the newest failures, but an older failure that blocks other jobs must not disappear.
+  const older = Map.groupBy(blockers.filter((job) => job.id <= Number(after)), (job) => failureSummary(job).replace(/\d+/g, "0"));
+  const omitted = [...older.values()].map((jobs) => ({ ...groupOf(jobs.slice(0, MAX_OLDER_JOBS)), blocks: blocked.blockedBy(jobs.slice(0, MAX_OLDER_JOBS)).length }));
+
+  const ranked = [...reported, ...omitted.filter((group) => group.blocks > 0)].sort((a, b) => b.blocks - a.blocks || b.count - a.count);
+  const examples = await fetchJobs(ranked.map((group) => group.example), "id,name,ops");
+  return {
+    groups: ranked.map((group) => ({ ...group, job: examples.find((job) => job.id === group.example) })),
+    after,
+    isBlockedCountExact: blocked.isComplete,
+  };
 }
 
 /**
@@ -59,12 +61,13 @@ export function causeFilter({ select }) {
  * @param {BlockedJobs} blocked
  */
 async function fetchBuriedBlockers({ jobs }) {
-  const ids = jobs.flatMap((job) => job.blocked_by.filter(({ status }) => status === "buried").map(({ id }) => id));
+  const ids = jobs.flatMap((job) => dependenciesOf(job).map(({ id }) => id));
   const groups = [...new Set(jobs.flatMap(awaitedGroups))].slice(0, MAX_AWAITED_GROUPS);
   const pages = await Promise.all(
     groups.map((group) => fetchPage({ group, status: "buried", limit: 1000, fields: BLOCKER_FIELDS })),
   );
-  return [...(await fetchJobs([...new Set(ids)], BLOCKER_FIELDS)), ...pages.flatMap((page) => page.jobs)];
+  const found = [...(await fetchJobs([...new Set(ids)], BLOCKER_FIELDS, { status: "buried" })), ...pages.flatMap((page) => page.jobs)];
+return [...new Map(found.map((job) => [job.id, job])).values()];
 }
 
 /**
@@ -74,5 +77,22 @@ async function fetchBuriedBlockers({ jobs }) {
  */
 function membersAmong(group, jobs) {
   const candidates = jobs.filter((job) => job.fail_reason === group.fail_reason && job.exit_code === group.exit_code);
-  return fetchJobs([...new Set(idsOf(candidates))], BLOCKER_FIELDS, group.select);
+  return fetchJobs(idsOf(candidates), BLOCKER_FIELDS, { status: group.select.status, filter: group.select.filter });
+}
+
+/**
+ * Describes failed jobs in the format of the server's groups.
+ * @param {Job[]} jobs
+ * @returns {FailureGroup}
+ */
+function groupOf(jobs) {
+  const [{ id, exit_code, fail_reason, error_line }] = jobs;
+  return {
+    exit_code, fail_reason, error_line,
+    count: jobs.length,
+    queues: [...new Set(jobs.map((job) => job.queue))],
+    example: id,
+    last_at: Math.max(...jobs.map((job) => job.changed_at)),
+    select: { status: "buried", filter: `id in (${idsOf(jobs)})` },
+  };
 }

@@ -147,7 +147,8 @@ interface FailureGroup extends Failure {
   queues: string[];
   example: number;
   last_at: number;
-  select: { status: string; filter: string };
+  /** `after` limits an action to the jobs that were counted. */
+select: { status: string; filter: string; after?: string | null };
 }
 
 interface HealthProblem {

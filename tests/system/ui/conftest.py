@@ -1,0 +1,65 @@
+"""Gives each test a new node. All tests share one browser, because starting a browser is slow."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+from collections.abc import Iterator
+
+import pytest
+from browser import Browser
+from cluster import HOST, Cluster, Node
+from page import INSTRUMENTATION, Page
+
+
+@pytest.fixture(scope="session")
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    other_site = f"--host-resolver-rules=MAP other-site.test {HOST}"
+    with contextlib.closing(Browser(tmp_path_factory.mktemp("browser"), other_site)) as browser:
+        browser.move_to_noon()
+        browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=INSTRUMENTATION)
+        yield browser
+
+
+@pytest.fixture
+def cluster_size() -> int:
+    """A test overrides this by parametrizing it."""
+    return 1
+
+
+@pytest.fixture
+def cluster(tmp_path_factory: pytest.TempPathFactory, cluster_size: int) -> Iterator[Cluster]:
+    with contextlib.closing(Cluster(os.environ["RAFTQ_BIN"], tmp_path_factory.mktemp("c"), cluster_size)) as cluster:
+        cluster.wait_until_ready()
+        yield cluster
+        # pytest shows this output only for a failed test.
+        print(cluster.log()[-4000:])
+
+
+@pytest.fixture
+def node(cluster: Cluster) -> Node:
+    return cluster.nodes[0]
+
+
+@pytest.fixture
+def page(browser: Browser, node: Node) -> Iterator[Page]:
+    """Also fails the test if the page logs a script error or violates its content security policy."""
+    browser.emulate(1400, 900)
+    page = Page(browser, node.url)
+    yield page
+    browser.call("POST", "/url", {"url": "about:blank"})
+    browser.devtools("Network.clearBrowserCookies")
+    browser.devtools("Storage.clearDataForOrigin", origin=page.url, storageTypes="local_storage")
+    # The browser also logs every rejected API request, and tests cause those on purpose.
+    errors = [entry["message"] for entry in browser.take_log() if entry["level"] == "SEVERE" and entry["source"] != "network"]
+    assert not errors
+
+
+@pytest.fixture
+def gate(tmp_path: pathlib.Path) -> Iterator[pathlib.Path]:
+    """A file that keeps a command running until the file is deleted, at the latest at the end of the test."""
+    path = tmp_path / "gate"
+    path.touch()
+    yield path
+    path.unlink(missing_ok=True)

@@ -1,0 +1,121 @@
+"""Tokens, and the protection of a logged-in user from other websites."""
+
+import http.server
+import json
+import threading
+from collections.abc import Iterator
+
+import pytest
+from browser import ESCAPE
+from cluster import HOST, Cluster, Node
+from page import Page
+
+TOKEN_FIELD = "dialog input[type=password]"
+
+CROSS_SITE_REQUESTS = """
+const [url, job] = arguments;
+const credentials = "include";
+const events = new Promise((resolve, reject) => {
+  const stream = new EventSource(`${url}/v1/events?from=0.0`, { withCredentials: true });
+  stream.onopen = resolve;
+  stream.onerror = () => { stream.close(); reject(); };
+});
+return Promise.allSettled([
+  events,
+  fetch(`${url}/v1/jobs`, { credentials }),
+  fetch(`${url}/v1/jobs`, { credentials, method: "POST", headers: { "content-type": "application/json" }, body: job }),
+  fetch(`${url}/v1/jobs`, { credentials, method: "POST", mode: "no-cors", body: job }),
+]).then((results) => results.map(({ status }) => status));
+"""
+
+CROSS_SITE_FORM = """
+const [url, job] = arguments;
+const [name, value] = job.split("=");
+const form = Object.assign(document.createElement("form"), { method: "post", enctype: "text/plain", action: `${url}/v1/jobs` });
+form.append(Object.assign(document.createElement("input"), { name, value }));
+document.body.append(form);
+form.submit();
+"""
+
+
+class EmptyPage(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.send_header("content-type", "text/html")
+        self.end_headers()
+
+
+@pytest.fixture
+def other_site_port() -> Iterator[int]:
+    with http.server.ThreadingHTTPServer((HOST, 0), EmptyPage) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()
+
+
+def require_token(cluster: Cluster, role: str) -> str:
+    token = cluster.administer("token", "create", role, "--role", role)
+    cluster.administer("auth", "require", "--same-user")
+    return token
+
+
+def test_log_in_with_keyboard_continues_and_log_out_clears_page(page: Page, cluster: Cluster, node: Node) -> None:
+    job = node.submit_delayed(name="nightly")
+    token = require_token(cluster, "read")
+    page.open(f"jobs/{job}")
+    page.see(f"{TOKEN_FIELD}:focus")
+    page.fill(TOKEN_FIELD, f"{token[:-9]}\n")
+    page.see("dialog [role=alert]", "token")
+    page.fill(TOKEN_FIELD, f"{token}\n")
+    page.see(".panel h2", "nightly")
+    assert page.browser.run("return document.cookie") == ""
+    page.reload()
+    page.see(".panel h2", "nightly")
+    page.click("#user button", "Log out")
+    page.expect(lambda: page.browser.run("return document.body.textContent.includes('nightly')"), False)
+    page.see(TOKEN_FIELD)
+
+
+def test_log_in_as_submitter_leads_to_own_jobs(page: Page, cluster: Cluster) -> None:
+    token = require_token(cluster, "submit")
+    page.open("queues")
+    page.see(f"{TOKEN_FIELD}:focus")
+    page.browser.press(ESCAPE)
+    page.see("#login button", "Log in")
+    page.wait_for_refresh("/v1/queues")
+    assert page.browser.texts("dialog") == [], "the dialog must stay closed after further rejected requests"
+
+    page.click("#login button", "Log in")
+    page.fill(TOKEN_FIELD, f"{token}\n")
+    page.see("#user", "submit")
+    page.click("#views a", "Overview")
+    page.click(".stale a", "See your jobs")
+    page.see("#health", "Your token does not show the state of the cluster")
+    page.click(".page-header button", "New job")
+    page.fill_dialog("Command", "echo mine\n")
+    page.see("pre[aria-label=Output]", "mine")
+    page.see(".tabs .succeeded .count", "1")
+    page.see_none(".stale")
+
+
+def test_visit_other_site_while_logged_in_cannot_use_session(
+    page: Page, cluster: Cluster, node: Node, other_site_port: int
+) -> None:
+    token = require_token(cluster, "submit")
+    page.open("jobs")
+    page.fill(TOKEN_FIELD, f"{token}\n")
+    page.see("#user", "submit")
+    before = cluster.administer("list", "-o", "id,name")
+    job = json.dumps({"name": "forged", "shell": "a=b"})
+    # Cookies ignore ports, so the browser sends the session cookie along from the first of these sites.
+    for host in (HOST, "other-site.test"):
+        page.browser.go(f"http://{host}:{other_site_port}/")
+        assert page.browser.run(CROSS_SITE_REQUESTS, node.url, job) == ["rejected"] * 3 + ["fulfilled"]
+        page.browser.run(CROSS_SITE_FORM, node.url, job)
+        page.see("body", '"error"')
+    # DNS rebinding makes the other site's name resolve to the node.
+    page.browser.go(f"http://other-site.test:{node.address.rpartition(':')[2]}/v1/jobs")
+    page.see("body", '"error"')
+    assert cluster.administer("list", "-o", "id,name") == before
+    # The browser logs the blocked requests as errors.
+    page.browser.take_log()

@@ -1,0 +1,120 @@
+"""Jobs with dependencies: cancel, undo, retry, root causes and the graph."""
+
+from cluster import HOUR_MS, Node
+from page import Page
+
+EDGES = "return [...document.querySelectorAll('.edges path')].map(({ dataset }) => [+dataset.from, +dataset.to]).sort()"
+
+
+def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page, node: Node) -> None:
+    first = node.submit(sleep=0, queue="idle")
+    second = node.submit_after(first, name="transform")
+    delayed = node.submit_after(second, name="load", delay_ms=HOUR_MS)
+    held = node.submit_after(second, name="report")
+    node.act("bury", held)
+    cleanup = node.submit(sleep=0, name="cleanup", depends=[[first, ["success", "canceled"]]])
+    jobs = (first, second, delayed, held)
+    before = node.field("status", *jobs), node.field("held_by", *jobs)
+
+    page.open(f"jobs/{first}")
+    page.click(".panel button", "Cancel")
+    page.see("dialog", f"Cancel job {first} and 3 dependent jobs?")
+    page.see_all(".affected[aria-label*='also be canceled'] .truncate", ["transform", "load", "report"])
+    page.see_all(".affected[aria-label*='stop waiting'] .truncate", ["cleanup"])
+    page.confirm("Cancel 4 jobs")
+    page.see("#notice", "4 jobs canceled")
+    node.wait_for("canceled", *jobs)
+    node.wait_for("success", cleanup)
+
+    page.click("#notice button", "Undo")
+    page.see("#notice", "Restored 4 jobs.")
+    assert (node.field("status", *jobs), node.field("held_by", *jobs)) == before
+
+
+def test_cancel_isolated_job_skips_dialog_and_undo_keeps_delay(page: Page, node: Node) -> None:
+    job = node.submit_delayed()
+    page.open(f"jobs/{job}")
+    page.click(".panel button", "Cancel")
+    page.click("#notice button", "Undo")
+    page.see("#notice", f"Restored job {job}.")
+    assert node.field("status", job) == ["delayed"]
+
+
+def test_cancel_dependent_added_during_dialog_asks_again(page: Page, node: Node) -> None:
+    first = node.submit_delayed()
+    second = node.submit_after(first)
+    page.open(f"jobs/{first}")
+    page.click(".panel button", "Cancel")
+    page.see("dialog", "1 dependent job")
+    node.submit_after(second)
+    page.confirm("Cancel 2 jobs")
+    page.see("dialog", "2 dependent jobs")
+    assert node.field("status", first) == ["delayed"]
+
+
+def test_cancel_selection_containing_dependents_reports_no_error(page: Page, node: Node) -> None:
+    first = node.submit_delayed()
+    node.submit_after(node.submit_after(first))
+    page.open("jobs")
+    page.click("thead input")
+    page.click(".selection-bar button", "Cancel")
+    page.confirm("Cancel 3 jobs")
+    page.see("#notice", "3 jobs canceled")
+    assert page.browser.texts("#error") == []
+
+
+def test_undo_partly_rejected_reports_what_was_not_restored(page: Page, node: Node) -> None:
+    first = node.submit_delayed()
+    second = node.submit_after(first, unique="load")
+    page.open(f"jobs/{first}")
+    page.click(".panel button", "Cancel")
+    page.confirm("Cancel 2 jobs")
+    node.wait_for("canceled", first, second)
+    node.submit_delayed(unique="load")
+    page.click("#notice button", "Undo")
+    page.see("#notice", "Restored only 1 of 2 jobs", f"job {second}")
+
+
+def test_retry_canceled_job_includes_dependents_canceled_with_it(page: Page, node: Node) -> None:
+    first = node.submit(name="extract", shell="test $RAFTQ_ATTEMPT = 2")
+    second = node.submit_after(first, name="transform")
+    last, unwanted = node.submit_after(second), node.submit_after(first)
+    node.wait_for("buried", first)
+    node.act("cancel", unwanted)
+    node.act("cancel", first)
+    node.wait_for("canceled", last)
+    page.open(f"jobs/{last}")
+    page.see(".callout", "This job depends on transform, which depends on extract, which was canceled.")
+    page.click(".panel button", "Retry extract")
+    page.confirm("Retry 3 jobs")
+    node.wait_for("success", first, second, last)
+    assert node.field("status", unwanted) == ["canceled"]
+
+
+def test_explain_blocked_job_names_root_cause_and_retries_it(page: Page, node: Node) -> None:
+    first = node.submit(name="extract", shell="test $RAFTQ_ATTEMPT = 2", groups=["night"])
+    last = node.submit_after(node.submit_after(first, name="transform"))
+    after_group = node.submit(sleep=0, depends=[["group:night", []]])
+    node.wait_for("buried", first)
+    page.open(f"jobs/{after_group}")
+    page.see(".callout", "This job is waiting for extract, which failed.")
+    page.open(f"jobs/{last}")
+    page.see(".callout", "This job is waiting for transform, which is waiting for extract, which failed.", "exit code 1")
+    page.click(".panel button", "Retry extract")
+    page.see(".panel > header", "succeeded")
+
+
+def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page, node: Node) -> None:
+    done, blocker = node.submit(sleep=0), node.submit_delayed()
+    join = node.submit_after(done, blocker)
+    sales, load = node.submit_after(join), node.submit_after(join)
+    finance = node.submit_after(load, done)
+    edges = sorted([[done, join], [blocker, join], [join, sales], [join, load], [load, finance], [done, finance]])
+    page.open(f"jobs/{join}")
+    page.expect(lambda: page.browser.run(EDGES), edges)
+
+    node.act("kick", blocker)
+    node.wait_for("success", sales, finance)
+    page.open(f"jobs/{load}")
+    page.expect(lambda: len(page.browser.texts(".graph-node.succeeded")), 6)
+    assert page.browser.run(EDGES) == edges
