@@ -84,7 +84,9 @@ export class BarChart {
       h("div", {}, h("span", {}, compact((GRID_LINES - line) * step))),
     );
     const bars = buckets.map((bucket, index) =>
-      h("div", { class: `bar${index === selected ? " selected" : ""}${bucket.hasData ? "" : " gap"}` },
+      h(
+        "div",
+        { class: `bar${index === selected ? " selected" : ""}${bucket.hasData ? "" : " gap"}` },
         series.map(
           ({ tone, values }) =>
             values[index] > 0 &&

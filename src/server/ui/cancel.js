@@ -37,8 +37,8 @@ export async function cancelJobs(jobs, context) {
  */
 async function planCancel(jobs) {
   // Ops can be large, and only a job on hold needs them.
-const fields = jobs.some((job) => statusOf(job) === "on-hold") ? DEPENDENCY_FIELDS : BRIEF_FIELDS;
-const targets = (await fetchJobs(idsOf(jobs), fields)).filter((job) => !isFinished(job));
+  const fields = jobs.some((job) => statusOf(job) === "on-hold") ? DEPENDENCY_FIELDS : BRIEF_FIELDS;
+  const targets = (await fetchJobs(idsOf(jobs), fields)).filter((job) => !isFinished(job));
   // One job rarely has dependents, and checking that is cheaper than reading every blocked job.
   const isIsolated =
     targets.length === 1 &&
@@ -73,7 +73,9 @@ function isCoveredBy(plan, confirmed) {
  */
 function areRestorable(jobs) {
   const ids = new Set(idsOf(jobs));
-  return jobs.every((job) => isWaiting(job) || (statusOf(job) === "on-hold" && dependenciesOf(job).some(({ id }) => ids.has(id))));
+  return jobs.every(
+    (job) => isWaiting(job) || (statusOf(job) === "on-hold" && dependenciesOf(job).some(({ id }) => ids.has(id))),
+  );
 }
 
 /**
@@ -118,10 +120,10 @@ async function execute({ targets, canceled }) {
 /** @param {Job[]} jobs The jobs as they were before the cancellation. */
 async function restore(jobs) {
   const result = await requeue(idsOf(jobs), "canceled");
-  const held = jobs.filter((job) => statusOf(job) === "on-hold" );
+  const held = jobs.filter((job) => statusOf(job) === "on-hold");
   const holds = await applyBulk("bury", idsOf(held), { status: "queued,delayed,blocked" });
   const heldAgain = new Set(holds.changed);
-const lostHolds = new Set(idsOf(held).filter((id) => !heldAgain.has(id)));
+  const lostHolds = new Set(idsOf(held).filter((id) => !heldAgain.has(id)));
   const changed = result.changed.filter((id) => !lostHolds.has(id));
   return describeUndo("Restored", { changed, rejections: [...result.rejections, ...holds.rejections] }, jobs.length);
 }

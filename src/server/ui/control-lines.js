@@ -23,9 +23,12 @@ export class ControlLineFilter {
     const continuation = this.#isAtLineStart ? "" : (/^[^\r\n]*/.exec(chunk)?.[0] ?? "");
     const text = this.#pending + chunk.slice(continuation.length);
     if (!text) return continuation;
-    const lastLine = text.slice(Math.max(text.lastIndexOf("\n"), text.lastIndexOf("\r")) + 1);
-    this.#isAtLineStart = lastLine.startsWith(PREFIX) || PREFIX.startsWith(lastLine);
-    this.#pending = this.#isAtLineStart ? lastLine : "";
+    // A final carriage return can be the first half of CRLF, so it does not complete the line yet.
+    const body = text.replace(/\r$/, "");
+    const lastLine = text.slice(Math.max(body.lastIndexOf("\n"), body.lastIndexOf("\r")) + 1);
+    const mayBeControlLine = lastLine.startsWith(PREFIX) || PREFIX.startsWith(lastLine);
+    this.#pending = mayBeControlLine ? lastLine : "";
+    this.#isAtLineStart = mayBeControlLine || text.endsWith("\r");
     return continuation + withoutControlLines(text.slice(0, text.length - this.#pending.length));
   }
 

@@ -93,8 +93,8 @@ export class BlockedJobs {
     this.isComplete = next === null;
     for (const job of jobs) {
       // `blocked_by` is empty while a job is delayed or on hold, although the job still has to wait afterward.
-const awaited = job.status === "blocked" ? job.blocked_by : dependenciesOf(job);
-for (const target of [...awaited.map(({ id }) => id), ...awaitedGroups(job)]) {
+      const awaited = job.status === "blocked" ? job.blocked_by : dependenciesOf(job);
+      for (const target of [...awaited.map(({ id }) => id), ...awaitedGroups(job)]) {
         if (!this.#byTarget.has(target)) this.#byTarget.set(target, []);
         this.#byTarget.get(target)?.push(job);
       }

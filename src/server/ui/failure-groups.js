@@ -32,15 +32,34 @@ export async function loadFailures(query) {
   if (groups.length === 0 && !after) return { groups: [], after, isBlockedCountExact: true };
 
   const blocked = await BlockedJobs.load(BLOCKED_SCAN_LIMITS);
-  const blockers = (await fetchBuriedBlockers(blocked)).filter((job) => statusOf(job) === "failed" && job.changed_at >= (since ?? 0) && job.changed_at < (until ?? Infinity));
+  const blockers = (await fetchBuriedBlockers(blocked)).filter(
+    (job) => statusOf(job) === "failed" && job.changed_at >= (since ?? 0) && job.changed_at < (until ?? Infinity),
+  );
   const examined = blockers.filter((job) => job.id > Number(after));
-  const reported = await Promise.all(groups.map(async (group) => ({ ...group, select: { ...group.select, after }, blocks: blocked.blockedBy(await membersAmong(group, examined)).length })));
+  const reported = await Promise.all(
+    groups.map(async (group) => ({
+      ...group,
+      select: { ...group.select, after },
+      blocks: blocked.blockedBy(await membersAmong(group, examined)).length,
+    })),
+  );
   // The server groups only the newest failures, but an older failure that blocks other jobs must not disappear.
-  const older = Map.groupBy(blockers.filter((job) => job.id <= Number(after)), (job) => failureSummary(job).replace(/\d+/g, "0"));
-  const omitted = [...older.values()].map((jobs) => ({ ...groupOf(jobs.slice(0, MAX_OLDER_JOBS)), blocks: blocked.blockedBy(jobs.slice(0, MAX_OLDER_JOBS)).length }));
+  const older = Map.groupBy(
+    blockers.filter((job) => job.id <= Number(after)),
+    (job) => failureSummary(job).replace(/\d+/g, "0"),
+  );
+  const omitted = [...older.values()].map((jobs) => ({
+    ...groupOf(jobs.slice(0, MAX_OLDER_JOBS)),
+    blocks: blocked.blockedBy(jobs.slice(0, MAX_OLDER_JOBS)).length,
+  }));
 
-  const ranked = [...reported, ...omitted.filter((group) => group.blocks > 0)].sort((a, b) => b.blocks - a.blocks || b.count - a.count);
-  const examples = await fetchJobs(ranked.map((group) => group.example), "id,name,ops");
+  const ranked = [...reported, ...omitted.filter((group) => group.blocks > 0)].sort(
+    (a, b) => b.blocks - a.blocks || b.count - a.count,
+  );
+  const examples = await fetchJobs(
+    ranked.map((group) => group.example),
+    "id,name,ops",
+  );
   return {
     groups: ranked.map((group) => ({ ...group, job: examples.find((job) => job.id === group.example) })),
     after,
@@ -66,8 +85,11 @@ async function fetchBuriedBlockers({ jobs }) {
   const pages = await Promise.all(
     groups.map((group) => fetchPage({ group, status: "buried", limit: 1000, fields: BLOCKER_FIELDS })),
   );
-  const found = [...(await fetchJobs([...new Set(ids)], BLOCKER_FIELDS, { status: "buried" })), ...pages.flatMap((page) => page.jobs)];
-return [...new Map(found.map((job) => [job.id, job])).values()];
+  const found = [
+    ...(await fetchJobs([...new Set(ids)], BLOCKER_FIELDS, { status: "buried" })),
+    ...pages.flatMap((page) => page.jobs),
+  ];
+  return [...new Map(found.map((job) => [job.id, job])).values()];
 }
 
 /**
@@ -88,7 +110,9 @@ function membersAmong(group, jobs) {
 function groupOf(jobs) {
   const [{ id, exit_code, fail_reason, error_line }] = jobs;
   return {
-    exit_code, fail_reason, error_line,
+    exit_code,
+    fail_reason,
+    error_line,
     count: jobs.length,
     queues: [...new Set(jobs.map((job) => job.queue))],
     example: id,

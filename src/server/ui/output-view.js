@@ -101,7 +101,10 @@ export function outputBlock(output) {
  * @param {import("./terminal.js").Run[]} line
  */
 function lineElement(line) {
-  return h(line.length > 0 ? "span" : "span.blank", {}, line.map((run) => styledText(run.text, run.style)),
+  return h(
+    line.length > 0 ? "span" : "span.blank",
+    {},
+    line.map((run) => styledText(run.text, run.style)),
     "\n",
   );
 }

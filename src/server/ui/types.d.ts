@@ -148,7 +148,7 @@ interface FailureGroup extends Failure {
   example: number;
   last_at: number;
   /** `after` limits an action to the jobs that were counted. */
-select: { status: string; filter: string; after?: string | null };
+  select: { status: string; filter: string; after?: string | null };
 }
 
 interface HealthProblem {

@@ -69,7 +69,9 @@ class Browser:
 
     def settle(self) -> None:
         """Lets the page handle pending events, such as a change of the URL's fragment."""
-        self.run("return new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)))")
+        script = "return new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve, 0, true)))"
+        # The script fails if the page reloads in the meantime.
+        until("the page draws a frame", lambda: self.run(script))
 
     def release(self) -> None:
         """Removes the pointer and the focus from the content, because either one freezes a list."""

@@ -20,7 +20,7 @@ window.fetch = async (path, ...options) => {
 };
 // A notice hides itself after 15 s, which a busy machine could need to reach the Undo button.
 const realSetTimeout = window.setTimeout;
-window.setTimeout = (callback, delay) => (delay === 15_000 ? 0 : realSetTimeout(callback, delay));
+window.setTimeout = (callback, delay, ...rest) => (delay === 15_000 ? 0 : realSetTimeout(callback, delay, ...rest));
 """
 
 # The layout can shift between locating an element and clicking it. This suppresses a click that hits something else.
@@ -96,6 +96,8 @@ class Page:
 
     def see_none(self, selector: str) -> None:
         self.see_all(selector, [])
+        # A closed dialog is invisible one frame before the UI handles the close event.
+        self.browser.settle()
 
     def see_jobs(self, *jobs: int) -> None:
         self.see_all("td.id", [str(job) for job in jobs])
