@@ -13,6 +13,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("beanstalkd", &["backend", "protocol", "reserve", "session"]),
     // The context owns the output and the client, and completion needs both the context and the command tree.
     ("cli", &["commands", "context", "output", "parse", "requests"]),
+    // The in-memory node is one of the transports, and the test cluster builds a client on that transport.
+    ("client", &["testing", "transport"]),
     // `NodeCore` holds the state of these components, and the components add methods to `NodeCore`.
     ("raft", &["backup", "leadership", "membership", "node_core", "options", "proposal", "rpc", "status", "upgrade"]),
     // The history samples views, and views report the history.

@@ -20,7 +20,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("jiff", &["src/server/src/calendar/", "src/cli/"]),
     ("hyper", HYPER_OWNERS),
     ("hyper_util", HYPER_OWNERS),
-    ("SystemTime", &["src/common/src/clock/"]),
+    ("SystemTime", &["src/common/src/clock/", "src/client/"]),
 ];
 const HYPER_OWNERS: &[&str] =
     &["src/server/src/http/", "src/client/", "src/common/src/net/", "src/common/src/tls/", "src/cli/src/loadgen/"];

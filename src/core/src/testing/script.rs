@@ -36,8 +36,7 @@ mod scripts {
         ($($name:ident),* $(,)?) => {
             $(#[test]
             fn $name() {
-                // Resolve the path relative to this file, so that it works in every package that builds these tests.
-                let path = Path::new(file!()).with_file_name(concat!("../testscripts/", stringify!($name)));
+                let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/testscripts").join(stringify!($name));
                 goldenscript::run(&mut Script::default(), path).expect("the script's trace is as expected");
             })*
         };
