@@ -113,7 +113,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
     }
     match (args.wait, args.follow) {
-        (_, true) => PendingJobs::new(&[id]).unless_interrupted(context, watch::follow(context, id)).await,
+        (_, true) => PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(watch::follow(context, id))).await,
         (true, false) => wait::wait_for_job(context, id).await,
         (false, false) => Ok(ExitKind::Ok),
     }

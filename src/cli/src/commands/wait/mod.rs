@@ -117,7 +117,7 @@ pub fn report_child_jobs(context: &CliContext, job: &JobJson) {
 /// Waits for many jobs with a progress bar and prints each job when it finishes.
 pub async fn wait_for_jobs(context: &CliContext, ids: &[u64]) -> CliResult {
     let awaited = PendingJobs::new(ids);
-    awaited.unless_interrupted(context, until_all_settled(context, ids, &awaited)).await
+    awaited.unless_interrupted(context, Box::pin(until_all_settled(context, ids, &awaited))).await
 }
 
 /// Reads up to a thousand jobs per request to keep the number of requests low. Between reads, long-polls one of the
