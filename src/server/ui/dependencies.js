@@ -114,13 +114,16 @@ export class BlockedJobs {
   }
 
   /**
-   * Predicts the effect of canceling the given jobs. A dependent that accepts a cancellation is released instead.
+   * Predicts the effect of canceling the given jobs. A dependent that accepts a cancellation is released instead,
+   * and a dependent that is on hold stays on hold.
    * @param {Job[]} roots
    */
   affectedByCancel(roots) {
     const canceled = traverse(roots, (job) =>
-      this.#waitingFor(job.id).filter((dependent) =>
-        dependenciesOf(dependent).some(({ id, accepts }) => id === job.id && !accepts.includes("canceled")),
+      this.#waitingFor(job.id).filter(
+        (dependent) =>
+          dependent.status !== "buried" &&
+          dependenciesOf(dependent).some(({ id, accepts }) => id === job.id && !accepts.includes("canceled")),
       ),
     );
     const ended = new Set(idsOf([...roots, ...canceled]));

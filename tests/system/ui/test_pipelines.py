@@ -18,16 +18,17 @@ def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page,
 
     page.open(f"jobs/{first}")
     page.click(".panel button", "Cancel")
-    page.see("dialog", f"Cancel job {first} and 3 dependent jobs?")
-    page.see_all(".affected[aria-label*='also be canceled'] .truncate", ["transform", "load", "report"])
+    page.see("dialog", f"Cancel job {first} and 2 dependent jobs?")
+    page.see_all(".affected[aria-label*='also be canceled'] .truncate", ["transform", "load"])
     page.see_all(".affected[aria-label*='stop waiting'] .truncate", ["cleanup"])
-    page.confirm("Cancel 4 jobs")
-    page.see("#notice", "4 jobs canceled")
-    node.wait_for("canceled", *jobs)
+    page.confirm("Cancel 3 jobs")
+    page.see("#notice", "3 jobs canceled")
+    node.wait_for("canceled", first, second, delayed)
+    assert node.field("status", held) == ["buried"]
     node.wait_for("success", cleanup)
 
     page.click("#notice button", "Undo")
-    page.see("#notice", "Restored 4 jobs.")
+    page.see("#notice", "Restored 3 jobs.")
     assert (node.field("status", *jobs), node.field("held_by", *jobs)) == before
 
 
@@ -118,3 +119,16 @@ def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page,
     page.open(f"jobs/{load}")
     page.expect(lambda: len(page.browser.texts(".graph-node.succeeded")), 6)
     assert page.browser.run(EDGES) == edges
+
+
+def test_undo_cancel_of_held_dependent_restores_hold(page: Page, node: Node) -> None:
+    first = node.submit_delayed()
+    held = node.submit_after(first)
+    node.act("bury", held)
+    page.open("jobs")
+    page.click("thead input")
+    page.click(".selection-bar button", "Cancel")
+    page.confirm("Cancel 2 jobs")
+    page.click("#notice button", "Undo")
+    page.see("#notice", "Restored 2 jobs.")
+    assert node.field("status", first, held) == ["delayed", "buried"]
