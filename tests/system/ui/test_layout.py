@@ -24,7 +24,8 @@ VIEWS = {
 AXE_VIOLATIONS = """
 const rules = { "target-size": { enabled: true }, "label-content-name-mismatch": { enabled: true } };
 return axe.run({ rules, resultTypes: ["violations"], preload: false }).then(({ violations }) => violations
-  .filter(({ id, impact }) => ["serious", "critical"].includes(impact) || ["page-has-heading-one", "empty-table-header"].includes(id))
+  .filter(({ id, impact }) => ["serious", "critical"].includes(impact)
+    || ["page-has-heading-one", "empty-table-header"].includes(id))
   .flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`)));
 """
 
