@@ -91,6 +91,7 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 	failures, redirects := 0, 0
 	for ctx.Err() == nil {
 		route := c.transport.router.pick()
+		sentAt := time.Now()
 		result := c.try(ctx, route)
 		if result.uncertain && c.isWrite() {
 			c.uncertain.Store(true)
@@ -111,7 +112,10 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 		case !result.transient && !c.isRetryable(result.failure):
 			return nil, c.finalError(result.failure)
 		case ctx.Err() != nil:
-			// The caller gave up, so the node is not at fault.
+			// One impatient caller doesn't put the node at fault. But if all callers are impatient, no try ever times out.
+			if c.transport.router.abandoned(sentAt.Add(c.longPoll)) {
+				c.reroute(route, result)
+			}
 			return nil, c.interrupted(ctx.Err())
 		default:
 			c.recordFailure(route, result)
@@ -131,12 +135,16 @@ func (c *call) isRetryable(failure *Error) bool {
 		c.persistent && hasCode(failure, ErrNoSpace, ErrUnavailable)
 }
 
-func (c *call) recordFailure(used route, result tryResult) {
+func (c *call) reroute(used route, result tryResult) {
 	if result.failure.Code == ErrUnreachable {
 		c.transport.router.unreachable(used)
 	} else {
 		c.transport.router.failed(used)
 	}
+}
+
+func (c *call) recordFailure(used route, result tryResult) {
+	c.reroute(used, result)
 	// Fast failures don't raise the limit. Otherwise a few failed connections would let a frozen node use up the deadline.
 	if result.timedOut {
 		c.tryLimit = min(2*c.tryLimit, maxTryLimit)

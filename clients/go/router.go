@@ -30,6 +30,8 @@ type router struct {
 	referrer      string
 	forwardUntil  time.Time
 	forwardPeriod time.Duration
+	// silentSince is when the first abandoned try since the latest success could have had a response, or else zero.
+	silentSince time.Time
 }
 
 func newRouter(addresses []string) *router {
@@ -52,9 +54,25 @@ func (r *router) redirected(from route, leader string) {
 func (r *router) succeeded(used route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.silentSince = time.Time{}
 	if used.address == r.current && r.referrer != "" {
 		r.referrer, r.forwardPeriod = "", 0
 	}
+}
+
+// abandoned records that a caller stopped waiting for a response that was expected from the given time. The result is true
+// if no try has succeeded for so long that a patient caller would have moved to another node.
+func (r *router) abandoned(expectedAt time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.silentSince.IsZero() || expectedAt.Before(r.silentSince) {
+		r.silentSince = expectedAt
+	}
+	if time.Since(r.silentSince) < firstTryLimit {
+		return false
+	}
+	r.silentSince = time.Time{}
+	return true
 }
 
 // failed moves to the next node, unless a concurrent call has already moved.

@@ -98,6 +98,25 @@ func TestCall_Redirect_KeepsTheTokenAndRemembersTheLeader(t *testing.T) {
 	assertEqual(t, authorization.Load(), any("Bearer secret"))
 }
 
+func TestCall_DeadlinesShorterThanATry_LeaveAFrozenNode(t *testing.T) {
+	t.Parallel()
+	config := raftqtest.New(t).Config()
+	config.Servers = []string{"frozen.invalid:1", "healthy.invalid:1"}
+	config.Transport = interceptingTransport{config.Transport, func(r sentRequest) *http.Response {
+		if r.URL.Host == "frozen.invalid:1" {
+			<-r.Context().Done()
+		}
+		return nil
+	}}
+	e := newEnvironment(t, config)
+	eventually(t, func() bool {
+		ctx, cancel := context.WithTimeout(e.ctx, 200*time.Millisecond)
+		defer cancel()
+		_, err := echo.Submit(ctx, e.client, "a")
+		return err == nil
+	})
+}
+
 func TestCall_ConnectionBreaksAfterTheWrite_CreatesOneJob(t *testing.T) {
 	cluster := raftqtest.New(t)
 	var tries atomic.Int32
