@@ -48,9 +48,13 @@ export class Connection implements Transport {
       const limitMs = Math.ceil(Math.max(MIN_TRY_MS, Math.min(tryMs, deadline - startedAt)));
       const verdict = await this.#try(call, route, limitMs, signal);
       if (verdict.type === "success") {
+        this.#router.reportSuccess(route);
         this.#recycleKey(call);
         return verdict.body;
       }
+      // One impatient caller does not put the node at fault. But if all callers are impatient, no try ever times out.
+      const expectedAt = startedAt + (call.settings.waitMs ?? 0);
+      if (signal?.aborted && this.#router.reportAbort(route, expectedAt)) this.#reroute(route, verdict);
       signal?.throwIfAborted();
       if (call.isWrite && "maybeApplied" in verdict && verdict.maybeApplied) call.uncertain = true;
       if (verdict.type === "final") throw this.#finalError(call, verdict.error);

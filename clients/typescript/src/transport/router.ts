@@ -2,6 +2,8 @@
 
 /** How long to rely on forwarding before trying to reach the leader directly again. */
 const FORWARDING_MS = 30_000;
+/** How long a node can go without a successful try while callers keep aborting their calls. */
+const MAX_SILENCE_MS = 1_500;
 
 export interface Route {
   node: string;
@@ -9,6 +11,8 @@ export interface Route {
   forward: boolean;
   /** The node whose redirect named `node`. */
   referrer?: string;
+  /** When the first aborted try since the latest success could have had a response. */
+  silentSince?: number | undefined;
 }
 
 export class Router {
@@ -27,6 +31,16 @@ export class Router {
       this.#route = { node: this.#route.node, forward: false };
     }
     return this.#route;
+  }
+
+  reportSuccess(route: Route): void {
+    route.silentSince = undefined;
+  }
+
+  /** Records an aborted try whose response was expected from `expectedAt`, and returns whether the node seems frozen. */
+  reportAbort(route: Route, expectedAt: number): boolean {
+    route.silentSince = Math.min(route.silentSince ?? Infinity, expectedAt);
+    return performance.now() - route.silentSince >= MAX_SILENCE_MS;
   }
 
   reportRedirect(from: Route, leader: string): void {
