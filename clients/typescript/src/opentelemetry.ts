@@ -10,7 +10,7 @@ const TRACER_NAME = "raftq";
 
 /** Creates a producer span for each submission, and stores the span's context in the `meta` of each job. */
 export function traceSubmissions(): SubmitMiddleware {
-  return ({ operation, jobs }, next) => {
+  return ({ operation, jobs, idempotencyKey }, next) => {
     // A schedule outlives the trace that created it, so each scheduled job starts a new trace.
     if (operation === "schedule") return next();
     const single = operation === "submit" ? jobs[0] : undefined;
@@ -23,7 +23,8 @@ export function traceSubmissions(): SubmitMiddleware {
     };
     const options = { kind: SpanKind.PRODUCER, attributes };
     return trace.getTracer(TRACER_NAME).startActiveSpan(`send ${single?.kind ?? "batch"}`, options, (span) => {
-      for (const job of jobs) propagation.inject(context.active(), job.meta);
+      // A repeated call has a new span ID, so the cluster would reject the call as a different request under the same key.
+      if (idempotencyKey === undefined) for (const job of jobs) propagation.inject(context.active(), job.meta);
       return endAfter(span, next);
     });
   };

@@ -67,6 +67,14 @@ test("handle_failure_marks_the_span_but_snooze_does_not", async (t) => {
   );
 });
 
+test("repeat_traced_call_with_an_idempotency_key_returns_the_same_job", async (t) => {
+  const { raftq, task } = setUp(t, "keyed", () => null);
+  const submitOne = async () => (await raftq.submit(task, null, { idempotencyKey: "one" })).id;
+  const submitAll = async () => (await raftq.submitAll([task.with(null)], { idempotencyKey: "all" }))[0].id;
+  assert.equal(await submitOne(), await submitOne());
+  assert.equal(await submitAll(), await submitAll());
+});
+
 test("schedule_job_stores_no_trace_context", async (t) => {
   const { raftq, task } = setUp(t, "nightly", (_, job) => job.meta);
   await raftq.schedules.set("nightly", task.with(null), { cron: "@yearly" });

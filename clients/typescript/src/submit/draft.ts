@@ -23,6 +23,8 @@ export interface Submission {
   /** `batch` stands for `submitAll` and `submitEach`. */
   readonly operation: "submit" | "batch" | "schedule";
   readonly jobs: readonly JobDraft[];
+  /** The caller's own key. A repeated call must be identical, so add nothing to its jobs that varies between calls. */
+  readonly idempotencyKey?: string | undefined;
 }
 
 /** Wraps a submission. Change the drafts before you call `next`, and return the result of `next`. */

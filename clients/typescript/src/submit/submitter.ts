@@ -42,10 +42,11 @@ export class Submitter {
   }
 
   submit<Result>(request: JobRequest<Result>, settings: WriteSettings): Promise<Job<Result>> {
-    return this.#prepareOne("submit", request, async (draft) => {
+    const { idempotencyKey } = settings;
+    return this.#prepareOne({ operation: "submit", idempotencyKey }, request, async (draft) => {
       const spec = encodeDraft(draft);
       const [result] =
-        settings.idempotencyKey === undefined && isMergeable(draft)
+        idempotencyKey === undefined && isMergeable(draft)
           ? [await this.#batcher.submit(spec, settings.signal)]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
@@ -68,17 +69,18 @@ export class Submitter {
         }
       }
       const jobs = items.flatMap(({ draft, outcome }) => (draft && !outcome ? [draft] : []));
-      return this.#intercept({ operation: "batch", jobs }, () => this.#sendBatch(items, settings));
+      const { idempotencyKey } = settings;
+      return this.#intercept({ operation: "batch", jobs, idempotencyKey }, () => this.#sendBatch(items, settings));
     });
   }
 
   /** Passes the job of a schedule to `send` as an encoded spec. */
   prepareSchedule(request: JobRequest, send: (spec: string) => Promise<void>): Promise<void> {
-    return this.#prepareOne("schedule", request, (draft) => send(encodeDraft(draft)));
+    return this.#prepareOne({ operation: "schedule" }, request, (draft) => send(encodeDraft(draft)));
   }
 
   #prepareOne<T>(
-    operation: "submit" | "schedule",
+    submission: Omit<Submission, "jobs">,
     request: JobRequest,
     send: (draft: JobDraft) => Promise<T>,
   ): Promise<T> {
@@ -86,7 +88,7 @@ export class Submitter {
       const draft = createDraft(request);
       const { schema } = request.definition;
       if (schema) await parsePayload(schema, request.payload);
-      return this.#intercept({ operation, jobs: [draft] }, () => send(draft));
+      return this.#intercept({ ...submission, jobs: [draft] }, () => send(draft));
     });
   }
 
