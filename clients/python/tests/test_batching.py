@@ -172,6 +172,19 @@ def test_unmergeable_submit_bypasses_queue(node: Node, fields: dict[str, Any]) -
     assert all("jobs" not in one.body and one.key == fields.get("idempotency_key", one.key) for one in node.requests)
 
 
+def test_unmergeable_submit_with_ops_from_iterator_sends_all_ops(node: Node) -> None:
+    def spec() -> dict[str, Any]:
+        return {"args": 1, "ops": iter([{"body": b"x"}]), "depends": [["group:g", []]]}
+
+    async def submit_from_task() -> None:
+        async with raftq.aio.Client(node.mock.address, timeout=120) as client:
+            await client.submit(**spec())
+
+    raftq.Client(node.mock.address, timeout=120).submit(**spec())
+    asyncio.run(submit_from_task())
+    assert [request.body["ops"] for request in node.requests] == [[{"body": {"base64": "eA=="}}]] * 2
+
+
 def test_cancel_and_encoding_error_affect_only_their_callers(node: Node) -> None:
     async def main() -> list[Any]:
         async with raftq.aio.Client(node.mock.address, timeout=120) as client:

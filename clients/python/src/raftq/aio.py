@@ -170,11 +170,10 @@ class Client(PicklableClient):
 
     async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[Spec]) -> Job:
         """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
-        prepared = self._hooks.apply(spec)
-        encodable = serialize_spec(prepared)
+        encodable = serialize_spec(self._hooks.apply(spec))
         if idempotency_key is None and is_mergeable(encodable):
             return Job(self, *await self._loop_state().batcher.submit(encodable, self.timeout))
-        return Job(self, *await self.call(endpoints.submit(prepared).with_key(idempotency_key)))
+        return Job(self, *await self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.

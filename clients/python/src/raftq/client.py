@@ -122,13 +122,11 @@ class Client(PicklableClient):
 
         Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
         """
-        prepared = self._hooks.apply(spec)
+        encodable = serialize_spec(self._hooks.apply(spec))
         self._reset_after_fork()
-        if idempotency_key is None and self.fake_cluster is None and not self._batcher.is_reentered:
-            encodable = serialize_spec(prepared)
-            if is_mergeable(encodable):
-                return Job(self, *self._batcher.submit(encodable, self.timeout))
-        return Job(self, *self.call(endpoints.submit(prepared).with_key(idempotency_key)))
+        if idempotency_key is None and self.fake_cluster is None and not self._batcher.is_reentered and is_mergeable(encodable):
+            return Job(self, *self._batcher.submit(encodable, self.timeout))
+        return Job(self, *self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
     def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
