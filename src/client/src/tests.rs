@@ -240,10 +240,12 @@ async fn dropped_connection_retries_same_key_on_next_node() {
 #[tokio::test]
 async fn unresponsive_node_fails_over_to_next() {
     let first = MockNode::start([ScriptedReply::Hang]).await;
-    let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
+    // While the first node is silent, the client also asks the second node for the leader.
+    let second = MockNode::start((0..1000).map(|_| ScriptedReply::Respond(200, json!({})))).await;
     let options = Options { attempt: SOON, ..patient_options(&[&first, &second]) };
     Client::new(options).expect("valid addresses").call(read(LATER)).await.expect("answered");
-    assert_eq!(second.heard().len(), 1);
+    let unanswered = &first.heard()[0];
+    assert!(second.heard().iter().any(|request| request.line == unanswered.line), "{:?}", second.heard());
 }
 
 #[tokio::test]
