@@ -104,7 +104,12 @@ def test_delay_of_async_function_inside_running_loop_runs(client: raftq.Client) 
 
 
 @pytest.mark.parametrize("filler", ["x", "\N{GRINNING FACE}", "\ud83d", "line\n"])
-def test_failure_with_huge_message_keeps_traceback_and_both_ends(client: raftq.Client, filler: str) -> None:
+def test_failure_with_huge_message_keeps_traceback_and_both_ends(
+    client: raftq.Client, filler: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    # pytest-xdist cannot transmit a captured log that contains a lone surrogate.
+    caplog.set_level("CRITICAL", logger="raftq")
+
     @client.task
     def explode() -> None:
         raise ValueError(f"start {filler * 12_000} finish")
