@@ -18,8 +18,8 @@ use crate::{
 
 /// An in-memory cluster with a clock that moves only when you [advance](TestCluster::advance) it.
 ///
-/// The cluster supports queues, priorities, delays, retries, unique keys, dependencies, cancellation, progress, logs and
-/// checkpoints. The cluster does not enforce limit groups or expire leases, and a schedule runs only through
+/// The cluster supports queues, priorities, delays, retries, unique keys, dependencies, cancellation, progress, logs
+/// and checkpoints. The cluster does not enforce limit groups or expire leases, and a schedule runs only through
 /// [`Client::run_schedule`].
 #[derive(Clone, Default)]
 pub struct TestCluster {

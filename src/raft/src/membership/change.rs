@@ -147,7 +147,7 @@ impl NodeCore {
 
     /// Replaces a member with a new node in one joint consensus change. The old member does not have to be running. A
     /// retry resumes where the previous call stopped. Returns the new node's ID and the same warning as
-    /// [`Self::remove`].
+    /// [`Self::remove_member`].
     pub async fn replace_member(
         self: &Arc<Self>,
         old: u64,

@@ -132,11 +132,11 @@ impl FramedConnection {
         Ok(frame.map(Into::into))
     }
 
-    /// Like [`Self::next`], but fails if no bytes arrive for `time_limit`. A complete frame can take longer on a slow
-    /// link.
+    /// Like [`Self::next_frame`], but fails if no bytes arrive for `time_limit`. A complete frame can take longer on a
+    /// slow link.
     ///
     /// # Errors
-    /// Returns the errors of [`Self::next`], or [`io::ErrorKind::TimedOut`].
+    /// Returns the errors of [`Self::next_frame`], or [`io::ErrorKind::TimedOut`].
     pub async fn next_frame_with_idle_timeout(&mut self, time_limit: Duration) -> io::Result<Option<Bytes>> {
         loop {
             let arrived = self.frames.read_buffer().len();

@@ -188,7 +188,8 @@ pub struct RowHashReply {
     pub next: RangeStart,
 }
 
-/// Identifies the sender and requests the receiver's identity. Like a [`Probe`], it addresses any node at the address.
+/// Identifies the sender and requests the receiver's identity. Like a [`ProbeRequest`], it addresses any node at the
+/// address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HelloRequest {
     pub sender: ProcessIdentity,

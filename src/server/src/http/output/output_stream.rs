@@ -182,8 +182,8 @@ impl OutputReader {
         }
     }
 
-    /// Waits until the next byte is available from the same source as the previous bytes. Only [`Self::find`] reports
-    /// gaps.
+    /// Waits until the next byte is available from the same source as the previous bytes. Only [`Self::locate_files`]
+    /// reports gaps.
     async fn wait_for_output(&self, from: u64) -> OutputLocation {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
