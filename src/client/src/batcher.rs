@@ -19,9 +19,9 @@ use crate::{Client, ClientError, error::unexpected_response};
 /// With two requests in flight, the client prepares one batch while the cluster commits the other.
 const SENDERS_MAX: usize = 2;
 const ITEMS_MAX: usize = 1000;
-/// 8 MiB, minus room for the separators and for the other fields of the request.
+/// 8 MiB, minus an allowance for the separators and the other fields of the request.
 const BYTES_MAX: usize = (8 << 20) - (512 << 10);
-/// A caller stays this much past its deadline for its batch, whose error says whether the write might be applied.
+/// How long a caller waits past its deadline for the batch's error, which reports whether the write may be applied.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
 
 /// A route that accepts a list of items and responds with one result for each item.
@@ -75,7 +75,7 @@ enum Stage {
     Withdrawn,
 }
 
-/// Counts as one of the senders until the queue is empty or the sender's runtime shuts down.
+/// Occupies a sender slot until the queue is empty or the sender's runtime shuts down.
 struct Sender<B: BatchRoute> {
     route: B,
     is_counted: bool,

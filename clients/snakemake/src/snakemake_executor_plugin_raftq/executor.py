@@ -154,7 +154,7 @@ class Executor(RemoteExecutor):
         return list(by_id.values())
 
     def _explain_wait(self, job: raftq.Job, rule: str) -> None:
-        """Says once for each rule why a job doesn't start. For example, no worker might have enough cores."""
+        """Logs once per rule why a job doesn't start. For example, no worker might have enough cores."""
         self._checks_while_waiting[job.id] += 1
         if self._checks_while_waiting[job.id] < CHECKS_BEFORE_EXPLANATION or rule in self._explained_rules:
             return
