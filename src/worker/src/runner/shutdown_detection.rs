@@ -13,9 +13,10 @@
 //!
 //! LSF sends USR2 instead of TERM to all processes of a job that reaches its time limit.
 //!
-//! `/proc` shows a process's signal dispositions until the process is reaped. The supervisor reads them only when they
-//! might matter: after a stop signal, and for commands that ran for more than a second. If the supervisor has not read
-//! them, the second row of the table applies.
+//! `/proc` shows a process's signal dispositions until the process is reaped. The supervisor reads them for every
+//! command, which takes tens of microseconds. Rejected alternative: read them only after a stop signal. A command that
+//! finished just before the supervisor learned of the signal would then run twice. If `/proc` is unreadable, the second
+//! row of the table applies.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,8 +35,6 @@ use crate::{
 const WINDOW_MS: u64 = 1000;
 /// How far apart signals may arrive that were sent at the same moment.
 const SKEW_MS: u64 = 200;
-/// Commands that ran for at least this long are worth a read of `/proc` at their end.
-pub const LONG_RUNNING_MS: u64 = 1000;
 
 /// What the supervisor knows of a signal that may have ended a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +43,7 @@ pub struct SignalEvidence {
     pub ended_at: Option<Boottime>,
     /// When the supervisor last received a stop signal, or learned that the node had.
     pub told_at: Option<Boottime>,
-    /// Whether the command caught or ignored TERM. `None` if the supervisor did not check.
+    /// Whether the command caught or ignored TERM. `None` if `/proc` is unreadable.
     pub handled_term: Option<bool>,
 }
 

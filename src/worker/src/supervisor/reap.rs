@@ -27,7 +27,7 @@ use raftq_common::clock::boottime::Boottime;
 use super::{
     super::{
         protocol::{ExitKind, failure_reason::FailureReason},
-        runner::shutdown_detection::{LONG_RUNNING_MS, handles_term},
+        runner::shutdown_detection::handles_term,
         sys::process_tree::{lease_in_environment, own_children, process, user},
     },
     event_loop::EventLoop,
@@ -81,12 +81,10 @@ impl EventLoop {
         job.record_main_exit(end);
     }
 
-    /// Records whether the command handled TERM. Call this before the process is reaped. The check is skipped for short
-    /// commands unless a stop signal has arrived.
+    /// Records whether the command handled TERM. Call this before the process is reaped. The check runs for every
+    /// command, because the node can learn of a stop signal between the command's exit and its report.
     fn record_signal_evidence(&mut self, pid: i32, lease: u64) {
-        let told = self.told_to_stop.is_some();
-        let job = self.jobs.get_mut(&lease);
-        if let Some(job) = job.filter(|job| told || Boottime::now().ms_since(job.started) > LONG_RUNNING_MS) {
+        if let Some(job) = self.jobs.get_mut(&lease) {
             job.traces.handled_term = handles_term(pid);
         }
     }

@@ -325,3 +325,17 @@ async fn until_output(handle: &TaskHandle, text: &str) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
+
+/// The command's background process sends the stop signal when the supervisor terminates that process. The signal
+/// therefore arrives after the command's exit and before its report, as it can in a node's graceful shutdown.
+#[tokio::test]
+async fn stop_signal_between_exit_and_report_keeps_success() {
+    let bench = Bench::new();
+    let supervisor = bench.supervisor;
+    let line = format!(
+        "(trap 'kill -TERM {supervisor}; sleep 0.05; exit' TERM; : > ready; while :; do sleep 0.01; done) & \
+         until [ -e ready ]; do sleep 0.01; done"
+    );
+    succeeded(&bench.run(json!({"argv": ["sh", "-c", line], "cwd": bench.directory.path()})).await);
+    bench.end().await;
+}
