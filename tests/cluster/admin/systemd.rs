@@ -55,7 +55,7 @@ fn node_is_ready_before_there_is_a_leader() {
     manager.hear(&["STATUS=the cluster is not formed yet"]);
 
     cluster.nodes[1..].iter().for_each(Node::start);
-    manager.hear(&["STATUS=leads", "STATUS=follows"]);
+    manager.hear(&["STATUS=leading", "STATUS=following"]);
     // `systemctl reload` sends this signal. The configuration is unchanged, and the node keeps running.
     node.hang_up();
     assert_eq!(node.end_with(Signal::SIGTERM, Duration::from_secs(30)), Some(0));
@@ -78,7 +78,7 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
     fs::write(end, "").expect("writable");
     manager.hear(&["STATUS=cannot reach"]);
     cluster.heal();
-    manager.hear(&["STATUS=takes jobs"]);
+    manager.hear(&["STATUS=accepting jobs"]);
     assert_eq!(worker.end_with(Signal::SIGTERM, Duration::from_secs(30)), Some(0));
     manager.hear(&["STOPPING=1"]);
 }
@@ -98,7 +98,7 @@ fn sighup_reloads_config_unless_terminal_is_closed() {
     says("node serves");
     let pid: i32 = fs::read_to_string(&pid).expect("there").trim().parse().expect("a number");
     kill(Pid::from_raw(pid), Signal::SIGHUP).expect("it runs");
-    says("configuration read again");
+    says("configuration reloaded");
 
     terminal.end_with(Signal::SIGKILL, SETTLE);
     eventually("the node ends with its terminal", SETTLE, || TcpStream::connect(&node.api).is_err().then_some(()));

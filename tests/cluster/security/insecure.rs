@@ -47,7 +47,7 @@ fn bootstrap_exposed_cluster_requires_insecure() {
     let (_, status) = Process::output(&cluster, &["cluster", "status"]);
     assert!(status.contains(&format!("anyone who can connect to {name}")), "{status}");
     assert!(cluster.client_of(node).get("/metrics").text.contains("\nraftq_insecure 1\n"));
-    assert!(node.log().contains("nothing protects this node"));
+    assert!(node.log().contains("this node is unsecured"));
 }
 
 #[test]

@@ -113,7 +113,7 @@ fn low_disk_space_drops_output_without_failing_commands() {
     cluster.nodes.iter().for_each(|node| node.fail(little));
     assert_eq!(run(), Some(0));
     let log = world.get("/v1/jobs/1/log").ok().to_string();
-    assert!(log.contains("a part of the output is not kept: the disk has less than"), "{log}");
+    assert!(log.contains("cannot store part of the output: the disk has less than"), "{log}");
     assert!(!files(cluster.leader()).exists(), "it was kept");
     eventually("health tells it", SOON, || is_told().then_some(()));
 

@@ -239,7 +239,7 @@ fn stop_worker_without_leader_kills_commands_and_reports_lost_results() {
     assert_eq!(worker.end_with(Signal::SIGTERM, END_UNSERVED), Some(6), "the cluster was not told");
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists(), "its command goes with it");
     let said = fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
-    assert!(said.contains("the results of some jobs did not reach the cluster"), "{said}");
+    assert!(said.contains("cannot report the results of some jobs"), "{said}");
     cluster.heal();
     assert_eq!(world.job(id)["lost"], json!(0), "the lease goes on until it lapses");
 }

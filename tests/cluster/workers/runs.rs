@@ -92,7 +92,7 @@ fn sigterm_to_node_and_commands_reruns_jobs() {
     let commands: Vec<Pid> = groups.iter().map(|group| Pid::from_raw(-group.as_raw())).collect();
     // Signal the node first, because a busy machine can handle simultaneous signals in any order.
     term(&[node]);
-    eventually("the node has heard it", SOON, || leader.log().contains("stopping in order").then_some(()));
+    eventually("the node has heard it", SOON, || leader.log().contains("stopping gracefully").then_some(()));
     term(&commands);
     fs::write(cluster.directory().join("told"), "").expect("writable");
     leader.wait_exit(SOON);

@@ -65,7 +65,7 @@ fn command_as_other_user_cannot_access_node() {
 
     let (code, refused) = Process::output(&cluster, &["submit", "--wait", "--json", "--run-as", "games", "--", "true"]);
     assert!(
-        code != Some(0) && refused.contains("commands may run here as daemon, nobody, and not as games"),
+        code != Some(0) && refused.contains("cannot run the command as games: this machine allows only daemon, nobody"),
         "{refused}"
     );
 }

@@ -74,7 +74,7 @@ async fn quiesce(context: &CliContext) -> CliResult {
     let pool: PoolView = context.read("/v1/pool", &[]).await?;
     if !pool.active || pool.size == 0 {
         return Err(CliError::usage(
-            "the pool is off, so its jobs would never finish: run `raftq pool activate`, and `raftq pool resize N` for its size",
+            "cannot wait for the pool's jobs: the pool is off; run `raftq pool activate`, and set its size with `raftq pool resize N`",
         ));
     }
     let mut ids = Vec::new();

@@ -32,7 +32,7 @@ pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError>
         overrides = file.or(overrides);
     }
     let ignored = |path: PathBuf| {
-        format!("{} has no effect: only files are read whose names end with .toml or .conf", path.display())
+        format!("{} has no effect: only files whose names end with .toml or .conf are read", path.display())
     };
     Ok((overrides, others.into_iter().filter(|path| !is_ignored(path)).map(ignored).collect()))
 }
@@ -99,7 +99,7 @@ mod tests {
 
         let refused = || load(Overrides::default()).expect_err("refused").to_string();
         write("20.toml", "feature_level_max = 0\n");
-        assert!(refused().starts_with("feature_level_max is 0"), "{}", refused());
+        assert!(refused().starts_with("invalid feature_level_max '0'"), "{}", refused());
         write("20.toml", "\nfeature_level = 3\n");
         assert!(refused().contains("20.toml, line 2: unknown field `feature_level`"), "{}", refused());
         write("20.toml", "[[member]]\nid = 1\napi = \"a:1\"\npeer = \"a:2\"\n");

@@ -22,8 +22,8 @@ fn expand_with_home(path: &Path, home: Option<PathBuf>) -> Result<PathBuf, Confi
     match home.filter(|home| home.is_absolute()) {
         Some(home) if NAMES.contains(&first) => Ok(home.join(parts.as_path())),
         None if NAMES.contains(&first) => unknown("this process has no home directory"),
-        _ if first.starts_with('~') => unknown("only a shell knows the home of another user"),
-        _ if first.starts_with('$') => unknown("only a shell puts other variables into a path"),
+        _ if first.starts_with('~') => unknown("only a shell expands another user's home directory"),
+        _ if first.starts_with('$') => unknown("only a shell expands other variables in a path"),
         _ => Ok(path.to_owned()),
     }
 }

@@ -246,13 +246,13 @@ impl FromStr for Address {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (host, port) = text.rsplit_once(':').ok_or("it has no port")?;
-        port.parse::<u16>().map_err(|_| "its port is no number from 0 to 65535")?;
+        let (host, port) = text.rsplit_once(':').ok_or("the port is missing")?;
+        port.parse::<u16>().map_err(|_| "the port is not a number from 0 to 65535")?;
         if host.is_empty() {
-            return Err("it has no host");
+            return Err("the host is missing");
         }
         if !is_host(host) {
-            return Err("its host is neither a name, nor an IPv4 address, nor an IPv6 address in brackets");
+            return Err("the host is not a name, an IPv4 address or an IPv6 address in brackets");
         }
         Ok(Self(text.to_owned()))
     }

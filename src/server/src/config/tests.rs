@@ -70,7 +70,7 @@ fn load_missing_key_reports_key() {
     check_refused(
         "data_dir = \"data/node1\"",
         "",
-        "the configuration says no `data_dir`; add it to the file, or give it as a flag",
+        "the configuration has no `data_dir`; add it to the file, or pass it as a flag",
     );
 }
 
@@ -79,7 +79,7 @@ fn load_missing_file_reports_path() {
     let error = Config::load(Path::new("no/such.toml"), Overrides::default()).expect_err("refused");
     assert_eq!(
         error.to_string(),
-        "cannot read the configuration file no/such.toml: entity not found; give an existing file with --config"
+        "cannot read the configuration file no/such.toml: entity not found; specify an existing file with --config"
     );
 }
 
@@ -88,8 +88,8 @@ fn load_without_own_member_suggests_both_fixes() {
     check_refused(
         "id = 1",
         "id = 4",
-        "no [[member]] entry has this node's id 4; add it if the node is a founder, or remove all [[member]] entries if \
-         it is to be added later with `raftq cluster add`",
+        "no [[member]] entry has this node's id 4; add an entry if the node is an initial member, or remove all \
+         [[member]] entries to add the node later with `raftq cluster add`",
     );
 }
 
@@ -102,12 +102,16 @@ fn load_without_members_waits_to_be_added() {
 
 #[test]
 fn load_duplicate_id_is_rejected() {
-    check_refused("id = 2", "id = 1", "two [[member]] entries have id 1; give every node an id of its own");
+    check_refused("id = 2", "id = 1", "two [[member]] entries have id 1; give every node a unique ID");
 }
 
 #[test]
 fn load_zero_id_is_rejected() {
-    check_refused("id = 1", "id = 0", "node id 0 is out of range; use a number from 1 to 9007199254740991");
+    check_refused(
+        "id = 1",
+        "id = 0",
+        "invalid node ID '0': the ID is out of range; use a number from 1 to 9007199254740991",
+    );
 }
 
 #[test]
@@ -115,13 +119,13 @@ fn load_bad_address_shows_an_example() {
     check_refused(
         "127.0.0.1:7401",
         "127.0.0.1",
-        "`api` is \"127.0.0.1\", and it has no port; write it as host:port, for example \"127.0.0.1:7401\"",
+        "invalid `api` '127.0.0.1': the port is missing; use host:port, for example \"127.0.0.1:7401\"",
     );
     check_refused(
         "127.0.0.1:7401",
         "300.0.0.1:7401",
-        "`api` is \"300.0.0.1:7401\", and its host is neither a name, nor an IPv4 address, nor an IPv6 address in \
-         brackets; write it as host:port, for example \"127.0.0.1:7401\"",
+        "invalid `api` '300.0.0.1:7401': the host is not a name, an IPv4 address or an IPv6 address in \
+         brackets; use host:port, for example \"127.0.0.1:7401\"",
     );
 }
 
@@ -130,7 +134,7 @@ fn load_same_api_and_peer_port_is_rejected() {
     check_refused(
         "api = \"127.0.0.1:7401\"",
         "api = \"127.0.0.1:7501\"",
-        "`api` and `peer` both use port 7501; they are two listeners, give each its own port",
+        "`api` and `peer` both use port 7501; give each listener a separate port",
     );
 }
 
@@ -139,8 +143,8 @@ fn load_shared_member_address_is_rejected() {
     check_refused(
         "peer = \"127.0.0.1:7502\"",
         "peer = \"127.0.0.1:7501\"",
-        "the address 127.0.0.1:7501 stands twice among the [[member]] entries; every node needs an api and a peer \
-         address of its own",
+        "the address 127.0.0.1:7501 appears twice in the [[member]] entries; give every node unique api and peer \
+         addresses",
     );
 }
 
@@ -149,7 +153,7 @@ fn load_own_entry_that_differs_is_rejected_until_advertised() {
     check_refused(
         "api = \"127.0.0.1:7401\"",
         "api = \"0.0.0.0:7401\"",
-        "[[member]] 1 says api = \"127.0.0.1:7401\", and this node would be reached at \"0.0.0.0:7401\"; make them equal, \
+        "[[member]] 1 has api = \"127.0.0.1:7401\", but this node advertises \"0.0.0.0:7401\"; make them equal, \
          or set advertise_api",
     );
     let text = FILE.replacen("127.0.0.1:7401", "0.0.0.0:7401", 1);
@@ -275,7 +279,7 @@ fn override_of_pool_applies_per_key() {
 fn override_with_non_numeric_variable_is_rejected() {
     let error =
         Overrides::from_variables(&|name| (name == "RAFTQ_NODE_ID").then(|| "one".into())).expect_err("refused");
-    assert_eq!(error.to_string(), "RAFTQ_NODE_ID=one is not a number; correct or unset the variable");
+    assert_eq!(error.to_string(), "invalid RAFTQ_NODE_ID 'one': expected a number; correct or unset the variable");
 }
 
 #[test]
@@ -301,7 +305,7 @@ fn load_expands_home_directory_in_paths() {
     check_refused(
         "data/node1",
         "~bob/raftq",
-        "~bob/raftq cannot be used as a path: only a shell knows the home of another user; write it out from / on",
+        "invalid path '~bob/raftq': only a shell expands another user's home directory; use an absolute path",
     );
 }
 
@@ -335,10 +339,10 @@ fn tls_section_specifies_files_for_both_ports() {
     let only_peer = tls(&format!("api_mode = \"off\"\n{peer}")).expect("a port that is off needs no files");
     assert_eq!((only_peer.api.mode, only_peer.peer.mode), (PortTlsMode::Off, PortTlsMode::Require));
     for (section, says) in [
-        ("api_mode = \"require\"", "says no certificate for the api port"),
+        ("api_mode = \"require\"", "has no certificate for the api port"),
         ("dir = \"/c\"\npeer_mode = \"on\"", "use off, optional or require"),
-        ("dir = \"/c\"\npeer = { certificate = \"/p.pem\", key = \"/p.key\" }", "says no ca for the peer port"),
-        ("dir = \"/c\"\npeer = { name = \"node1\" }", "does not say how nodes are named"),
+        ("dir = \"/c\"\npeer = { certificate = \"/p.pem\", key = \"/p.key\" }", "has no ca for the peer port"),
+        ("dir = \"/c\"\npeer = { name = \"node1\" }", "invalid node name pattern"),
     ] {
         let refused = tls(section).expect_err(section).to_string();
         assert!(refused.contains(says), "{refused}");

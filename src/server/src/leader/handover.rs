@@ -48,12 +48,12 @@ impl PoolDrainHandle {
         tokio::select! {
             _ = condition.wait_for(|condition| condition.is_finished) => {}
             _ = leader_term.wait_for(Option::is_none) => {}
-            () = tokio::time::sleep(wait + INTERRUPT_TIMEOUT) => tracing::warn!("some jobs do not end; going on without them"),
+            () = tokio::time::sleep(wait + INTERRUPT_TIMEOUT) => tracing::warn!("timed out waiting for jobs to stop; continuing the leadership transfer"),
         }
         let interrupted = condition.borrow().interrupted.clone();
         if !interrupted.is_empty() {
             let jobs: Vec<_> = interrupted.iter().map(|job| job.0).collect();
-            tracing::warn!(?jobs, "interrupted by the handover; the next leader runs them again");
+            tracing::warn!(?jobs, "the leadership transfer interrupted jobs; the next leader will rerun them");
         }
         DrainOutcome { interrupted }
     }

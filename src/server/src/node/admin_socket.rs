@@ -12,7 +12,7 @@ pub fn open(data_dir: &Path) -> Option<UnixListener> {
     match bind(data_dir) {
         Ok(listener) => Some(listener),
         Err(error) => {
-            tracing::warn!(%error, "no administrator's socket: tokens can only be made with an administrator's token");
+            tracing::warn!(%error, "cannot open the admin socket; creating tokens requires an admin token");
             None
         }
     }

@@ -124,9 +124,9 @@ impl NodeComponents {
             administrators,
         };
         let clients = http::run(api, deps, clients_stop.clone());
-        let clients = tokio::spawn(node.supervise("the listener for clients", clients));
+        let clients = tokio::spawn(node.supervise("the client listener", clients));
         if let Some(address) = node.status().open_address {
-            tracing::warn!(%address, "whoever reaches this address can run commands here: nothing protects this node");
+            tracing::warn!(%address, "this node is unsecured: anyone who can reach this address can run commands");
         }
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Do not wait for a leader, because the first of three nodes would never become ready.
@@ -139,7 +139,7 @@ impl NodeComponents {
         let mut stopped = self.node.watch_fatal_error();
         let permitting =
             shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.drain_handle(), phase.clone());
-        let permitting = tokio::spawn(self.node.supervise("the task that lets members stop", permitting));
+        let permitting = tokio::spawn(self.node.supervise("the shutdown coordination task", permitting));
         let tidying = output_gc::clean_up(self.node.clone());
         let tidying = tokio::spawn(self.node.supervise("the task that deletes old output", tidying));
         let copying =
@@ -151,7 +151,7 @@ impl NodeComponents {
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Graceful) => None,
         };
         telling.abort();
-        systemd::notify("STOPPING=1\nSTATUS=stops: jobs that run here have a moment to end, and another node leads");
+        systemd::notify("STOPPING=1\nSTATUS=stopping: waiting for running jobs and transferring leadership");
         if reason.is_none() {
             self.drain_and_transfer(phase.clone()).await;
         }
@@ -172,7 +172,7 @@ impl NodeComponents {
         match reason {
             None => Ok(()),
             Some(FatalError::Removed) => {
-                tracing::info!("removed from the cluster; this data directory is of no more use");
+                tracing::info!("removed from the cluster; this data directory can no longer be used");
                 Ok(())
             }
             Some(reason) => Err(ServerError::Stopped(reason)),
@@ -199,16 +199,16 @@ impl NodeComponents {
             return;
         }
         if !self.node.has_successor() {
-            tracing::info!("nobody is there to lead who does not stop as well");
+            tracing::info!("skipping the leadership transfer: no other member is available");
             return;
         }
         tokio::select! {
             transferred = self.node.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT) => match transferred {
-                Ok(to) => tracing::info!(to, "leadership handed over"),
-                Err(error) => tracing::warn!(%error, "leadership not handed over"),
+                Ok(to) => tracing::info!(to, "leadership transferred"),
+                Err(error) => tracing::warn!(%error, "cannot transfer leadership"),
             },
             // The other nodes are also stopping or are unreachable, so no node can take over.
-            () = handover.wait_until_deposed(DEPOSED_TIMEOUT) => tracing::info!("no longer leading"),
+            () = handover.wait_until_deposed(DEPOSED_TIMEOUT) => tracing::info!("no longer the leader"),
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => {}
         }
     }
@@ -218,7 +218,7 @@ impl NodeComponents {
         self.duties.stop().await;
         self.clients_stop.cancel();
         if let Err(error) = self.clients.await {
-            tracing::error!(%error, "the front door ended badly");
+            tracing::error!(%error, "the HTTP server failed");
         }
         self.node.halt().await;
         events.finish().await;

@@ -59,7 +59,7 @@ pub(crate) async fn run(
     let (stop_node, node_phase) = watch::channel(ShutdownPhase::Serving);
     let companion = beside(EmbeddedNode { api: config.advertise.api.to_string(), serves, phase });
     let companion = tokio::spawn(async move {
-        abort_on_panic("what runs beside the node has failed; the process ends, its data is kept", companion).await;
+        abort_on_panic("a service of the embedded node failed; exiting without data loss", companion).await;
         stop_node.send_replace(ShutdownPhase::Graceful);
     });
     let outcome = match NodeComponents::start(config, listeners, supervisor, changeable).await {
@@ -89,6 +89,6 @@ async fn wait_until_leader(node: &Node, own: &Addresses) {
     }
     let is_known = node.member(node.id()).is_some_and(|member| member.api == own.api.as_str());
     if !is_known && let Err(error) = node.add_member(Some(node.id()), own.peer.as_str()).await {
-        tracing::warn!(%error, "the cluster inside still has its old address");
+        tracing::warn!(%error, "cannot update the embedded cluster's address");
     }
 }

@@ -14,15 +14,15 @@ pub enum ServerError {
     Bind { door: &'static str, address: Address, source: io::Error },
     #[error("cannot start the runtime: {0}; check the limits of processes and open files (ulimit -u, ulimit -n)")]
     Runtime(io::Error),
-    #[error("the data directory {} is in use by another node; stop that one first, or give this one its own", path.display())]
+    #[error("the data directory {} is in use by another node; stop that node, or use another data directory", path.display())]
     DataDirInUse { path: PathBuf },
-    #[error("cannot use the data directory {}: {source}; set data_dir to a directory that this user may write", path.display())]
+    #[error("cannot use the data directory {}: {source}; set data_dir to a directory that this user can write to", path.display())]
     DataDirUnusable { path: PathBuf, source: io::Error },
-    #[error("cannot start the supervisor of commands: {source}; check that {} can be written, and the limit of processes (ulimit -u)", scratch.display())]
+    #[error("cannot start the command supervisor: {source}; check that {} is writable, and check the process limit (ulimit -u)", scratch.display())]
     Supervisor { scratch: PathBuf, source: io::Error },
     #[error("[commands] {0}")]
     CommandUser(String),
-    #[error("{0}; write one with `raftq token draw`, or unset the variable")]
+    #[error("{0}; generate a token with `raftq token draw`, or unset the variable")]
     BootstrapToken(String),
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -94,15 +94,15 @@ fn storage_exit_code(error: &StorageError) -> u8 {
 fn bind_error_message(door: &str, address: &Address, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "the {door} address {address} is in use by another process; stop that one (is this node running already?), \
+            "the {door} address {address} is in use by another process; stop that process (is this node already running?), \
              or set another address with --{door}"
         ),
         io::ErrorKind::AddrNotAvailable => {
-            format!("the {door} address {address} is not one of this machine's; set --{door} to one that is")
+            format!("the {door} address {address} does not belong to this machine; set --{door} to a local address")
         }
         io::ErrorKind::PermissionDenied => {
             format!("no permission to listen on the {door} address {address}; use a port above 1023")
         }
-        _ => format!("cannot listen on the {door} address {address}: {error}; set another one with --{door}"),
+        _ => format!("cannot listen on the {door} address {address}: {error}; set another address with --{door}"),
     }
 }

@@ -50,13 +50,13 @@ fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, Serve
         }
     }
     if sockets.is_empty() {
-        return Err(refused(
-            failed.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
-        ));
+        return Err(refused(failed.unwrap_or_else(|| {
+            io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address")
+        })));
     }
     if !address.is_loopback() && found.iter().all(|one| one.ip().is_loopback()) {
         tracing::warn!(
-            "the {door} address {address} means {} on this machine, so no other machine reaches this node: correct the line with {} in \
+            "the {door} address {address} resolves to {} on this machine, so no other machine can reach this node: correct the line with {} in \
              /etc/hosts, or set {door} = \"0.0.0.0:{}\" and advertise_{door} = \"{address}\"",
             found[0].ip(),
             address.host(),
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(
             error.to_string(),
             format!(
-                "the peer address {address} is in use by another process; stop that one (is this node running already?), \
+                "the peer address {address} is in use by another process; stop that process (is this node already running?), \
                  or set another address with --peer"
             )
         );
@@ -117,7 +117,7 @@ mod tests {
         let address = |text: &str| text.parse().expect("an address");
         let listen = Addresses { api: address("192.0.2.1:7401"), peer: address("127.0.0.1:0") };
         let error = Listeners::open(&listen).err().expect("refused");
-        assert!(error.to_string().contains("not one of this machine's"), "{error}");
+        assert!(error.to_string().contains("does not belong to this machine"), "{error}");
         assert_eq!(error.exit_code(), 1);
     }
 

@@ -44,7 +44,7 @@ pub fn start(log: &LogConfig) {
         LogFormat::Json => builder.json().finish().with(suppress_raft_shutdown(ends)).try_init(),
     };
     if started.is_err() {
-        tracing::debug!("the process logs already");
+        tracing::debug!("logging is already initialized");
     }
 }
 
@@ -65,7 +65,7 @@ impl Write for LogLine {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let lines = stderr::write_or_drop(line);
         if lines > 0 {
-            tracing::warn!(lines, "lines before the last one are missing: the log could not be written");
+            tracing::warn!(lines, "earlier log lines were dropped because the log could not be written");
         }
         Ok(line.len())
     }

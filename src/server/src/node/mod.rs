@@ -98,8 +98,8 @@ fn start(
     let clients = rlimit::DescriptorBudget::from_limit(limit).clients;
     if clients < rlimit::CLIENTS_WARN_BELOW && beside.is_none() {
         tracing::warn!(
-            "this process may have {limit} files and connections open, so {clients} clients and waiting workers can be connected: raise \
-             the limit (`ulimit -Hn`, or LimitNOFILE in systemd) if there are more"
+            "the open file limit of {limit} allows only {clients} connected clients and waiting workers; raise \
+             the limit (`ulimit -Hn`, or LimitNOFILE in systemd) to allow more"
         );
     }
     disable_huge_pages();
@@ -125,7 +125,7 @@ fn request_runtime() -> std::io::Result<tokio::runtime::Runtime> {
 /// for a second. With pages of 4 KiB, requests are otherwise as fast.
 fn disable_huge_pages() {
     if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
-        tracing::debug!(%error, "huge pages stay");
+        tracing::debug!(%error, "cannot disable huge pages");
     }
 }
 

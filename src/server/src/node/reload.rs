@@ -19,7 +19,7 @@ use super::{ServerError, logging, terminal::Terminal};
 use crate::config::{Config, ConfigError};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-const FAILURE: &str = "the task that reads the configuration again has failed; the process ends, its data is kept";
+const FAILURE: &str = "the configuration reload task failed; exiting without data loss";
 
 /// Reads the configuration again, from the same files, variables and flags.
 pub type ConfigLoader = Box<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
@@ -71,7 +71,7 @@ impl ConfigWatcher {
                 Some(()) = hangup.recv() => {
                     // For backward compatibility, a node with certificates keeps running when its terminal closes.
                     if self.certificates.is_none() && self.terminal.is_closed() {
-                        tracing::info!("the terminal is closed in which this node was started");
+                        tracing::info!("stopping because the node's terminal was closed");
                         nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM).expect("a process may signal itself");
                         continue;
                     }
@@ -96,18 +96,17 @@ impl ConfigWatcher {
         let config = match (self.reread)() {
             Ok(config) => config,
             Err(error) => {
-                let advice =
-                    "the configuration can't be read again; nothing has changed. Once it is right, a reload is enough";
+                let advice = "cannot reload the configuration; the previous settings remain in effect. Correct the error and reload again";
                 tracing::error!(%error, "{advice}");
                 return None;
             }
         };
-        tracing::info!("configuration read again");
+        tracing::info!("configuration reloaded");
         logging::warn_ignored_settings(&config);
         self.level_max.set(config.feature_level_max);
         match (&self.certificates, &config.tls) {
-            (Some(_), None) => tracing::error!("the configuration has no [tls] any more; that takes a restart"),
-            (None, Some(_)) => tracing::error!("the configuration has a [tls] section now; that takes a restart"),
+            (Some(_), None) => tracing::error!("the [tls] section was removed; restart the node to apply this change"),
+            (None, Some(_)) => tracing::error!("a [tls] section was added; restart the node to apply this change"),
             _ => {}
         }
         config.tls

@@ -18,7 +18,7 @@ pub fn allow_traversal(data_dir: &Path, scratch_dir: &Path) {
         return;
     }
     if let Err(error) = make_path_traversable(data_dir, scratch_dir) {
-        tracing::warn!(%error, "commands under other users can't reach their files: set scratch_dir");
+        tracing::warn!(%error, "commands that run as other users cannot access the scratch directory; set scratch_dir");
     }
 }
 

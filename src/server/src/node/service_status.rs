@@ -19,15 +19,15 @@ pub async fn report_status(node: Node) {
         let trouble = node.no_leader_reason();
         let is_led = trouble.is_none();
         let sentence = trouble.unwrap_or_else(|| match &now.leader {
-            Some(leader) if leader.id == node.id() => "leads".to_owned(),
-            Some(leader) => format!("follows node {} at {}", leader.id, leader.api),
-            None => "follows a new leader".to_owned(),
+            Some(leader) if leader.id == node.id() => "leading".to_owned(),
+            Some(leader) => format!("following node {} at {}", leader.id, leader.api),
+            None => "following a new leader".to_owned(),
         });
         // A node without a cluster is only waiting to be added.
         if now.role == RaftRole::Pristine || is_led {
             (led_at, has_warned) = (Instant::now(), false);
         } else if led_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!("{sentence}; docs/operations.md, `Two of three are down`, says what to do");
+            tracing::warn!("{sentence}; see `Two of three are down` in docs/operations.md");
         }
         if sentence != told {
             systemd::set_status(&sentence);

@@ -53,8 +53,10 @@ async fn advance_on_signals(mut ending: TerminationSignals, phase: watch::Sender
         let name = if ending.next().await == SignalKind::terminate() { "SIGTERM" } else { "SIGINT" };
         phase.send_modify(|phase| *phase = phase.next());
         match *phase.borrow() {
-            ShutdownPhase::Graceful => tracing::info!(signal = name, "stopping in order; once more to stop at once"),
-            ShutdownPhase::Immediate | ShutdownPhase::Serving => tracing::warn!(signal = name, "stopping at once"),
+            ShutdownPhase::Graceful => {
+                tracing::info!(signal = name, "stopping gracefully; send the signal again to stop immediately")
+            }
+            ShutdownPhase::Immediate | ShutdownPhase::Serving => tracing::warn!(signal = name, "stopping immediately"),
         }
     }
 }

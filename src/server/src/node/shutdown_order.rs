@@ -30,7 +30,7 @@ pub async fn wait_for_permission(node: &Node) {
             return tracing::warn!("stopping without the leader's permission: the request timed out");
         }
         if !std::mem::replace(&mut is_logged, true) {
-            tracing::info!("staying while jobs run on the leader: without this node it would have no majority");
+            tracing::info!("waiting for the leader's running jobs: the leader needs this node for its majority");
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -41,7 +41,7 @@ pub async fn wait_for_permission(node: &Node) {
 pub async fn let_needed_members_stop(node: Node, handover: PoolDrainHandle, phase: watch::Receiver<ShutdownPhase>) {
     loop {
         node.wait_for_denied_stop_request().await;
-        tracing::info!("a member stops without which this node can't lead: running jobs may end, no others begin");
+        tracing::info!("a member that the majority needs is stopping; draining the pool");
         handover.drain(JOBS_TIMEOUT).await;
         node.permit_member_stops().await;
         if *phase.borrow() == ShutdownPhase::Serving {

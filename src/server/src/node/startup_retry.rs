@@ -29,7 +29,7 @@ impl StartupRetry {
             match take() {
                 Err(error) if error.is_in_use() && !left.is_zero() => {
                     if !has_warned {
-                        tracing::warn!(%error, "waiting {} ms, as a killed node lets go of it late", left.as_millis());
+                        tracing::warn!(%error, "waiting up to {} ms for a previous process to release it", left.as_millis());
                         has_warned = true;
                     }
                     std::thread::sleep(RETRY_INTERVAL.min(left));

@@ -110,13 +110,13 @@ impl<'a> Autoscaler<'a> {
         loop {
             match self.duty.acquire().await {
                 Ok(true) => {
-                    self.report("starts workers");
+                    self.report("starting workers on demand");
                     tokio::select! {
-                        () = self.duty.renew_until_lost() => self.report("starts no more workers: its lease has ended"),
+                        () = self.duty.renew_until_lost() => self.report("no longer starting workers: the lease was lost"),
                         () = self.reconcile_loop() => {}
                     }
                 }
-                Ok(false) => self.report("another process starts workers; this one stands by"),
+                Ok(false) => self.report("standing by: another process is starting workers"),
                 Err(error) => {
                     self.report(&error.to_string());
                     tokio::time::sleep(CLUSTER_RETRY_DELAY).await;
@@ -129,7 +129,7 @@ impl<'a> Autoscaler<'a> {
     /// in a batch system exit automatically when idle.
     pub async fn shutdown(&self) {
         if self.system.via == BackendKind::Local && self.duty.is_held() && local::stop(&self.system.launch) > 0 {
-            self.report("waits for its workers to end; once more to kill what they run");
+            self.report("waiting for workers to exit; send the signal again to kill their jobs");
             while !local::list_workers(&self.system.launch).is_empty() {
                 tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
             }
@@ -161,7 +161,7 @@ impl<'a> Autoscaler<'a> {
                 }
                 Err(trouble) => {
                     let pause = backoff.record_failure();
-                    let text = format!("{trouble} (tried again after {} s)", pause.as_secs());
+                    let text = format!("{trouble} (retrying in {} s)", pause.as_secs());
                     self.report(&text);
                     self.notice.publish(&text, &largest(memory.partitions())).await;
                     tokio::time::sleep(pause).await;
@@ -234,7 +234,10 @@ impl<'a> Autoscaler<'a> {
         let allowed = &self.orders.partitions;
         partitions.retain(|one| allowed.is_empty() || allowed.contains(&one.name));
         if partitions.is_empty() {
-            return Err(BackendError::Rejected(format!("{} has no open partition that may be used", self.system.via)));
+            return Err(BackendError::Rejected(format!(
+                "cannot start workers: {} has no open partition that is allowed",
+                self.system.via
+            )));
         }
         memory.set_partitions(partitions);
         Ok(())
@@ -284,7 +287,10 @@ impl<'a> Autoscaler<'a> {
             return Ok(());
         }
         for (size, reason) in reasons {
-            memory.back_off(size, &format!("{} held back a worker, which was withdrawn: {reason}", self.system.via));
+            memory.back_off(
+                size,
+                &format!("{} put a worker on hold, so the worker was withdrawn: {reason}", self.system.via),
+            );
         }
         self.system.withdraw_held(&ids).await
     }

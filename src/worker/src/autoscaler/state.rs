@@ -101,7 +101,7 @@ impl ControllerState {
                     let size_in_words = describe(size);
                     self.back_off(
                         size,
-                        &format!("workers for {size_in_words} seem to end as soon as they start; --log says why"),
+                        &format!("workers for {size_in_words} appear to exit immediately; use --log to see why"),
                     );
                 }
             }
@@ -115,7 +115,7 @@ impl ControllerState {
             return;
         }
         let (backoff, text) = self.refused.entry(size).or_default();
-        *text = format!("{problem} (tried again after {} s)", backoff.record_failure().as_secs());
+        *text = format!("{problem} (retrying in {} s)", backoff.record_failure().as_secs());
     }
 }
 
@@ -135,17 +135,17 @@ mod tests {
         assert!(!memory.is_backing_off(size));
         memory.record_submission(size, 0, Ok(1));
         let problem = memory.problem(size).expect("there is one");
-        assert!(problem.ends_with("--log says why (tried again after 15 s)"), "{problem}");
+        assert!(problem.ends_with("use --log to see why (retrying in 15 s)"), "{problem}");
         assert!(memory.is_backing_off(size));
         memory.record_existing(&existing(size, 0, 1));
         assert!(!memory.is_backing_off(size));
 
         memory.record_submission(size, 0, Err(BackendError::Rejected("no".to_owned())));
-        assert_eq!(memory.problem(size).as_deref(), Some("no (tried again after 15 s)"));
+        assert_eq!(memory.problem(size).as_deref(), Some("no (retrying in 15 s)"));
         memory.record_existing(&existing(size, 0, 1));
         assert!(memory.is_backing_off(size), "others of this size say nothing about a refusal");
         memory.back_off(size, "no again");
-        assert_eq!(memory.problem(size).as_deref(), Some("no (tried again after 15 s)"));
+        assert_eq!(memory.problem(size).as_deref(), Some("no (retrying in 15 s)"));
     }
 
     #[test]

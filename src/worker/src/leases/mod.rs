@@ -219,7 +219,7 @@ impl LeaseHolder {
                 if self.not_started.is_multiple_of(START_FAILURES_PER_WARNING) {
                     let (jobs, last) = (self.not_started, report.error.as_deref().unwrap_or(reason.as_str()));
                     return Some(format!(
-                        "{jobs} jobs in a row could not be started on this machine; the last: {last}"
+                        "{jobs} consecutive jobs failed to start on this machine; last error: {last}"
                     ));
                 }
             }

@@ -86,7 +86,7 @@ impl LeaseRejection {
 }
 
 /// All log lines that this module writes start with this.
-const NOTICE_PREFIX: &str = "raftq did not take all of ";
+const NOTICE_PREFIX: &str = "raftq truncated or dropped ";
 
 impl LeaseCall {
     /// Truncates or removes every part that exceeds a limit, and notes this in the job's log.
@@ -151,12 +151,12 @@ fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, refused: 
     let names_jobs = refused.field.is_some() && refused.may_refer_to("jobs");
     if !names_jobs && refused.may_refer_to("result") && result.take().is_some() {
         children.clear();
-        return rejected_outcome_failure("the result was refused", refused, std::mem::take(&mut **report));
+        return rejected_outcome_failure("the result was rejected", refused, std::mem::take(&mut **report));
     }
     if !children.is_empty() && refused.may_refer_to("jobs") {
         children.clear();
         return rejected_outcome_failure(
-            "the jobs that the command left were refused",
+            "the command's child jobs were rejected",
             refused,
             std::mem::take(&mut **report),
         );
@@ -166,7 +166,7 @@ fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, refused: 
     }
     children.clear();
     rejected_outcome_failure(
-        "the command succeeded, and its outcome was refused",
+        "the command succeeded, but its outcome was rejected",
         refused,
         std::mem::take(&mut **report),
     )
@@ -187,7 +187,7 @@ fn rejected_outcome_failure(what: &str, refused: &LeaseRejection, report: Finish
 }
 
 fn bury(refused: &LeaseRejection) -> LeaseAction {
-    let reason = format!("its outcome was refused: {}", refused.message);
+    let reason = format!("the outcome was rejected: {}", refused.message);
     LeaseAction::Bury { reason: Some(limits::truncate_text(&reason, limits::TEXT_BYTES_MAX).into()) }
 }
 
@@ -308,21 +308,21 @@ mod tests {
     #[test]
     fn rejection_drops_only_rejected_part() {
         for (call, field, left) in [
-            (touch(), Some("checkpoint"), "own, raftq did not take all of the checkpoint: because, progress"),
-            (touch(), Some("items[3].checkpoint"), "own, raftq did not take all of the checkpoint: because, progress"),
-            (touch(), Some("progress"), "own, raftq did not take all of the progress: because, checkpoint"),
-            (touch(), Some("log.text"), "raftq did not take all of the log (1 lines): because, progress, checkpoint"),
+            (touch(), Some("checkpoint"), "own, raftq truncated or dropped the checkpoint: because, progress"),
+            (touch(), Some("items[3].checkpoint"), "own, raftq truncated or dropped the checkpoint: because, progress"),
+            (touch(), Some("progress"), "own, raftq truncated or dropped the progress: because, checkpoint"),
+            (touch(), Some("log.text"), "raftq truncated or dropped the log (1 lines): because, progress, checkpoint"),
             (touch(), Some("items[0].output"), "own, progress, checkpoint"),
             (touch(), Some("lease"), "nothing"),
-            (touch(), None, "own, raftq did not take all of the checkpoint: because, progress"),
-            (success(), Some("stdout"), "own, raftq did not take all of stdout: because, result, child"),
-            (success(), None, "invalid_exit: the result was refused: because"),
+            (touch(), None, "own, raftq truncated or dropped the checkpoint: because, progress"),
+            (success(), Some("stdout"), "own, raftq truncated or dropped stdout: because, result, child"),
+            (success(), None, "invalid_exit: the result was rejected: because"),
             (
                 success(),
                 Some("log.type"),
-                "raftq did not take all of the log (1 lines): because, result, stdout, child",
+                "raftq truncated or dropped the log (1 lines): because, result, stdout, child",
             ),
-            (success(), Some("jobs"), "invalid_exit: the jobs that the command left were refused: because"),
+            (success(), Some("jobs"), "invalid_exit: the command's child jobs were rejected: because"),
         ] {
             let lesser = call.without_rejected_part(&refused("invalid", field));
             assert_eq!(parts(lesser.as_ref()), left, "{field:?}");
@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn success_with_too_many_child_jobs_fails_with_cause() {
         let many = LeaseCall { children: vec!["{}".into(); limits::JOBS_PER_REQUEST_MAX + 1], ..success() };
-        let told = "invalid_exit: the jobs that the command left were refused: jobs: at most 10000 are allowed";
+        let told = "invalid_exit: the command's child jobs were rejected: jobs: at most 10000 are allowed";
         assert_eq!(parts(Some(&many.truncate_to_limits())), told);
     }
 

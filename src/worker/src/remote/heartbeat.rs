@@ -96,7 +96,7 @@ impl Registration<'_> {
                 biased;
                 _ = heartbeat.tick() => {
                     if let Err(error) = self.renew().await {
-                        self.context.observer.note(&format!("this worker is missing in `raftq workers` for now: {error}"));
+                        self.context.observer.note(&format!("cannot register this worker, so `raftq workers` might not list it: {error}"));
                     }
                 }
                 _ = members.tick() => self.context.client.learn_members(Instant::now() + HEARTBEAT_TIMEOUT).await,

@@ -67,7 +67,7 @@ pub enum WorkerError {
     /// The cluster rejected a request for a reason that no retry can fix.
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("the results of some jobs did not reach the cluster; it will run them again")]
+    #[error("cannot report the results of some jobs; the cluster will run those jobs again")]
     UnreportedResults,
     /// A signal handler could not be installed.
     #[error(transparent)]
@@ -203,7 +203,7 @@ impl<'a> RemoteWorker<'a> {
         let mut ending = TerminationSignals::listen()?;
         // LSF sends SIGUSR2 when an allocation expires.
         let mut time_is_over = signal(SignalKind::user_defined2())?;
-        systemd::notify("READY=1\nSTATUS=takes jobs");
+        systemd::notify("READY=1\nSTATUS=accepting jobs");
         self.context.observer.worker_started(&self.config.queues, self.room.slots);
         loop {
             self.send_reports();
@@ -234,7 +234,7 @@ impl<'a> RemoteWorker<'a> {
     fn handle_stop_signal(&mut self) {
         // Track signals separately, because the worker may have started to shut down without a signal.
         if !std::mem::replace(&mut self.was_told, true) {
-            self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them at once");
+            self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
             return self.begin_shutdown();
         }
         self.context.observer.note("killing running jobs");
@@ -245,7 +245,7 @@ impl<'a> RemoteWorker<'a> {
     /// Stops claiming, interrupts the running jobs and releases them.
     fn begin_shutdown(&mut self) {
         if self.ending_since.is_none() {
-            systemd::notify("STOPPING=1\nSTATUS=ends: stops its commands and gives their jobs back");
+            systemd::notify("STOPPING=1\nSTATUS=stopping commands and releasing their jobs");
             self.ending_since = Some(Instant::now());
             self.interrupt_all(SHUTDOWN_GRACE);
         }
@@ -406,7 +406,7 @@ impl<'a> RemoteWorker<'a> {
         for claimed in jobs {
             let Some(grant) = task_input::to_grant(&claimed) else {
                 let id = claimed.job.id;
-                self.context.observer.note(&format!("job {id} was granted without a lease or an op; it is left alone"));
+                self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
                 continue;
             };
             self.idle = false;
@@ -506,7 +506,7 @@ impl<'a> RemoteWorker<'a> {
     fn record_success(&mut self) {
         self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {
-            systemd::set_status("takes jobs");
+            systemd::set_status("accepting jobs");
         }
     }
 

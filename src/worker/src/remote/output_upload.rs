@@ -72,7 +72,7 @@ impl<'a> OutputUploader<'a> {
                 return;
             }
             if !matches!(sent, Ok(Ok(()))) {
-                return self.context.observer.note("the end of some commands' output is lost: no node took it in time");
+                return self.context.observer.note("cannot upload the remaining output of some commands: timed out");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -109,8 +109,10 @@ impl<'a> OutputUploader<'a> {
         let EvictionStats { runs, bytes } = self.outputs.take_evicted();
         if runs > 0 {
             self.outputs.record_lost_bytes(bytes);
-            let why = "no node takes it, and this machine has no room for more";
-            self.context.observer.note(&format!("the output of {runs} ended commands is lost but for its ends: {why}"));
+            let why = "no node accepts uploads, and the local buffer is full";
+            self.context.observer.note(&format!(
+                "lost the output of {runs} finished commands, except for the excerpts in their reports: {why}"
+            ));
         }
     }
 
@@ -136,7 +138,7 @@ impl<'a> OutputUploader<'a> {
         {
             return UNSUPPORTED_RETRY_DELAY;
         }
-        let problem = format!("output of commands waits on this machine: {error}");
+        let problem = format!("cannot upload command output, so it is buffered on this machine: {error}");
         if self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);
             self.problem = Some(problem);

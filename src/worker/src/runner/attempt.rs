@@ -62,7 +62,7 @@ async fn wait_for_permit(shared: &RunnerInner, run: &TaskState) -> Result<(), At
     tokio::select! {
         biased;
         () = run.stopped.cancelled() => {
-            Err(AttemptReport::failure(run.stop_reason().unwrap_or(FailureReason::Interrupted), false, "stopped before its start"))
+            Err(AttemptReport::failure(run.stop_reason().unwrap_or(FailureReason::Interrupted), false, "stopped before it started"))
         }
         () = shared.wait_for_leadership() => Ok(()),
     }
@@ -79,7 +79,11 @@ async fn sleep(shared: &RunnerInner, run: &TaskState, time: Duration) -> Attempt
         let now = Boottime::now();
         let lapses = run.deadline().unwrap_or_else(|| shared.leadership_deadline());
         if now >= lapses {
-            return AttemptReport::failure(FailureReason::Interrupted, true, "the right to run it has ended");
+            return AttemptReport::failure(
+                FailureReason::Interrupted,
+                true,
+                "the worker's lease or leadership expired",
+            );
         }
         if now >= ends {
             return AttemptReport::for_sleep(now.ms_since(started));
@@ -107,7 +111,7 @@ async fn execute(
             Ok(scratch) => Arc::new(scratch),
             Err(report) => return report,
         },
-        reason = wait_until_abandoned(run, None) => return AttemptReport::failure(reason, false, "stopped before its start"),
+        reason = wait_until_abandoned(run, None) => return AttemptReport::failure(reason, false, "stopped before it started"),
         () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => {
             let error = "cannot start within the time limit: the scratch directory or the user database does not respond";
             return AttemptReport::failure(FailureReason::Time, true, error);
@@ -131,7 +135,7 @@ async fn execute(
     };
     let report = match ended {
         Some(ended) => collect_report(shared, run, attribute_to_shutdown(shared, ended).await, scratch).await,
-        None => AttemptReport::failure(FailureReason::LostContact, true, "the link to the supervisor has ended"),
+        None => AttemptReport::failure(FailureReason::LostContact, true, "lost the connection to the supervisor"),
     };
     let jobs =
         report.jobs.iter().map(|job| inherit_from_parent(job, exec.cwd.path(), exec.run_as.as_deref())).collect();
@@ -160,11 +164,11 @@ async fn start(
         let started = run.start(|until| shared.outbox.send(&ToSupervisor::Start(start(until))));
         let Err(stopped) = started else { return Ok(()) };
         if let Some(reason) = stopped {
-            return Err(AttemptReport::failure(reason, false, "stopped before its start"));
+            return Err(AttemptReport::failure(reason, false, "stopped before it started"));
         }
         // If the supervisor has died, a replacement starts shortly.
         if !shared.outbox.wait_until_connected().await {
-            return Err(AttemptReport::failure(FailureReason::StartFailed, false, "there is no supervisor"));
+            return Err(AttemptReport::failure(FailureReason::StartFailed, false, "the supervisor is not running"));
         }
     }
 }
@@ -338,7 +342,7 @@ async fn clean_scratch(shared: &Arc<RunnerInner>, scratch: Arc<ScratchDir>) {
     match cleaned.await.and_then(|emptied| emptied) {
         Ok(()) => release_scratch(shared, scratch),
         Err(error) => {
-            tracing::warn!(directory = %scratch.directory().display(), %error, "scratch directory not emptied");
+            tracing::warn!(directory = %scratch.directory().display(), %error, "cannot empty the scratch directory");
         }
     }
 }

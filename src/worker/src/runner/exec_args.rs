@@ -100,13 +100,13 @@ impl BuiltinOp {
                 args.check().map_err(format_field_error)?;
                 Ok(Self::Sleep(args.time()))
             }
-            _ => Err(format!("kind {kind:?} is not known to this runner, which knows exec and sleep")),
+            _ => Err(format!("invalid kind '{kind}': expected exec or sleep")),
         }
     }
 }
 
 fn parse_json<'a, T: Deserialize<'a>>(kind: &str, args: &'a str) -> Result<T, String> {
-    serde_json::from_str(args).map_err(|error| format!("arguments of {kind}: {error}"))
+    serde_json::from_str(args).map_err(|error| format!("invalid arguments of {kind}: {error}"))
 }
 
 fn format_field_error((field, message): (&str, &str)) -> String {
@@ -135,9 +135,9 @@ impl From<ExecArgs> for ExecOp {
     }
 }
 
-const BROKEN_PIPE: &str = "exit code 141 is how a shell tells of SIGPIPE: a command in a pipeline still had something to write when the \
-                           next one had ended, as in `yes | head -1`, and with pipefail that fails the pipeline; if that is as it \
-                           should be, put `set +o pipefail` before it";
+const BROKEN_PIPE: &str = "exit code 141 indicates SIGPIPE: a command in a pipeline was still writing when the \
+                           next command exited, as in `yes | head -1`, which fails the pipeline under pipefail; if that is \
+                           intended, put `set +o pipefail` before the pipeline";
 
 /// The shell that runs `shell` lines on this machine. Bash is preferred for `pipefail`, with which `false | true`
 /// fails, as most readers expect.
@@ -184,9 +184,7 @@ impl Shell {
             return Some(BROKEN_PIPE.to_owned());
         }
         let signal = Signal::try_from(exit_code.checked_sub(128)?).ok()?;
-        Some(format!(
-            "exit code {exit_code} is how a shell tells of {signal}: a command in it was ended by this signal"
-        ))
+        Some(format!("exit code {exit_code} indicates that {signal} terminated a command in the shell"))
     }
 }
 

@@ -51,7 +51,7 @@ use super::{
 
 /// Printed before the process exits because it can no longer reach its commands.
 const FATAL_MESSAGE: &str =
-    "the link to the supervisor of commands has failed; the process ends, and its jobs run again";
+    "the connection to the command supervisor failed; exiting, and the running jobs will be rerun";
 const TAIL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many last tails are kept, of at most 64 KiB each.
 const LAST_TAILS_MAX: usize = 128;
@@ -114,7 +114,7 @@ pub enum CancelMode {
 /// Some process trees did not exit in time. The supervisor keeps killing them, and their runs finish when they are
 /// gone.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} process trees do not end")]
+#[error("{0} process trees did not exit")]
 pub struct KillTimeoutError(pub usize);
 
 /// Runs tasks. Cheap to clone: all clones are the same runner.
@@ -235,7 +235,7 @@ impl Runner {
             let refused = AttemptReport::failure(
                 FailureReason::StartFailed,
                 false,
-                "this lease runs already, or the runner is stopped",
+                "the lease is already running, or the runner has stopped",
             );
             report.send_replace(Some(Arc::new(refused)));
             return handle;
@@ -286,19 +286,19 @@ impl Runner {
     pub async fn stop(&self) {
         let loss_grace = Duration::from_millis(self.shared.options.loss_grace_ms);
         if let Err(error) = self.kill_all(loss_grace).await {
-            tracing::error!(%error, "commands do not end");
+            tracing::error!(%error, "cannot stop the commands");
         }
         self.shared.shutdown.cancel();
         let keeper = self.keeper.lock().expect("no holder of this lock panics").take();
         if let Some(Err(error)) = async { Some(keeper?.await) }.await {
-            tracing::error!(%error, "keeper of the supervisor");
+            tracing::error!(%error, "the supervisor's monitor task failed");
         }
         self.shared.drivers.close();
         self.shared.drivers.wait().await;
         let all = Arc::clone(&self.shared.scratches.all);
         if let Err(error) = run_blocking(move || all.remove()).await.and_then(|removed| removed) {
             let path = self.shared.scratches.all.path().display();
-            tracing::warn!(%error, %path, "scratch directory not removed");
+            tracing::warn!(%error, %path, "cannot remove the scratch directory");
         }
     }
 }
@@ -337,7 +337,7 @@ impl TaskHandle {
             Err(_) => Arc::new(AttemptReport::failure(
                 FailureReason::Interrupted,
                 self.pid().is_some(),
-                "the runner has ended",
+                "the runner has stopped",
             )),
         }
     }

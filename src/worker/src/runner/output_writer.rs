@@ -25,13 +25,13 @@ pub fn spawn_writer(shared: &Arc<RunnerInner>, socket: UnixStream, outputs: Arc<
     let started = thread::Builder::new().name("output".to_owned()).spawn(move || {
         let mut open = BTreeSet::new();
         if let Err(error) = store_frames(&shared, socket, &outputs, &mut open) {
-            tracing::warn!(%error, "output of commands not understood; their files end here");
+            tracing::warn!(%error, "cannot decode command output; the output files are truncated");
         }
         // The commands are gone with their supervisor.
         open.into_iter().for_each(|run| outputs.close_attempt(run));
     });
     if let Err(error) = started {
-        tracing::error!(%error, "long outputs of commands are not kept");
+        tracing::error!(%error, "cannot store long command output");
     }
 }
 
@@ -60,7 +60,7 @@ fn store_frames(
                 if let Err(StoreError { error, is_news }) = stored {
                     outputs.record_lost_bytes(length);
                     if is_news {
-                        tracing::warn!(job = run.job.0, %error, "output not kept");
+                        tracing::warn!(job = run.job.0, %error, "cannot store output");
                         log_to_job(shared, run, &error);
                     }
                 }
@@ -76,6 +76,6 @@ fn store_frames(
 
 /// Adds a line to the job's log, as if its command had written it.
 fn log_to_job(shared: &RunnerInner, run: AttemptId, error: &str) {
-    let lines = vec![format!("log a part of the output is not kept: {error}")];
+    let lines = vec![format!("log cannot store part of the output: {error}")];
     shared.deliver(FromSupervisor::Lines { lease: run.lease.0, lines, dropped: 0 });
 }

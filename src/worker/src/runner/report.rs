@@ -101,6 +101,7 @@ fn classify_exit(ended: &ExitReport) -> (Option<FailureReason>, Option<i32>, Opt
     let stopped = |otherwise: Option<FailureReason>| ended.stopped.or(otherwise);
     match &ended.end {
         ExitKind::Exited(code) => (stopped(FailureReason::from_exit_code(*code)), Some(*code), None),
+        // Released clients read the signal number from this text.
         ExitKind::Signaled(signal) => {
             (stopped(Some(FailureReason::Signal)), None, Some(format!("ended by signal {signal}")))
         }
@@ -113,7 +114,7 @@ fn classify_exit(ended: &ExitReport) -> (Option<FailureReason>, Option<i32>, Opt
             (Some(*reason), as_a_shell_would, Some(error.clone()))
         }
         ExitKind::Lost => {
-            (stopped(Some(FailureReason::LostContact)), None, Some("the supervisor of this worker has ended".into()))
+            (stopped(Some(FailureReason::LostContact)), None, Some("the supervisor of this worker exited".into()))
         }
     }
 }

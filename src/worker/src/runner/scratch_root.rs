@@ -78,7 +78,7 @@ impl ScratchRoot {
     /// Shows other machines that the owner is there. The file system sets the time, because clocks differ.
     pub fn heartbeat(&self) {
         if let Err(error) = futimens(&self.lock, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW) {
-            tracing::debug!(%error, "no sign of life in the scratch directory");
+            tracing::debug!(%error, "cannot update the scratch directory's heartbeat");
         }
     }
 

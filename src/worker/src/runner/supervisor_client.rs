@@ -278,7 +278,7 @@ async fn exchange_messages(shared: &RunnerInner, socket: UnixStream) {
     tokio::select! {
         () = receive(shared, &socket) => {}
         error = send(shared, socket.get_ref()) => tracing::warn!(%error, "supervisor unreachable"),
-        () = wait_until_unresponsive(shared) => tracing::error!("supervisor does not answer, and is replaced"),
+        () = wait_until_unresponsive(shared) => tracing::error!("supervisor does not respond; replacing it"),
         () = shared.shutdown.cancelled() => {}
     }
 }
@@ -293,7 +293,7 @@ async fn receive(shared: &RunnerInner, socket: &AsyncFd<UnixStream>) {
         }
         match decode(&mut inbox) {
             Ok(messages) => messages.into_iter().for_each(|message| shared.deliver(message)),
-            Err(error) => return tracing::warn!(%error, "supervisor not understood"),
+            Err(error) => return tracing::warn!(%error, "cannot decode a message from the supervisor"),
         }
     }
 }
@@ -346,8 +346,8 @@ async fn handle_supervisor_loss(shared: &Arc<RunnerInner>, process: Child) {
     let buried = tokio::task::spawn_blocking(move || reap_supervisor(process, time_limit, &marker, groups)).await;
     match buried {
         Ok(Ok(())) => tracing::info!("supervisor ended"),
-        Ok(Err(error)) => tracing::error!(%error, "supervisor not buried"),
-        Err(error) => tracing::error!(%error, "supervisor not buried"),
+        Ok(Err(error)) => tracing::error!(%error, "cannot reap the supervisor"),
+        Err(error) => tracing::error!(%error, "cannot reap the supervisor"),
     }
     for (lease, run) in shared.tasks() {
         run.handle_supervisor_loss(lease, reason);
@@ -364,7 +364,7 @@ async fn restart(shared: &Arc<RunnerInner>, mut wait: Duration) -> Option<Superv
         let directory = Arc::clone(&shared.scratches.all);
         match SupervisorHandle::spawn(shared.options.clone(), shared.marker.clone(), directory) {
             Ok(supervisor) => return Some(supervisor),
-            Err(error) => tracing::error!(%error, "supervisor not started"),
+            Err(error) => tracing::error!(%error, "cannot start the supervisor"),
         }
         wait = (wait * 2).min(RESTART_WAIT_MAX);
     }

@@ -199,7 +199,7 @@ impl TaskState {
                 state.checkpoint_fault = None;
             }
             Err(fault) if state.checkpoint_fault.as_ref() != Some(&fault) => {
-                state.updates.log(format!("{fault}; the next attempt gets the last checkpoint that could be kept"));
+                state.updates.log(format!("{fault}; the next attempt gets the last valid checkpoint"));
                 state.checkpoint_fault = Some(fault);
             }
             Ok(_) | Err(_) => return,
@@ -241,7 +241,7 @@ impl TaskState {
                 let dropped = std::mem::take(&mut state.dropped_bytes);
                 if dropped > 0 {
                     let why = "this machine could not write them in time";
-                    state.updates.log(format!("{dropped} bytes of the output are not kept: {why}"));
+                    state.updates.log(format!("{dropped} bytes of output were dropped: {why}"));
                 }
                 if let Some(waiter) = state.ended.take() {
                     let _may_have_gone = waiter.send(*ended);
@@ -296,7 +296,7 @@ mod tests {
         let end = || FromSupervisor::Ended(Box::new(ExitReport::without_measurements(1, ExitKind::Exited(0))));
         run.deliver(end());
         let log = run.take_updates().log;
-        assert!(log.len() == 1 && log[0].starts_with("12 bytes of the output are not kept"), "{log:?}");
+        assert!(log.len() == 1 && log[0].starts_with("12 bytes of output were dropped"), "{log:?}");
         run.deliver(end());
         assert!(run.take_updates().is_empty());
     }

@@ -107,7 +107,7 @@ fn prepare(settings: &ChildSettings, start: &mut StartRequest, pipes: &ChildPipe
     chdir(&start.cwd).map_err(|error| step_failed(start, "chdir", error))?;
     check_scratch(start).map_err(|error| {
         let cause = format!("{}: {error}; set another scratch_dir", start.scratch.display());
-        step_failed(start, "its directory for files", cause)
+        step_failed(start, "scratch directory", cause)
     })?;
     env_file::read(start)?;
     redirect(start)
@@ -203,6 +203,6 @@ fn step_failed(start: &StartRequest, step: &str, error: impl std::fmt::Display) 
     let user = start.account.as_ref().map(|account| format!(" as user {}", account.name)).unwrap_or_default();
     ExitKind::Refused {
         reason: FailureReason::StartFailed,
-        error: format!("no process could be started{user}: {step}: {error}"),
+        error: format!("cannot start a process{user}: {step}: {error}"),
     }
 }

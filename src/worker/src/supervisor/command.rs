@@ -99,7 +99,7 @@ pub struct Termination {
 }
 
 /// The error of a command that was killed because the machine ran short of memory.
-const LOW_MEMORY_MESSAGE: &str = "the machine ran short of memory, and this command was the furthest over its needs";
+const LOW_MEMORY_MESSAGE: &str = "the machine ran low on memory, and this command exceeded its memory request the most";
 /// The error of a command that was stopped before `execve` completed.
 const STOPPED_DURING_START: &str =
     "stopped while starting; check that the file systems with the command's program, directory and files respond";

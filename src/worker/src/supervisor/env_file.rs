@@ -51,10 +51,10 @@ fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
             continue;
         }
         let line = line.strip_prefix("export ").unwrap_or(line);
-        let (name, value) = line.split_once('=').ok_or_else(|| format!("line {} is no NAME=VALUE", number + 1))?;
+        let (name, value) = line.split_once('=').ok_or_else(|| format!("line {} is not NAME=VALUE", number + 1))?;
         let name = name.trim();
         if name.is_empty() || name.contains(char::is_whitespace) || line.contains('\0') {
-            return Err(format!("line {} is no NAME=VALUE", number + 1));
+            return Err(format!("line {} is not NAME=VALUE", number + 1));
         }
         variables.retain(|(known, _)| *known != name);
         variables.push((name, unquote(value.trim())));
@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(parse_variables(text).unwrap(), expected);
         for wrong in ["A=1\nsecret", "=secret", "A B=secret"] {
             let error = parse_variables(wrong).unwrap_err();
-            assert!(error.ends_with("is no NAME=VALUE") && !error.contains("secret"), "{error}");
+            assert!(error.ends_with("is not NAME=VALUE") && !error.contains("secret"), "{error}");
         }
     }
 }

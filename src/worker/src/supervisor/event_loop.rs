@@ -221,10 +221,10 @@ impl EventLoop {
     fn try_start(&mut self, start: StartRequest, method: SpawnMethod) -> Result<i32, ExitKind> {
         let refuse = |reason, error: &str| Err(ExitKind::Refused { reason, error: error.into() });
         if Boottime::now() >= self.node_deadline.expires_at(start.until) || !self.node.is_open() {
-            return refuse(FailureReason::Interrupted, "the right to run it has ended");
+            return refuse(FailureReason::Interrupted, "the worker's lease or leadership expired");
         }
         if start.lease == 0 || start.lease > LEASE_MAX || self.jobs.contains_key(&start.lease) {
-            return refuse(FailureReason::StartFailed, "its lease is in use, or no lease");
+            return refuse(FailureReason::StartFailed, "the lease is invalid or already in use");
         }
         let job = RunningCommand::spawn(&self.child_settings, start, method)?;
         let pid = job.pid;

@@ -108,7 +108,7 @@ pub fn run_if_supervisor() {
     }
     let code = match SupervisorArgs::parse(arguments) {
         Some(orders) => serve(orders),
-        None => Err(io::Error::other("this command is for raftq itself")),
+        None => Err(io::Error::other("this command is for internal use only")),
     };
     if let Err(error) = &code {
         _ = writeln!(io::stderr(), "raftq supervisor: {error}");

@@ -88,7 +88,7 @@ pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind>
             |error: String| start_rejection(FailureReason::EnvInvalid, format!("{field} {}: {error}", path.display()));
         // A FIFO without a reader would occupy the job's slot forever.
         if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo() && !is_own_output(&metadata)) {
-            return Err(refuse("it is a pipe, and no file".into()));
+            return Err(refuse("expected a file, but found a pipe".into()));
         }
         File::options().append(true).create(true).open(&path).map(Some).map_err(|error| refuse(error.to_string()))
     };
@@ -125,7 +125,7 @@ pub fn find_program(start: &StartRequest) -> Result<PathBuf, ExitKind> {
 /// A hint for names that only a shell understands.
 fn shell_syntax_hint(name: &str) -> &'static str {
     match is_shell_builtin(name) || name.contains(char::is_whitespace) {
-        true => "this is for a shell (submit --shell, or `shell` in a spec) and no program; ",
+        true => "this looks like a shell command (use submit --shell, or `shell` in a spec); ",
         false => "",
     }
 }
@@ -157,6 +157,6 @@ fn describe_oversized_string(start: &StartRequest) -> String {
         false => (format!("variable {}", variable.split('=').next().unwrap_or_default()), variable.len()),
     };
     format!(
-        "its arguments and variables are too long for Linux, which takes less than 128 KiB for each and a few MiB for all; the longest is {what}, {bytes} bytes"
+        "the arguments and variables are too long for Linux, which allows less than 128 KiB for each and a few MiB for all; the longest is {what}, {bytes} bytes"
     )
 }

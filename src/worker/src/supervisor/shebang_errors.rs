@@ -41,8 +41,7 @@ pub fn describe_interpreter_error(program: &Path) -> Option<String> {
         Err(nix::Error::ENOENT) => (name.escape_default(), "not there"),
         Err(_) => (name.escape_default(), "not executable"),
     };
-    let hint =
-        if name.ends_with('\r') { "; the file has the line ends of Windows: convert it with dos2unix" } else { "" };
+    let hint = if name.ends_with('\r') { "; the file has Windows line endings: convert it with dos2unix" } else { "" };
     Some(format!("its interpreter {path} is {fault}{hint}"))
 }
 

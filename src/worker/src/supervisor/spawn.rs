@@ -66,7 +66,7 @@ pub fn spawn(
 
 pub fn start_failed(error: impl Into<io::Error>) -> ExitKind {
     let error: io::Error = error.into();
-    ExitKind::Refused { reason: FailureReason::StartFailed, error: format!("no process could be started: {error}") }
+    ExitKind::Refused { reason: FailureReason::StartFailed, error: format!("cannot start a process: {error}") }
 }
 
 /// Returns a nonblocking read end and a blocking write end.

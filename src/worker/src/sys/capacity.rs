@@ -71,7 +71,7 @@ pub fn free_disk_mb(directory: &Path) -> u64 {
     match nix::sys::statvfs::statvfs(directory) {
         Ok(disk) => disk.blocks_available().saturating_mul(disk.fragment_size()) >> 20,
         Err(error) => {
-            tracing::warn!(directory = %directory.display(), %error, "free space unknown, and not limited");
+            tracing::warn!(directory = %directory.display(), %error, "cannot determine the free disk space; assuming no limit");
             u64::MAX
         }
     }

@@ -33,11 +33,13 @@ pub struct OsUser {
 impl OsUser {
     /// Looks up the user. The error message includes the user name.
     pub fn lookup(name: &str) -> Result<Self, String> {
-        let unknown = |error: &dyn std::fmt::Display| format!("user {name} can't be looked up: {error}");
+        let unknown = |error: &dyn std::fmt::Display| format!("cannot look up user {name}: {error}");
         let user = User::from_name(name).map_err(|error| unknown(&error))?;
         let user = user.ok_or_else(|| format!("there is no user {name} on this machine"))?;
         if user.uid.is_root() || user.uid == geteuid() {
-            return Err(format!("user {name} can read all that this process can, its keys and tokens among it"));
+            return Err(format!(
+                "user {name} can read everything that this process can, including its keys and tokens"
+            ));
         }
         let c_name = CString::new(name).map_err(|error| unknown(&error))?;
         let groups = getgrouplist(&c_name, user.gid).map_err(|error| unknown(&error))?;
@@ -76,7 +78,9 @@ impl OsUser {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.raw_os_error() == Some(ELOOP) => {
-                return Err(io::Error::other("a link; a command under another user has to write the file itself"));
+                return Err(io::Error::other(
+                    "a link is not allowed: a command that runs as another user must write a regular file",
+                ));
             }
             Err(error) => return Err(error),
         };
@@ -85,7 +89,7 @@ impl OsUser {
             return Err(io::Error::other("not a regular file"));
         }
         if found.uid() != self.uid {
-            return Err(io::Error::other(format!("it does not belong to {}", self.name)));
+            return Err(io::Error::other(format!("the file does not belong to {}", self.name)));
         }
         let mut bytes = Vec::new();
         file.take(limit + 1).read_to_end(&mut bytes)?;
@@ -117,8 +121,10 @@ impl RunAsPolicy {
         }
         let allowed: Vec<&str> = self.default.iter().chain(&self.others).map(String::as_str).collect();
         Err(match allowed.is_empty() {
-            true => format!("commands run here as the user of their node or worker, and not as {named}"),
-            false => format!("commands may run here as {}, and not as {named}", allowed.join(", ")),
+            true => format!(
+                "cannot run the command as {named}: this machine runs commands only as the user of its node or worker"
+            ),
+            false => format!("cannot run the command as {named}: this machine allows only {}", allowed.join(", ")),
         })
     }
 
@@ -145,7 +151,7 @@ pub(crate) fn can_switch_users() -> bool {
 /// memory out of core dumps. Root can read both.
 pub fn set_non_dumpable() {
     if let Err(error) = set_dumpable(false) {
-        tracing::warn!(%error, "other processes of this user can read the memory of this one");
+        tracing::warn!(%error, "cannot protect this process's memory from other processes of the same user");
     }
 }
 
@@ -159,14 +165,14 @@ mod tests {
         assert_eq!(users.choose(None), Ok(Some("job")));
         assert_eq!((users.choose(Some("job")), users.choose(Some("etl"))), (Ok(Some("job")), Ok(Some("etl"))));
         let refused = users.choose(Some("root")).unwrap_err();
-        assert_eq!(refused, "commands may run here as job, etl, and not as root");
+        assert_eq!(refused, "cannot run the command as root: this machine allows only job, etl");
         assert_eq!(RunAsPolicy::default().choose(None), Ok(None));
         assert!(RunAsPolicy::default().choose(Some("etl")).is_err());
     }
 
     #[test]
     fn root_and_unknown_users_are_rejected() {
-        assert!(OsUser::lookup("root").unwrap_err().contains("can read all"));
+        assert!(OsUser::lookup("root").unwrap_err().contains("can read everything"));
         assert!(OsUser::lookup("nobody-of-this-name").unwrap_err().contains("there is no user"));
     }
 

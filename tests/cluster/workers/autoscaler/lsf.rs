@@ -149,5 +149,5 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
 
 fn runners_said(cluster: &Cluster, round: u64) -> bool {
     let log = cluster.directory().join(format!("runners-{round}.log"));
-    fs::read_to_string(log).unwrap_or_default().contains("starts workers")
+    fs::read_to_string(log).unwrap_or_default().contains("starting workers on demand")
 }

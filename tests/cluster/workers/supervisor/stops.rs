@@ -148,7 +148,7 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
     let report = report_of(&over).await;
     failed(&report, FailureReason::Ram);
     assert!(
-        report.peak_ram_mb >= 95 && report.error.as_deref().is_some_and(|text| text.contains("short")),
+        report.peak_ram_mb >= 95 && report.error.as_deref().is_some_and(|text| text.contains("low on memory")),
         "{report:?}"
     );
     succeeded(&bench.shell("sleep 0.6").await);

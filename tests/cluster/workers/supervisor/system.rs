@@ -49,7 +49,7 @@ async fn programs_run_as_a_shell_would_run_them() {
             b"#!/bin/sh\r\necho\r\n",
             127,
             Some(FailureReason::NotFound),
-            r"interpreter /bin/sh\r is not there; the file has the line ends of Windows",
+            r"interpreter /bin/sh\r is not there; the file has Windows line endings",
         ),
         (b"#!/opt/none/python3 -u\n", 127, Some(FailureReason::NotFound), "interpreter /opt/none/python3 is not there"),
         (b"\x7fELF\0\0", 126, Some(FailureReason::NotExecutable), "Exec format error"),

@@ -145,7 +145,10 @@ async fn start_failure_as_other_user_reports_the_cause() {
     fs::set_permissions(bench.directory.path(), Permissions::from_mode(0o700)).unwrap();
     let report = bench.shell("id").await;
     failed(&report, FailureReason::StartFailed);
-    assert!(report.error.as_ref().is_some_and(|error| error.contains("as user daemon: its directory")), "{report:?}");
+    assert!(
+        report.error.as_ref().is_some_and(|error| error.contains("as user daemon: scratch directory")),
+        "{report:?}"
+    );
     bench.end().await;
 }
 

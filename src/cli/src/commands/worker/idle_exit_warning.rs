@@ -34,9 +34,7 @@ fn waiting_job_warnings(queues: &[QueueView], served: &[String]) -> Vec<String> 
         let left = left.iter().map(|(count, status)| format!("{count} {status}")).collect::<Vec<_>>().join(", ");
         let name = &queue.name;
         (!left.is_empty()).then(|| {
-            format!(
-                "queue {name} still has {left} {jobs}: with --idle-time TIME a worker waits that long for more to do"
-            )
+            format!("queue {name} still has {left} {jobs}: use --idle-time TIME to wait for more jobs before exiting")
         })
     };
     queues.iter().filter(|queue| served.iter().any(|name| **name == *queue.name)).filter_map(sentence).collect()

@@ -154,5 +154,5 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
 }
 
 fn unusable_dir_error(scratch: &Path, error: &io::Error) -> CliError {
-    CliError::usage(format!("the worker cannot use {}: {error}; give another --scratch-dir", scratch.display()))
+    CliError::usage(format!("cannot use {}: {error}; specify another --scratch-dir", scratch.display()))
 }

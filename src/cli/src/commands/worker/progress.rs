@@ -41,7 +41,11 @@ impl Observer for ProgressPrinter {
 
     fn worker_started(&self, queues: &[String], slots: u32) {
         self.print(|| {
-            format!("takes {} of {} at a time; Ctrl-C ends it", pluralize(slots.into(), "job"), queues.join(", "))
+            format!(
+                "running up to {} at a time from {}; press Ctrl-C to stop",
+                pluralize(slots.into(), "job"),
+                queues.join(", ")
+            )
         });
     }
 

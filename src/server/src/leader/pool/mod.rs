@@ -156,7 +156,7 @@ impl<Q: QueueHandle> Pool<Q> {
                 () = ActiveTerm::wait_for_start(&leader_term) => {}
                 () = self.give_up() => {
                     let jobs: Vec<_> = holder.table().unreported().iter().map(|job| job.0).collect();
-                    tracing::warn!(?jobs, "no leader could be told how these ended; the queue takes them for lost");
+                    tracing::warn!(?jobs, "cannot report job outcomes to a leader; the attempts will be recorded as lost");
                 }
             }
             holder.handle_no_response();
@@ -190,7 +190,7 @@ impl<Q: QueueHandle> Pool<Q> {
                     holder.handle_response(&calls::to_lease_results(&results), &[])
                 }
                 CommandResponse::Refused(refusal) => holder.handle_rejection(&(&refusal).into()),
-                answer => return tracing::error!(?answer, "the answer to the pool's last reports was not understood"),
+                answer => return tracing::error!(?answer, "unexpected response to the pool's final reports"),
             };
             if instructions.contains(&HolderInstruction::Pause) {
                 tokio::time::sleep(HAND_BACK_INTERVAL).await;
@@ -243,7 +243,7 @@ fn peer_file_checker<Q: QueueHandle>(queue: Q, write_result: ResultSerializer) -
 fn release_unacknowledged<'a>(holder: &mut LeaseHolder, states: impl IntoIterator<Item = &'a GrantState>) {
     for GrantState { grant, .. } in states {
         if !holder.table().holds(grant.lease) {
-            let error = Some("the lead was lost before it ran".into());
+            let error = Some("the node lost leadership before the job started".into());
             holder.release(
                 *grant,
                 unstarted_outcome(Box::new(FinishReport { error, ..FinishReport::default() }), grant.reruns),
@@ -257,8 +257,8 @@ fn log_reported(reported: usize, answer: &CommandResponse) {
         CommandResponse::Leases { .. } if reported == 0 => {}
         CommandResponse::Leases { results, .. } => {
             let refused = results.iter().filter(|result| result.is_err()).count();
-            tracing::info!(reported, refused, "pool handed back what it held");
+            tracing::info!(reported, refused, "pool sent its final reports");
         }
-        answer => tracing::error!(?answer, "the answer to the pool's last reports was not understood"),
+        answer => tracing::error!(?answer, "unexpected response to the pool's final reports"),
     }
 }

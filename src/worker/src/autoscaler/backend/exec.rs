@@ -23,9 +23,9 @@ pub enum BackendError {
 pub async fn run(program: &str, arguments: &[String], input: &str) -> Result<String, BackendError> {
     match tokio::time::timeout(TIME_LIMIT, output(program, arguments, input)).await {
         Err(_) => {
-            Err(BackendError::OutcomeUnknown(format!("{program} did not answer within {} s", TIME_LIMIT.as_secs())))
+            Err(BackendError::OutcomeUnknown(format!("{program} did not respond within {} s", TIME_LIMIT.as_secs())))
         }
-        Ok(Err(error)) => Err(BackendError::OutcomeUnknown(format!("{program} cannot be run: {error}"))),
+        Ok(Err(error)) => Err(BackendError::OutcomeUnknown(format!("cannot run {program}: {error}"))),
         Ok(Ok(output)) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Ok(output)) => Err(BackendError::Rejected(error_summary(program, &output))),
     }
@@ -76,7 +76,7 @@ fn error_summary(program: &str, output: &std::process::Output) -> String {
     // Use the last two lines, because the final line often reports only the failure and not the cause.
     let lines: Vec<&str> = said.collect();
     match lines[lines.len().saturating_sub(2)..].join("; ") {
-        text if text.is_empty() => format!("{program} ended with {}", output.status),
+        text if text.is_empty() => format!("{program} failed with {}", output.status),
         text if text.starts_with(program) => text,
         text => format!("{program}: {text}"),
     }
@@ -96,12 +96,12 @@ mod tests {
         for (line, sentence) in [
             ("echo a >&2; echo b >&2; echo c >&2; exit 1", "sh: b; c"),
             ("echo sh: no >&2; exit 1", "sh: no"),
-            ("exit 3", "sh ended with exit status: 3"),
+            ("exit 3", "sh failed with exit status: 3"),
         ] {
             assert_eq!(shell(line).await, Err(BackendError::Rejected(sentence.to_owned())));
         }
         let missing = run("no-such-program", &[], "").await.expect_err("it is not there");
-        assert!(missing.to_string().starts_with("no-such-program cannot be run: "), "{missing}");
+        assert!(missing.to_string().starts_with("cannot run no-such-program: "), "{missing}");
     }
 
     #[test]

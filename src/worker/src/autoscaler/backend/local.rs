@@ -62,7 +62,7 @@ pub fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Result<u
 
 fn start(launch: &WorkerTemplate, size: WorkerSize) -> Result<(), BackendError> {
     let trouble = |error: std::io::Error| {
-        BackendError::OutcomeUnknown(format!("{} cannot be started: {error}", launch.program.display()))
+        BackendError::OutcomeUnknown(format!("cannot start {}: {error}", launch.program.display()))
     };
     let mut command = Command::new(&launch.program);
     command.args(launch.arguments(size, None));
@@ -71,9 +71,9 @@ fn start(launch: &WorkerTemplate, size: WorkerSize) -> Result<(), BackendError> 
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).env_remove("NOTIFY_SOCKET");
     if let Some(log) = &launch.log {
         let log = OpenOptions::new().create(true).append(true).open(log);
-        command.stderr(log.map_err(|error| {
-            BackendError::OutcomeUnknown(format!("the log of the workers cannot be opened: {error}"))
-        })?);
+        command.stderr(
+            log.map_err(|error| BackendError::OutcomeUnknown(format!("cannot open the workers' log file: {error}")))?,
+        );
     }
     // The runtime reaps the process after it exits.
     command.spawn().map(drop).map_err(trouble)

@@ -157,7 +157,7 @@ impl LeaseTable {
     /// Takes the waiting calls, as many as one request may carry. The table keeps them until [`Self::handle_response`],
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
-        assert!(self.sent.is_empty(), "only one request is under way");
+        assert!(self.sent.is_empty(), "only one request is in flight");
         let later = self.outbox.split_off(count_fitting_calls(&self.outbox, self.request_max));
         self.sent = std::mem::replace(&mut self.outbox, later);
         self.sent.clone()
@@ -198,7 +198,7 @@ impl LeaseTable {
     pub fn decline(&mut self, lease: LeaseId) {
         let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
         held.stage = LeaseStage::Reported;
-        let report = FinishReport { error: Some("given back before it ran".into()), ..FinishReport::default() };
+        let report = FinishReport { error: Some("released before it started".into()), ..FinishReport::default() };
         let action = unstarted_outcome(Box::new(report), held.grant.reruns);
         self.push(lease, action, Vec::new());
     }
@@ -377,7 +377,7 @@ impl LeaseTable {
         refused: &LeaseRejection,
         instructions: &mut Vec<HolderInstruction>,
     ) -> Option<LeaseCall> {
-        tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %refused.message, "lease call refused");
+        tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %refused.message, "lease call rejected");
         match refused.kind() {
             RejectionKind::LeaseLost => {
                 instructions.extend(self.handle_lease_lost(call.lease));

@@ -151,7 +151,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         self.release_prefetched();
         let unanswered = self.sending.take().is_some() || self.must_compare;
         if let Err(error) = self.runner.kill_all(super::LEADERSHIP_LOSS_GRACE).await {
-            tracing::error!(%error, "commands of an ended leader term do not end");
+            tracing::error!(%error, "cannot stop the commands of the previous leader term");
         }
         let deadline = Instant::now() + LAST_REPORTS_TIMEOUT;
         while self.holder.table().occupied_slots() > 0 {
@@ -254,7 +254,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 self.pause();
             }
             ProposalOutcome::Applied { answer, .. } => {
-                tracing::error!(?answer, "pool call not understood");
+                tracing::error!(?answer, "unexpected response to a pool request");
                 self.retry_later();
             }
             ProposalOutcome::NotApplied => self.retry_later(),
@@ -280,7 +280,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         super::release_unacknowledged(self.holder, states.iter().filter(|state| state.ends));
         let instructions = self.holder.reconcile(&states);
         if !instructions.is_empty() {
-            tracing::info!(leases = instructions.len(), "pool found leases that it did not know of");
+            tracing::info!(leases = instructions.len(), "pool reconciled its leases with the state");
         }
         self.execute_instructions(instructions);
     }
@@ -301,7 +301,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     /// `None` means that some effects were missed.
     fn handle_batch(&mut self, batch: Option<&AppliedBatch>) {
         let Some(batch) = batch else {
-            tracing::debug!("pool missed effects, and looks at the state instead");
+            tracing::debug!("pool missed effects; reloading from the state");
             self.reload();
             self.must_compare = true;
             return;
@@ -375,7 +375,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                     self.ahead.record_start(grant.lease);
                 }
                 None => {
-                    tracing::warn!(job = grant.job.0, "a claimed job has gone before it ran");
+                    tracing::warn!(job = grant.job.0, "a claimed job was deleted before it started");
                     self.holder.forget(grant.lease);
                     self.must_compare = true;
                 }
@@ -431,7 +431,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 }
 
 fn accepted_claim(claimed: Result<ClaimGrant, Refusal>) -> Option<ClaimGrant> {
-    claimed.inspect_err(|refusal| tracing::error!(%refusal, "the pool's claim is refused")).ok()
+    claimed.inspect_err(|refusal| tracing::error!(%refusal, "the pool's claim was rejected")).ok()
 }
 
 /// Returns the grants, each with the resource requests that the state machine used for packing. A job that has since

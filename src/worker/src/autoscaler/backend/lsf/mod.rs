@@ -92,7 +92,7 @@ fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
     let state = match state {
         "DONE" | "EXIT" => return None,
         "PEND" => BatchJobState::Pending,
-        "PSUSP" => BatchJobState::Held("suspended before it had a host".to_owned()),
+        "PSUSP" => BatchJobState::Held("suspended while pending".to_owned()),
         "USUSP" | "SSUSP" => BatchJobState::Suspended,
         _ => BatchJobState::Running,
     };
