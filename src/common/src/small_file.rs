@@ -9,6 +9,8 @@ use std::{
     path::Path,
 };
 
+use crate::encoding;
+
 /// Many times the size of a system's bundle of CA certificates.
 const BYTES_MAX: u64 = 8 << 20;
 
@@ -16,8 +18,14 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_at_most(File::open(path)?, BYTES_MAX)
 }
 
+/// Reads a text file. Accepts a byte order mark and UTF-16, which Windows editors and PowerShell write.
 pub fn read_to_string(path: &Path) -> io::Result<String> {
-    String::from_utf8(read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    let bytes = read(path)?;
+    let text = encoding::decode_with_bom(&bytes);
+    match encoding::utf8_error_message(&text) {
+        Some(message) => Err(io::Error::new(io::ErrorKind::InvalidData, message)),
+        None => Ok(String::from_utf8_lossy(&text).into_owned()),
+    }
 }
 
 /// Reads until EOF. `limit` must be a multiple of 1 MiB.
@@ -36,6 +44,30 @@ pub fn read_at_most(reader: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn write_and_read(bytes: &[u8]) -> io::Result<String> {
+        let directory = tempfile::tempdir()?;
+        let path = directory.path().join("token");
+        std::fs::write(&path, bytes)?;
+        read_to_string(&path)
+    }
+
+    #[test]
+    fn read_text_with_byte_order_mark_decodes_it() {
+        let marked = "\u{feff}raftq_abc\r\n";
+        let little_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [marked.as_bytes(), &little_endian, &big_endian] {
+            assert_eq!(write_and_read(bytes).expect("valid text"), "raftq_abc\r\n");
+        }
+    }
+
+    #[test]
+    fn read_text_in_unknown_encoding_fails_with_hint() {
+        let error = write_and_read(b"caf\xe9").expect_err("Latin-1 is not supported");
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        assert!(error.to_string().contains("save the text as UTF-8"), "{error}");
+    }
 
     #[test]
     fn read_beyond_the_limit_fails() {
