@@ -1,5 +1,8 @@
 //! Errors as clients get them: `{"error": {"code", "message", "details"}}`, and the HTTP status for each code.
 
+mod stored_texts;
+mod wording;
+
 use std::borrow::Cow;
 
 use raftq_types::refusal::Refusal;
@@ -45,7 +48,7 @@ impl From<&Refusal> for ErrorBody {
             Value::Object(details) => details,
             _ => Map::new(),
         };
-        Self { code: Cow::Borrowed(refusal.code()), message: refusal.to_string(), details }
+        Self { code: Cow::Borrowed(refusal.code()), message: wording::describe(refusal), details }
     }
 }
 
@@ -136,7 +139,7 @@ mod tests {
         let refusal = Refusal::StaleLease { status: Status::Running, owner: Some("w2".into()) };
         assert_eq!(
             serde_json::to_string(&ErrorEnvelope { error: ErrorBody::from(&refusal) }).unwrap(),
-            r#"{"error":{"code":"stale_lease","message":"the lease is no longer valid: the job is running and held by w2","details":{"owner":"w2","status":"running"}}}"#
+            r#"{"error":{"code":"stale_lease","message":"the lease is no longer valid: the job is running and leased to w2","details":{"owner":"w2","status":"running"}}}"#
         );
         assert_eq!(status_of("stale_lease"), 409);
     }

@@ -39,8 +39,7 @@ pub use self::{
 use raftq_client::Client;
 
 /// Printed before the process aborts because a task panicked. The other tasks would otherwise wait indefinitely.
-const PANIC_MESSAGE: &str =
-    "a part of the bridge has failed; the process ends, and its jobs run again when their leases end";
+const PANIC_MESSAGE: &str = "a bridge task failed; exiting. Reserved jobs are requeued when their leases expire";
 /// How long shutdown waits for the remaining clients' jobs to be released.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay after a failed `accept`, which is usually caused by too many open connections.
@@ -57,7 +56,7 @@ pub async fn serve(listener: Listener, client: Client, options: BridgeOptions, e
             match listener.accept().await {
                 Ok(stream) => stream.serve(&door, &sessions, &stop),
                 Err(error) => {
-                    tracing::warn!(%error, "a connection was not accepted");
+                    tracing::warn!(%error, "cannot accept a connection");
                     sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
@@ -89,10 +88,10 @@ async fn mark_ready_on_start(door: &BridgeState, started: LifecycleEvent) {
     started.await;
     if door.options.owns_cluster {
         if let Err(trouble) = door.release_inherited().await {
-            tracing::warn!(?trouble, "jobs that earlier clients held come back only when their ttr ends");
+            tracing::warn!(?trouble, "jobs that earlier clients reserved are requeued only when their TTR expires");
         }
         if let Err(trouble) = door.raise_job_limit().await {
-            tracing::warn!(?trouble, "there is room for a million jobs only");
+            tracing::warn!(?trouble, "cannot raise the job limit above one million");
         }
     }
     door.cluster.mark_ready();
@@ -101,7 +100,7 @@ async fn mark_ready_on_start(door: &BridgeState, started: LifecycleEvent) {
 
 async fn drain_on_event(door: &Arc<BridgeState>, drain: LifecycleEvent) {
     drain.await;
-    tracing::info!("new jobs are refused from now on");
+    tracing::info!("rejecting new jobs");
     door.is_draining.store(true, Ordering::Relaxed);
     std::future::pending::<()>().await;
 }

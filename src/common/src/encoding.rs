@@ -40,7 +40,7 @@ pub fn utf8_error_message(bytes: &[u8]) -> Option<String> {
     // Most non-UTF-8 files use Latin-1, which maps directly to the first 256 Unicode code points.
     let letter = char::from(byte);
     let meant = if letter.is_alphabetic() { format!(" (`{letter}` in Latin-1)") } else { String::new() };
-    Some(format!("byte {byte:#04x}{meant} is no UTF-8; save the text as UTF-8, or convert it with iconv"))
+    Some(format!("byte {byte:#04x}{meant} is not valid UTF-8; save the text as UTF-8, or convert it with iconv"))
 }
 
 #[cfg(test)]
@@ -69,6 +69,6 @@ mod tests {
     fn utf8_error_identifies_latin1_byte() {
         assert_eq!(utf8_error_message("caf\u{e9}".as_bytes()), None);
         let told = utf8_error_message(b"caf\xe9").unwrap_or_default();
-        assert!(told.starts_with("byte 0xe9 (`\u{e9}` in Latin-1) is no UTF-8"), "{told}");
+        assert!(told.starts_with("byte 0xe9 (`\u{e9}` in Latin-1) is not valid UTF-8"), "{told}");
     }
 }

@@ -27,11 +27,11 @@ pub struct Secret {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSecret {
-    #[error("this is no raftq token: one begins with {PREFIX}")]
+    #[error("invalid token: expected the prefix {PREFIX}")]
     Other,
-    #[error("this is not a whole raftq token: it has {0} of {CHARS} characters")]
+    #[error("invalid token: expected {CHARS} characters, found {0}")]
     Length(usize),
-    #[error("this raftq token has a wrong character; copy it again")]
+    #[error("invalid token: the checksum does not match; copy the token again")]
     Checksum,
 }
 

@@ -28,24 +28,24 @@ pub enum FatalError {
     #[error("raft stopped: {0}")]
     Raft(String),
     #[error(
-        "the Raft library has failed, and its message stands above in the log; nothing was deleted. Start the node again; if it \
-         fails each time, keep its data directory for examination and replace it: raftq cluster replace \
+        "the Raft library failed; see the preceding log message. Nothing was deleted. Restart the node; if it keeps \
+         failing, save its data directory for analysis and replace the node: raftq cluster replace \
          (docs/operations.md, `Replace a node`)"
     )]
     RaftPanicked,
     #[error(
-        "{part} has failed by a fault in raftq, and its message stands above in the log; nothing was lost. Start the node \
-         again, and report the message"
+        "{part} failed because of a bug in raftq; see the preceding log message. Nothing was lost. Restart the \
+         node, and report the message"
     )]
     TaskPanicked { part: &'static str },
-    #[error("this node was removed from the cluster; its id is spent, a new node needs a new one")]
+    #[error("this node was removed from the cluster; its ID cannot be reused, so a new node needs a new ID")]
     Removed,
     #[error("{0}")]
     Wiped(String),
     #[error(
-        "the data directory {} belongs to cluster {own}, but {at} belong to cluster {other}. Give this node the data directory \
-         it had among them, or correct its [[member]] entries; if that directory is lost, start it with an empty one under a \
-         new id: raftq cluster replace (docs/operations.md, `Replace a node`)", path.display()
+        "the data directory {} belongs to cluster {own}, but {at} belong to cluster {other}. Use this node's \
+         original data directory, or correct its [[member]] entries; if that directory is lost, start the node with \
+         an empty directory and a new ID: raftq cluster replace (docs/operations.md, `Replace a node`)", path.display()
     )]
     ClusterMismatch { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
     /// A member of this node's cluster has bootstrapped a new cluster from the same disk.
@@ -57,25 +57,26 @@ pub enum FatalError {
     Superseded { survivor: u64, cluster: ClusterId, path: PathBuf },
     /// The members are connected to another process that has this node's disk ID.
     #[error(
-        "node {node} runs twice: another process answers at {at} with the same data, and the members reach that one. One of the two is \
-         a forgotten copy, and this one stops. If the copy is here, disable the service on this machine and delete {}. If it is \
-         there, stop that one and delete its data; then start this one again, and say `raftq cluster add {node} --api {api} --peer {peer}` \
-         (docs/operations.md, `A copy of a node runs`)", path.display()
+        "node {node} is running twice: another process responds at {at} with the same data, and the members connect \
+         to that process, so this process is stopping. If this process is the stale copy, disable the service on \
+         this machine and delete {}. Otherwise, stop the other process and delete its data, then restart this node \
+         and run `raftq cluster add {node} --api {api} --peer {peer}` (docs/operations.md, `A copy of a node runs`)", path.display()
     )]
     Cloned { node: u64, at: String, path: PathBuf, api: String, peer: String },
     #[error(
-        "this node's state differs from the other members' at index {index}; its data is kept for examination. \
-         Bring it back with an empty data directory under a new id: raftq cluster replace \
-         (docs/operations.md, `Replace a node`)"
+        "this node's state differs from the other members' at index {index}; its data is preserved for analysis. \
+         Rejoin with an empty data directory and a new ID: raftq cluster replace (docs/operations.md, `Replace a \
+         node`)"
     )]
     Diverged { index: u64 },
     #[error(
-        "the cluster is at feature level {level} and this version knows up to {knows}: it must not guess what the log says \
-         from there on. Nothing was lost; start the node with the version that the other members run"
+        "the cluster is at feature level {level}, but this version supports up to {knows} and cannot apply the rest \
+         of the log. Nothing was lost; start the node with the version that the other members run"
     )]
     NewerLevel { level: FeatureLevel, knows: FeatureLevel },
     #[error(
-        "this node led while its disk or its state machine made no progress for {stalled_ms} ms, and nobody could take over"
+        "this node was the leader while its disk or state machine made no progress for {stalled_ms} ms, and no \
+         other node could take over"
     )]
     Stalled { stalled_ms: u64 },
 }
@@ -133,7 +134,7 @@ impl FatalErrorSlot {
             if first.is_some() {
                 return false;
             }
-            tracing::error!(%reason, "node stops");
+            tracing::error!(%reason, "node is stopping");
             *first = Some(reason);
             true
         });
@@ -157,7 +158,7 @@ impl FatalErrorSlot {
 
 /// The error for file operations that the node's shutdown interrupted. It is not reported as a disk failure.
 pub fn shutdown_error() -> io::Error {
-    io::Error::other("the node stops")
+    io::Error::other("the node is stopping")
 }
 
 #[cfg(test)]

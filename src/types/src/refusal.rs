@@ -161,7 +161,7 @@ impl Refusal {
     }
 }
 
-/// Messages state the problem and then the remedy, in one lowercase sentence without a period.
+/// These texts are written into replicated rows and must never change. `raftq_api` words rejections for people.
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -301,7 +301,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
         for command in ["verify", "restore"] {
             let refused = raftq(cluster, &["cluster", command, text(&damaged)]);
             assert_eq!(refused.status.code(), Some(1), "{command} {name}");
-            assert_says(&refused, &[name, "damaged"]);
+            assert_says(&refused, &[name, "invalid snapshot"]);
         }
         // The API also rejects the file, because other clients may not verify it first.
         let call = Call::post("/v1/cluster/restore", &json!({})).raw(bytes);

@@ -140,7 +140,7 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
             (metric(&cluster, leader, "raftq_waiting_claims") == FORWARDED_MAX).then_some(())
         });
         let refused = ask(submit.clone().header("raftq-timeout-ms", "500"));
-        assert!(refused.text.contains(&format!("ask {}", leader.api)), "{}", refused.text);
+        assert!(refused.text.contains(&format!("send the request to {}", leader.api)), "{}", refused.text);
         refused.refused(429, "busy");
         ask(Call::get("/v1/stats")).ok();
         // Submit one job per claim, so that every claim completes.

@@ -125,7 +125,7 @@ fn remove_member_needed_for_majority_is_rejected() {
     cluster.node(down).kill();
     for id in [other, leader] {
         let (code, said) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
-        let expect = format!("without node {id} only node {} of the remaining two answers", leader + other - id);
+        let expect = format!("without node {id}, only node {} of the remaining two responds", leader + other - id);
         assert!(code == Some(1) && said.contains(&expect), "{code:?}: {said}");
         world.submit(&world.task(1));
     }
@@ -138,7 +138,7 @@ fn remove_member_needed_for_majority_is_rejected() {
     let (code, said) = Process::said(&cluster, &["cluster", "remove", &leader.to_string()]);
     assert_eq!(
         (code, said),
-        (Some(1), format!("raftq: without node {leader} no voter answers; start node {other} first\n"))
+        (Some(1), format!("raftq: without node {leader}, no voter responds; start node {other} first\n"))
     );
 }
 
@@ -177,7 +177,7 @@ fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
     // The disk might just be unmounted, so the exit code lets the service manager retry.
     assert_eq!(founder.wait_exit(SOON).code(), Some(1), "{}", founder.log());
     let log = founder.log();
-    let (_, told) = log.rsplit_once("look for node 1 with disk ").expect("the log names the missing node");
+    let (_, told) = log.rsplit_once("expect node 1 with disk ").expect("the log names the missing node");
     assert!(told.contains("raftq cluster replace 1 NEW_ID --peer"), "{told}");
     assert!(log.contains(id.as_str().expect("an id")), "it does not name the cluster");
     World::new(&cluster, "q").submit(&json!({"body": "on"}));
@@ -317,7 +317,7 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
     down.kill();
     let (code, said) = run_without_timeout(&cluster, &["cluster", "verify"]);
     let names = said.contains(&format!("member {} at {}", down.id, down.api));
-    assert!(code == Some(6) && names && said.contains("hold the same state"), "{code:?}: {said}");
+    assert!(code == Some(6) && names && said.contains("have the same state"), "{code:?}: {said}");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn node_is_ready_before_there_is_a_leader() {
     let node = manager.start(&cluster, &["node", "--init-if-new", "--config", config.to_str().expect("text")]);
     let lines = manager.hear(&["READY=1"]);
     assert!(lines[0].starts_with("EXTEND_TIMEOUT_USEC="), "loading may take time: {lines:?}");
-    manager.hear(&["STATUS=the cluster is not formed yet"]);
+    manager.hear(&["STATUS=cannot initialize the cluster yet"]);
 
     cluster.nodes[1..].iter().for_each(Node::start);
     manager.hear(&["STATUS=leading", "STATUS=following"]);

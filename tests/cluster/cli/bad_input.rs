@@ -175,7 +175,7 @@ fn start_with_newer_store_format_fails_and_changes_nothing() {
         let today = change_format(&path, &|format| format + 8);
         node.start();
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "it started with a {store} store from the future");
-        assert_says(&node.log(), &[store, "newer version", "run that version"]);
+        assert_says(&node.log(), &[store, "newer version", "Run that version"]);
         let kept = change_format(&path, &|_| today);
         assert_eq!(kept, today + 8, "what is not of this version was changed");
     }
@@ -211,7 +211,7 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
             "application/json",
         ),
         ("an unknown job", Call::get("/v1/jobs/987654321"), 404, "not_found", "987654321"),
-        ("an id that is no number", Call::get("/v1/jobs/seven"), 400, "invalid", "whole number"),
+        ("an id that is no number", Call::get("/v1/jobs/seven"), 400, "invalid", "an integer"),
         ("an unknown path", Call::get("/v1/nothing"), 404, "not_found", ""),
         ("a wrong method", Call::new(Method::DELETE, "/v1/claim"), 405, "", ""),
         ("a foreign host", Call::get("/v1/jobs").header("host", "evil.example"), 403, "forbidden", ""),

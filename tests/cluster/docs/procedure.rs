@@ -120,7 +120,7 @@ impl<'c> Operator<'c> {
 
     /// Installs the certificates on each machine, and waits until the nodes use them.
     pub fn install_certificates(&mut self) {
-        let used = |node: &Node| node.log().matches("certificates read anew").count();
+        let used = |node: &Node| node.log().matches("certificates reloaded").count();
         self.follow(&steps(NEW_CLUSTER)[1]);
         let before: Vec<usize> = self.cluster.nodes.iter().map(used).collect();
         self.cluster.nodes.iter().for_each(reload);

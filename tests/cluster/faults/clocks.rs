@@ -114,7 +114,7 @@ fn add_schedule_with_cron_expression_preserves_and_validates_it() {
         assert_eq!(shown["next"].as_array().map(Vec::len), Some(5), "{shown}");
     }
     for (cron, part) in
-        [("0 2 * fri *", "field 4 (`fri`)"), ("@reboot", "let the machine run"), ("0 2 * * fri-mon", "field 5")]
+        [("0 2 * fri *", "field 4 (`fri`)"), ("@reboot", "startup scripts"), ("0 2 * * fri-mon", "field 5")]
     {
         let (code, told) = Process::said(&cluster, &[&add[..], &[cron]].concat());
         assert!(code == Some(2) && told.contains(part), "{cron}: {code:?} {told}");

@@ -70,7 +70,7 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     for bytes in MANIFEST_BYTES {
         let file = fs::File::options().write(true).open(&manifest).expect("writable");
         file.set_len(bytes).expect("shortened");
-        ends_for_good(&[manifest.to_str().expect("text"), "its end is missing"]);
+        ends_for_good(&[manifest.to_str().expect("text"), "it is truncated"]);
         assert_eq!(files(&state, ".sst"), tables, "RocksDB has deleted what the MANIFEST no longer names");
     }
 

@@ -31,7 +31,7 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     good.verb(free, "cancel", json!({}));
     assert_eq!((bad.status(stuck), good.status(free)), ("queued".into(), "canceled".into()));
     for node in &cluster.nodes {
-        let told = || node.log().contains("all members leave it out").then_some(());
+        let told = || node.log().contains("all members skip it").then_some(());
         eventually("each node says what it has left out", Duration::from_secs(10), told);
         assert!(node.log().contains(&format!("cancel, at job {stuck}")), "{}", node.log());
     }

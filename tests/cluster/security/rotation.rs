@@ -45,7 +45,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
     assert_eq!(Process::said(&cluster, &show).0, Some(0));
     fs::copy(cluster.directory().join("node2/peer.key"), node.join("peer.key")).expect("copied");
     let (code, said) = Process::said(&cluster, &show);
-    assert!(code != Some(0) && said.contains("does not belong to the certificate"), "{code:?} {said}");
+    assert!(code != Some(0) && said.contains("does not match the certificate"), "{code:?} {said}");
 
     let old = cluster.directory().join("ca/api-ca.pem");
     let (code, said) = Process::said(&cluster, &["--ca", old.to_str().expect("text"), "--timeout", "2s", "list"]);

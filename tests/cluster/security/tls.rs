@@ -55,9 +55,9 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     let ca = ca(&cluster);
     let peer_ca = cluster.directory().join("ca/peer-ca.pem");
     for (flags, code, told) in [
-        (vec!["--ca", ca.to_str().expect("text")], 4, "this cluster asks for a token"),
+        (vec!["--ca", ca.to_str().expect("text")], 4, "this cluster requires a token"),
         (vec!["--ca", peer_ca.to_str().expect("text")], 3, "name their CA with --ca"),
-        (vec![], 3, "this port speaks only TLS"),
+        (vec![], 3, "this port requires TLS"),
     ] {
         let arguments = [&flags[..], &["--timeout", "2s", "submit", "-q", "build", "--", "true"]].concat();
         let (ended, said) = Process::said(&cluster, &arguments);
@@ -207,7 +207,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     new[..2].iter().for_each(|step| operator.follow(step));
     operator.follow(&steps[1]);
     eventually("no node is reached without TLS by another", SETTLE * 4, || {
-        (!operator.run("raftq cluster status").contains("other nodes reach node")).then_some(())
+        (!operator.run("raftq cluster status").contains("other nodes connect to node")).then_some(())
     });
     operator.follow(&steps[2]);
     crowd.goes_on();
@@ -217,7 +217,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     operator.follow(&steps[3]);
     eventually("those without TLS and without a token are listed", SETTLE, || {
         let told = [operator.run("raftq cluster status"), operator.run("raftq auth")];
-        (told[0].contains("clients ask node") && told[1].contains("no_token")).then_some(())
+        (told[0].contains("clients connect to node") && told[1].contains("no_token")).then_some(())
     });
     let (acknowledged, users) = crowd.moves(&mut operator, &cluster, &new[5]);
 

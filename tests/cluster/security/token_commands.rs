@@ -249,5 +249,5 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let (code, said) = Process::said(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
     assert!(code == Some(0) && said.contains("schedules of gone stay active: nightly"), "{code:?} {said}");
     let (_, said) = Process::said(&cluster, &["--token-file", text(&ops), "token", "revoke", "--user", "gnoe"]);
-    assert!(said.contains("gnoe has nothing here"), "{said}");
+    assert!(said.contains("gnoe has no tokens"), "{said}");
 }

@@ -319,7 +319,7 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     }
     let remove = ["cluster", "remove", &gone.id.to_string()];
     let (code, said) = Process::said(&cluster, &[&["--timeout", "3s"][..], &remove].concat());
-    assert!(code == Some(6) && said.contains("stays until it has copied"), "{code:?}: {said}");
+    assert!(code == Some(6) && said.contains("until it has copied"), "{code:?}: {said}");
     assert!(said.contains("run the command again to continue") && gone.exited().is_none(), "{said}");
     let (code, said) = Process::said(&cluster, &remove);
     assert_eq!(code, Some(0), "{said}");
@@ -384,7 +384,7 @@ fn remove_member_of_older_version_warns_about_output() {
         (cluster.leader().id != old).then_some(())
     });
     let (code, said) = Process::said(&cluster, &["cluster", "remove", &old.to_string()]);
-    assert!(code == Some(0) && said.contains("it runs a version that can't copy it"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("runs a version that cannot copy output"), "{code:?}: {said}");
 }
 
 #[test]

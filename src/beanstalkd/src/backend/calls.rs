@@ -33,7 +33,7 @@ pub fn bury(held: &Reservation, priority: u32) -> LeaseItem {
 /// Releases a job whose client disconnected. The reservation is still counted, because frameworks use that count to
 /// decide when to give up on a job.
 pub fn abandon(job: JobId, lease: LeaseId) -> LeaseItem {
-    let reason = Some("its client has gone".into());
+    let reason = Some("the client disconnected".into());
     LeaseItem { job, lease, verb: "release".into(), reason, ..LeaseItem::default() }
 }
 

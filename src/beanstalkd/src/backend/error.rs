@@ -27,11 +27,11 @@ impl From<ClientError> for BackendError {
         match error {
             ClientError::Refused(error) => BackendError::Rejected(error),
             ClientError::Usage(_) => {
-                tracing::error!(%error, "the cluster was not asked");
+                tracing::error!(%error, "the request was not sent to the cluster");
                 BackendError::Rejected(ErrorBody::new("internal", error.to_string()))
             }
             error => {
-                tracing::warn!(%error, "no answer from the cluster");
+                tracing::warn!(%error, "no response from the cluster");
                 BackendError::NoResponse
             }
         }

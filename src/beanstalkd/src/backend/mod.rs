@@ -134,5 +134,5 @@ async fn write<T: DeserializeOwned>(
 }
 
 fn unexpected_response() -> ErrorBody {
-    ErrorBody::new("internal", "the cluster answered with neither an id nor an error")
+    ErrorBody::new("internal", "the cluster's response has neither an ID nor an error")
 }

@@ -27,7 +27,7 @@ impl From<BackendError> for ErrorResponse {
             Some("drained") => ErrorResponse::Status("DRAINING"),
             Some("too_large") => ErrorResponse::Status("JOB_TOO_BIG"),
             Some(code) => {
-                tracing::warn!(code, ?trouble, "the cluster refused a command");
+                tracing::warn!(code, ?trouble, "the cluster rejected a command");
                 INTERNAL_ERROR
             }
         }

@@ -65,7 +65,7 @@ async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, dropped: A
         sleep(CONFIRM_SCAN_DELAY).await;
         let second = unstarted_grants(&cluster).await.into_iter().filter(|seen| first.contains(seen));
         for (job, lease) in second.filter(|(job, lease)| !is_held(*job, *lease)) {
-            tracing::debug!(%job, "a job that nobody waits for any longer is given back");
+            tracing::debug!(%job, "releasing a job that no client is waiting for");
             cluster.call_lease_detached(calls::release_undelivered(job, lease));
         }
     }

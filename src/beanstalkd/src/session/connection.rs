@@ -26,7 +26,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(door: Arc<BridgeState>, st
     let mut wire = FramedStream::new(stream);
     let ended = stop.run_until_cancelled(serve_commands(&mut wire, &mut session)).await;
     if let Some(Err(error)) = ended {
-        tracing::debug!(%error, session = session.number, "a connection broke");
+        tracing::debug!(%error, session = session.number, "connection failed");
     }
     // Close the connection before the client's jobs become available to other clients.
     drop(wire);

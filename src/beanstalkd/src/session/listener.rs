@@ -75,7 +75,7 @@ impl ListenAddress {
 fn remove_socket(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(there) if there.file_type().is_socket() => fs::remove_file(path),
-        Ok(_) => Err(io::Error::new(ErrorKind::AlreadyExists, "this path is another file")),
+        Ok(_) => Err(io::Error::new(ErrorKind::AlreadyExists, "the path exists and is not a socket")),
         Err(_) => Ok(()),
     }
 }

@@ -111,7 +111,7 @@ pub fn run(output: Console, args: CertsArgs) -> CliResult {
         }
         CertsCommand::Renew { ca, nodes, all, host } => {
             if !host.is_empty() && nodes.len() > 1 {
-                return Err(CliError::usage("--host changes one node at a time; give only its directory"));
+                return Err(CliError::usage("--host applies to a single node; specify only that node's directory"));
             }
             let which = match () {
                 () if all => RenewalScope::All,
@@ -151,7 +151,7 @@ fn show(output: Console, directory: &Path, now: u64) -> CliResult {
     let found = found?;
     if found.is_empty() {
         return Err(CliError::usage(format!(
-            "there are no certificates in {}: none of {}",
+            "no certificates found in {}: expected one of {}",
             directory.display(),
             FILES.join(", ")
         )));

@@ -55,7 +55,7 @@ pub fn exposure_warning(common: &GlobalArgs) -> Option<String> {
     let path = common.token_file.as_ref()?;
     is_world_readable(path).then(|| {
         let path = path.display();
-        format!("others on this machine can read the token in {path}: chmod go-rwx {path}")
+        format!("other users of this machine can read the token in {path}; run: chmod go-rwx {path}")
     })
 }
 
@@ -69,12 +69,12 @@ fn is_world_readable(path: &Path) -> bool {
 fn parse(text: &str, source: String) -> Result<(Secret, String), CliError> {
     match Secret::parse(text) {
         Ok(secret) => Ok((secret, source)),
-        Err(problem) => Err(CliError::usage(format!("the token from {source}: {problem}"))),
+        Err(problem) => Err(CliError::usage(format!("cannot use the token from {source}: {problem}"))),
     }
 }
 
 fn read_error(path: &Path, error: &io::Error) -> CliError {
-    CliError::usage(format!("no token can be read from {}: {error}", path.display()))
+    CliError::usage(format!("cannot read a token from {}: {error}", path.display()))
 }
 
 /// Stores a token for the given servers.
@@ -102,7 +102,7 @@ fn store_path() -> Option<PathBuf> {
 fn read(path: &Path) -> Result<BTreeMap<String, String>, CliError> {
     match small_file::read_to_string(path) {
         Ok(text) => toml::from_str(&text).map_err(|error| {
-            CliError::usage(format!("{} is not a list of tokens: {}", path.display(), error.message()))
+            CliError::usage(format!("invalid credentials file {}: {}", path.display(), error.message()))
         }),
         // A service often inherits another user's home directory, which the service cannot access.
         Err(error) if ABSENT.contains(&error.kind()) => Ok(BTreeMap::new()),

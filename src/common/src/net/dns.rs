@@ -67,7 +67,9 @@ impl Resolver {
         let until = if last.is_some() { end.min(asking.since + CACHED_LOOKUP_TIMEOUT) } else { end };
         let answer = match timeout_at(until, asking.answer.wait_for(Option::is_some)).await {
             Ok(Ok(answer)) => answer.clone().expect("the caller waited until there is an answer"),
-            Ok(Err(_)) | Err(_) => Err(Arc::new(io::Error::new(io::ErrorKind::TimedOut, "no name server answers"))),
+            Ok(Err(_)) | Err(_) => {
+                Err(Arc::new(io::Error::new(io::ErrorKind::TimedOut, "no response from any name server")))
+            }
         };
         match (answer, last) {
             (Ok(found), _) => Ok(found),

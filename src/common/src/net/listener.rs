@@ -106,7 +106,7 @@ impl Listener {
         if told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
             *told = Some(Instant::now());
             let port = self.sockets.first().and_then(|socket| socket.local_addr().ok());
-            tracing::warn!(%error, ?port, "connections can't be accepted; if there are too many open files, raise their limit (ulimit -n)");
+            tracing::warn!(%error, ?port, "cannot accept connections; if there are too many open files, raise the limit (ulimit -n)");
         }
     }
 }

@@ -54,7 +54,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 pub async fn connect_to(address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
     match timeout(within, TcpStream::connect(address)).await {
         Ok(connected) => connected.and_then(reject_self_connection),
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {within:.1?}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {within:.1?}"))),
     }
 }
 

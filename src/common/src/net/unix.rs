@@ -10,7 +10,7 @@ const PATH_BYTES_MAX: usize = 107;
 /// Connects to the socket at this path, however long it is.
 pub async fn connect_to_socket(path: &Path) -> io::Result<UnixStream> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "this is not the path of a socket"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path is not a socket"));
     };
     if path.as_os_str().len() <= PATH_BYTES_MAX {
         return UnixStream::connect(path).await;

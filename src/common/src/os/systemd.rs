@@ -38,7 +38,7 @@ pub fn notify(assignments: &str) {
         socket.send_to_addr(assignments.as_bytes(), &address)
     });
     if let Err(error) = sent {
-        tracing::debug!(%error, assignments, "the service manager can't be told");
+        tracing::debug!(%error, assignments, "cannot notify the service manager");
     }
 }
 

@@ -80,7 +80,8 @@ impl ClusterCas {
         let peer = CertificateAuthority::from_pem(peer)?;
         let subject = first_certificate(&peer.pair.certificate).map(|certificate| certificate.subject);
         let cluster = subject.as_deref().and_then(|name| name.strip_prefix("peer.")?.strip_suffix(".raftq.internal"));
-        let cluster = cluster.ok_or_else(|| TlsError::Rejected("this CA is none of `raftq certs init`".to_owned()))?;
+        let cluster =
+            cluster.ok_or_else(|| TlsError::Rejected("this CA was not created by `raftq certs init`".to_owned()))?;
         Ok(Self { cluster: cluster.to_owned(), peer, api: CertificateAuthority::from_pem(api)? })
     }
 
@@ -123,10 +124,10 @@ impl ClusterCas {
         )
         .map_err(|error| match error {
             Error::InvalidCertificate(CertificateError::Other(_)) => TlsError::Rejected(format!(
-                "this CA signs only for the domain that it was made for (`--only-for`), and not for all of {}",
+                "this CA is restricted to one domain (`--only-for`) and cannot sign for all of {}",
                 hosts.join(", ")
             )),
-            error => TlsError::Rejected(format!("this CA can't be used: {error}")),
+            error => TlsError::Rejected(format!("cannot use this CA: {error}")),
         })?;
         Ok(signed)
     }
@@ -184,8 +185,8 @@ fn host_name(host: &str) -> Result<String, TlsError> {
     match files::server_name(name) {
         Ok(_) => Ok(name.to_owned()),
         Err(_) => {
-            let advice = "write it without scheme, port and path, as in n1.example.org or 10.0.0.1";
-            Err(TlsError::Rejected(format!("\"{host}\" is neither a host name nor an address; {advice}")))
+            let advice = "omit the scheme, port and path, as in n1.example.org or 10.0.0.1";
+            Err(TlsError::Rejected(format!("invalid host '{host}': expected a host name or an IP address; {advice}")))
         }
     }
 }
@@ -197,8 +198,9 @@ fn check_cluster_name(name: &str) -> Result<(), TlsError> {
     match is_label && !name.starts_with('-') && !name.ends_with('-') {
         true => Ok(()),
         false => {
-            let why = "a cluster's name has small letters, digits and hyphens, 63 at most, as it stands in host names";
-            Err(TlsError::Rejected(format!("\"{name}\" can't be used: {why}")))
+            let why = "expected at most 63 lowercase letters, digits and hyphens, because the cluster name appears \
+                       in host names";
+            Err(TlsError::Rejected(format!("invalid name '{name}': {why}")))
         }
     }
 }
@@ -209,9 +211,9 @@ fn first_certificate(pem: &str) -> Option<super::certificate::CertificateInfo> {
 
 fn parse_der_chain(pair: &CertKeyPair) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pair.certificate.as_bytes()).collect();
-    read.map_err(|error| TlsError::Rejected(format!("the certificate can't be read: {error}")))
+    read.map_err(|error| TlsError::Rejected(format!("cannot read the certificate: {error}")))
 }
 
 fn generation_error(error: rcgen::Error) -> TlsError {
-    TlsError::Rejected(format!("the certificate can't be made: {error}"))
+    TlsError::Rejected(format!("cannot create the certificate: {error}"))
 }

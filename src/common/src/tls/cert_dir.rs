@@ -33,12 +33,12 @@ const PUBLIC_MODE: u32 = 0o644;
 /// should hold the CA keys.
 pub fn write_authorities(directory: &Path, authorities: &ClusterCas) -> Result<(), TlsError> {
     if let Some(data) = enclosing_data_directory(directory) {
-        let advice = "a node's data; keep the keys of the CAs apart from it, best on another machine";
+        let advice = "a node's data directory; store the CA keys elsewhere, preferably on another machine";
         return Err(TlsError::Rejected(format!("{} is {advice}", data.display())));
     }
     let first = authority_file(directory, PORTS[0]).0;
     if first.exists() {
-        let advice = "make certificates with this CA (`raftq certs node`), or name another directory";
+        let advice = "issue certificates with this CA (`raftq certs node`), or specify another directory";
         return Err(TlsError::Exists { path: first, advice });
     }
     create_directory(directory)?;
@@ -63,7 +63,7 @@ pub fn read_authorities(directory: &Path) -> Result<ClusterCas, TlsError> {
 pub fn write_node(directory: &Path, node: &NodeCertificates, authorities: &ClusterCas) -> Result<(), TlsError> {
     let [peer, api] = PORTS.map(|port| PortFiles::in_directory(directory, port));
     if peer.certificate.exists() {
-        let advice = "`raftq certs renew` makes new ones from it, and with --host for a new address";
+        let advice = "renew it with `raftq certs renew`, and add --host for a new address";
         return Err(TlsError::Exists { path: peer.certificate, advice });
     }
     create_directory(directory)?;
@@ -107,8 +107,8 @@ pub fn renew_node(
         let id = if port == "peer" { Some(renewable_node_id(&files.certificate, &old, by)?) } else { None };
         let bundle = files.ca.clone().expect("a directory has all files");
         if !read(&bundle)?.contains(ca.certificate.trim()) {
-            let why = "it does not have the certificate of this CA. Append that to the file on every node first, or they will \
-                       refuse the new certificates";
+            let why = "it does not contain the certificate of this CA. Append that certificate to the file on every \
+                       node first, or the nodes will reject the new certificates";
             return Err(TlsError::Unusable { path: bundle, why: why.to_owned() });
         }
         let pair = match id {
@@ -131,7 +131,8 @@ fn renewable_node_id(path: &Path, old: &CertificateInfo, by: &ClusterCas) -> Res
         return Ok(id);
     }
     Err(TlsError::Rejected(format!(
-        "the certificate in {} is named {names}, and this CA names nodes {}; make the new CA with the --name of the old one",
+        "the certificate in {} is named {names}, but this CA names nodes {}; create the new CA with the --name of \
+         the old CA",
         path.display(),
         by.peer_names()
     )))

@@ -87,7 +87,7 @@ async fn connect_with_port_config(own: Arc<TlsPort>, uri: Uri) -> io::Result<Tok
         Err(_) if terms.mode == PortTlsMode::Optional => connect_plain(uri).await,
         Err(error) => {
             let address = uri.authority().map_or("", |authority| authority.as_str());
-            own.log_rejection(&format!("no request can be forwarded to the node at {address}"), &error);
+            own.log_rejection(&format!("cannot forward requests to the node at {address}"), &error);
             Err(error)
         }
         greeted => greeted,

@@ -8,25 +8,25 @@ pub enum TlsError {
     Unreadable { path: PathBuf, why: String },
     #[error("cannot write {}: {why}", path.display())]
     Unwritable { path: PathBuf, why: String },
-    #[error("{} holds {why}", path.display())]
+    #[error("{} contains {why}", path.display())]
     Malformed { path: PathBuf, why: String },
-    #[error("{} is there already; {advice}", path.display())]
+    #[error("{} already exists; {advice}", path.display())]
     Exists { path: PathBuf, advice: &'static str },
-    #[error("{} does not belong to the certificate in {}; copy both anew", key.display(), certificate.display())]
+    #[error("{} does not match the certificate in {}; copy both files again", key.display(), certificate.display())]
     KeyMismatch { certificate: PathBuf, key: PathBuf },
-    #[error("the certificate in {} is not signed by any CA in {}; copy both from one set", certificate.display(), ca.display())]
+    #[error("the certificate in {} is not signed by any CA in {}; copy both files from the same set", certificate.display(), ca.display())]
     CaMismatch { certificate: PathBuf, ca: PathBuf },
-    #[error("the certificate in {} ended on {ended}; make a new one: `raftq certs renew --ca CA_DIR DIR`", path.display())]
+    #[error("the certificate in {} expired on {ended}; renew it with `raftq certs renew --ca CA_DIR DIR`", path.display())]
     Expired { path: PathBuf, ended: String },
-    #[error("the certificate in {} begins on {begins}; set this machine's clock", path.display())]
+    #[error("the certificate in {} is not valid until {begins}; check this machine's clock", path.display())]
     NotYetValid { path: PathBuf, begins: String },
-    #[error("the certificate in {} can't be used: {why}", path.display())]
+    #[error("cannot use the certificate in {}: {why}", path.display())]
     Unusable { path: PathBuf, why: String },
-    #[error("the certificate in {} is of node {found}, and this is node {own}; copy the one of node {own}", path.display())]
+    #[error("the certificate in {} is for node {found}, but this is node {own}; copy the certificate of node {own}", path.display())]
     NodeIdMismatch { path: PathBuf, found: u64, own: u64 },
     #[error(
-        "the certificate in {} names no node: it is for {names}. Use one of `raftq certs node`, or say in [tls] how yours are named: \
-         peer = {{ name = \"n{{id}}.raftq.example\" }}",
+        "the certificate in {} does not identify a node: it is for {names}. Use a certificate from `raftq certs \
+         node`, or set your naming pattern in [tls]: peer = {{ name = \"n{{id}}.raftq.example\" }}",
         path.display()
     )]
     MissingNodeName { path: PathBuf, names: String },

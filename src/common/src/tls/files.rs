@@ -106,7 +106,7 @@ pub fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
     match found {
         Some(path) => read_roots(&path),
         None => Err(TlsError::Rejected(
-            "this system has no list of trusted CAs; name the cluster's own with --ca or RAFTQ_CA".to_owned(),
+            "this system has no list of trusted CAs; specify the cluster's CA with --ca or RAFTQ_CA".to_owned(),
         )),
     }
 }
@@ -115,8 +115,8 @@ pub fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let bytes = small_file::read(path).map_err(|error| TlsError::unreadable(path, error))?;
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let read = read.map_err(|error| TlsError::malformed(path, format!("a damaged certificate ({error})")))?;
-    if read.is_empty() { Err(TlsError::malformed(path, "no certificate in PEM form")) } else { Ok(read) }
+    let read = read.map_err(|error| TlsError::malformed(path, format!("a corrupt certificate ({error})")))?;
+    if read.is_empty() { Err(TlsError::malformed(path, "no certificate in PEM format")) } else { Ok(read) }
 }
 
 /// Formats a Unix time for display.
@@ -137,7 +137,7 @@ fn key_mismatch_error(files: &PortFiles, error: &Error) -> TlsError {
     match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch { certificate, key },
         Error::InvalidCertificate(_) => TlsError::Unusable { path: certificate, why: error.to_string() },
-        _ => TlsError::malformed(&key, "a key that can't be used; make one of ECDSA (P-256 or P-384), Ed25519 or RSA"),
+        _ => TlsError::malformed(&key, "an unsupported key; use ECDSA (P-256 or P-384), Ed25519 or RSA"),
     }
 }
 
@@ -164,7 +164,7 @@ fn check_chain(
         certificate: path.clone(),
         ca: files.ca.clone().unwrap_or_else(|| "this system's list".into()),
     };
-    let name = own.names.first().ok_or_else(|| unusable("it is for no host name".to_owned()))?;
+    let name = own.names.first().ok_or_else(|| unusable("it has no host name".to_owned()))?;
     match verify(&certified.cert, roots, name, now) {
         Ok(()) => Ok(()),
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {

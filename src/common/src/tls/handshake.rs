@@ -63,7 +63,7 @@ pub async fn connect_tls(config: Arc<ClientConfig>, host: &str, stream: TcpStrea
 }
 
 fn timeout_error() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "no TLS connection came about in time")
+    io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out")
 }
 
 /// Replaces an error from the TLS library with a readable message. Socket errors are returned unchanged.
@@ -78,17 +78,17 @@ fn describe_error(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => describe_certificate_error(error),
         Error::InvalidMessage(_) | Error::AlertReceived(AlertDescription::ProtocolVersion) => {
-            "it does not speak TLS".to_owned()
+            "it does not use TLS".to_owned()
         }
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            "it refuses this side's certificate: ended, or not valid yet".to_owned()
+            "it rejected the local certificate: expired, or not valid yet".to_owned()
         }
         // The peer sends `DecryptError` if both CAs have the same name.
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-            "it refuses this side's certificate: signed by a CA that it does not trust".to_owned()
+            "it rejected the local certificate: signed by a CA that it does not trust".to_owned()
         }
-        Error::AlertReceived(alert) => format!("it ended the TLS connection ({alert:?})"),
-        Error::NoCertificatesPresented => "it showed no certificate".to_owned(),
+        Error::AlertReceived(alert) => format!("it closed the TLS connection ({alert:?})"),
+        Error::NoCertificatesPresented => "it presented no certificate".to_owned(),
         other => other.to_string(),
     }
 }
@@ -100,17 +100,17 @@ fn describe_certificate_error(error: &CertificateError) -> String {
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<String> = presented.iter().map(|name| plain_name(name)).collect();
-            format!("its certificate is for {}; not for {}", names.join(", "), expected.to_str())
+            format!("its certificate is for {}, not for {}", names.join(", "), expected.to_str())
         }
         CertificateError::ExpiredContext { time, not_after } => {
             let (ended, now) = (format_date(not_after.as_secs()), format_date(time.as_secs()));
-            format!("its certificate ended on {ended}; this machine's clock says {now}")
+            format!("its certificate expired on {ended}; this machine's clock shows {now}")
         }
         CertificateError::NotValidYetContext { time, not_before } => {
             let (begins, now) = (format_date(not_before.as_secs()), format_date(time.as_secs()));
-            format!("its certificate begins on {begins}; this machine's clock says {now}")
+            format!("its certificate is not valid until {begins}; this machine's clock shows {now}")
         }
-        other => format!("its certificate can't be used: {other}"),
+        other => format!("its certificate is invalid: {other}"),
     }
 }
 
@@ -144,7 +144,7 @@ pub fn client_config(roots: Arc<RootCertStore>) -> Result<Arc<ClientConfig>, Tls
 }
 
 pub fn config_error(error: Error) -> TlsError {
-    TlsError::Rejected(format!("TLS can't be used: {error}"))
+    TlsError::Rejected(format!("cannot use TLS: {error}"))
 }
 
 /// The CAs that a client trusts, either from a file or from the system.

@@ -20,7 +20,8 @@ impl PendingHandshakes {
     pub async fn admit<T>(&self, proof: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let guest = self.register();
         let proved = guest.removed.run_until_cancelled(proof).await;
-        proved.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it made room for others")))
+        proved
+            .unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::ConnectionAborted, "too many concurrent handshakes")))
     }
 
     fn register(&self) -> HandshakeGuard<'_> {

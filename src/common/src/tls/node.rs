@@ -19,8 +19,8 @@ use super::{
 const EXPIRY_WARNING_S: u64 = 30 * 86_400;
 
 /// The advice for a node whose certificate does not cover the host that clients connect to.
-pub const NEW_HOST_HINT: &str = "make one for this host before the node leads: `raftq certs renew --host`, or as your own CA does \
-                            it (docs/operations.md, `Move a node`)";
+pub const NEW_HOST_HINT: &str = "issue a certificate for this host before the node becomes the leader, with `raftq certs renew --host` or your \
+     own CA (docs/operations.md, `Move a node`)";
 
 /// The TLS settings from a node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ pub fn api_port_config(settings: &PortSettings, host: Option<&str>, now: u64) ->
         tracing::warn!(
             host,
             names,
-            "clients refuse this node, because its certificate is for other hosts; {NEW_HOST_HINT}"
+            "clients reject this node, because its certificate is for other hosts; {NEW_HOST_HINT}"
         );
     }
     Ok(PortConfig { mode: settings.mode, server, client, refused_at, credentials: Some(own), ..PortConfig::default() })

@@ -26,10 +26,10 @@ use super::{
 /// the credentials only checks server authentication.
 pub fn check_client_use(own: &Credentials, now: u64) -> Result<(), String> {
     let verifier = client_verifier(own).map_err(|error| error.to_string())?;
-    let (first, between) = own.certified.cert.split_first().ok_or("there is none")?;
+    let (first, between) = own.certified.cert.split_first().ok_or("the certificate chain is empty")?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
     verifier.verify_client_cert(first, between, now).map(|_| ()).map_err(|error| {
-        format!("other nodes would refuse it ({error}). It needs both extended key uses, serverAuth and clientAuth")
+        format!("other nodes would reject it ({error}). It needs both extended key usages, serverAuth and clientAuth")
     })
 }
 
@@ -70,7 +70,8 @@ pub fn peer_node_id(stream: &MaybeTlsStream, names: &PeerNamePattern) -> io::Res
     let shown = stream.get_ref().1.peer_certificates().and_then(|chain| CertificateInfo::parse(chain.first()?));
     let shown = shown.map_or_else(Vec::new, |certificate| certificate.names);
     names.find_id(&shown).ok_or_else(|| {
-        let told = format!("its certificate names no node as {names}: it is for {}", shown.join(", "));
+        let told =
+            format!("its certificate does not match the node name pattern {names}: it is for {}", shown.join(", "));
         io::Error::new(io::ErrorKind::PermissionDenied, told)
     })
 }

@@ -38,8 +38,8 @@ const PLACEHOLDER_SERVER_NAME: &str = "raftq.internal";
 const TLS_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of distinct errors to log. More than this indicates noise from outside the cluster.
 const REPORTED_MAX: usize = 100;
-const TLS_REQUIRED_MESSAGE: &str = "this node speaks only TLS with other nodes: give every node [tls], with peer_mode = \"optional\" \
-                             or \"require\"";
+const TLS_REQUIRED_MESSAGE: &str = "this node requires TLS on the peer port; configure [tls] on every node, with peer_mode = \"optional\" or \
+     \"require\"";
 
 /// The TLS configuration of a port.
 #[derive(Clone, Debug, Default)]
@@ -181,7 +181,7 @@ impl TlsPort {
         let mut first = [0];
         // With TLS off, the caller reads the first frame directly.
         if self.mode() != PortTlsMode::Off && socket.peek(&mut first).await? == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it hung up before it said anything"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection without sending data"));
         }
         // Read the configuration after waiting, because it might have changed while the peer was idle.
         let terms = self.config();
@@ -215,12 +215,12 @@ impl TlsPort {
                 Ok(PeerStream { stream, facts: PeerIdentity { node: Some(node), ..facts }, round_trip })
             }
             Err(error) if terms.mode == PortTlsMode::Optional => {
-                tracing::debug!(%address, %error, "no TLS with this node yet");
+                tracing::debug!(%address, %error, "this peer does not use TLS yet");
                 let plain_until = Some(Instant::now() + TLS_RETRY_INTERVAL);
                 Ok(PeerStream { facts: PeerIdentity { plain_until, ..facts }, ..connect(address).await?.into() })
             }
             Err(error) => {
-                self.log_rejection(&format!("no TLS connection to the node at {address}"), &error);
+                self.log_rejection(&format!("cannot establish a TLS connection to the node at {address}"), &error);
                 Err(error)
             }
         }

@@ -52,7 +52,9 @@ impl CertReloader {
         self.looks += 1;
         match self.read(now) {
             Ok(()) => self.finish(stamps),
-            Err(error) if self.looks < FAILED_CHECKS_MAX => tracing::debug!(%error, "new certificates do not fit yet"),
+            Err(error) if self.looks < FAILED_CHECKS_MAX => {
+                tracing::debug!(%error, "new certificates are not consistent yet");
+            }
             Err(error) => {
                 (self.done, self.looks) = (stamps, 0);
                 self.fail(&error);
@@ -87,12 +89,12 @@ impl CertReloader {
         (self.done, self.looks) = (stamps, 0);
         self.ports.reload_failed.store(false, Ordering::Relaxed);
         let (api, peer) = (self.ports.api.mode().name(), self.ports.peer.mode().name());
-        tracing::info!(api, peer, "certificates read anew");
+        tracing::info!(api, peer, "certificates reloaded");
     }
 
     fn fail(&self, error: &TlsError) {
         self.ports.reload_failed.store(true, Ordering::Relaxed);
-        tracing::error!(%error, "new certificates are not used; the old ones stay");
+        tracing::error!(%error, "cannot use the new certificates; keeping the old certificates");
     }
 
     fn warn_if_expiring(&mut self, now: u64) {
@@ -108,7 +110,7 @@ impl CertReloader {
             }
             self.warned.retain(|(known, _)| *known != of);
             self.warned.push((of, due));
-            tracing::warn!(certificate = of, days = left, "a certificate ends soon; {}", renewal_hint(of));
+            tracing::warn!(certificate = of, days = left, "a certificate expires soon; {}", renewal_hint(of));
         }
     }
 }
@@ -117,7 +119,7 @@ impl CertReloader {
 pub fn renewal_hint(of: &str) -> &'static str {
     match of.ends_with("-ca") {
         true => "replace this CA as in docs/security.md, `When certificates expire`",
-        false => "make a new one: `raftq certs renew`, or as your own CA does it",
+        false => "renew it with `raftq certs renew` or your own CA",
     }
 }
 

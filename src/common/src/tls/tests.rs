@@ -48,11 +48,11 @@ fn mismatched_files_are_rejected_by_name() {
         error.to_string()
     };
     let key = fs::read(other.join("peer.key")).expect("there");
-    assert!(broken("peer.key", &key).contains("does not belong to the certificate"));
+    assert!(broken("peer.key", &key).contains("does not match the certificate"));
     assert!(broken("peer.key", b"half").contains("peer.key"));
     let strange = b"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
-    assert!(broken("peer.key", strange).contains("a key that can't be used"));
-    assert!(broken("peer.pem", b"").contains("no certificate in PEM form"));
+    assert!(broken("peer.key", strange).contains("an unsupported key"));
+    assert!(broken("peer.pem", b"").contains("no certificate in PEM format"));
     let ca = fs::read(node.join("api-ca.pem")).expect("there");
     assert!(broken("peer-ca.pem", &ca).contains("not signed by any CA"));
     load(&node, "peer").expect("as before");
@@ -76,12 +76,12 @@ fn expiring_certificates_are_rejected_and_renewed() {
     // Other nodes would not trust another CA's certificate.
     let other = ClusterCas::generate("prod", None, now()).expect("made");
     let refused = cert_dir::renew_node(&node, &other, All, now()).expect_err("unknown here");
-    assert!(refused.to_string().contains("Append that to the file on every node first"), "{refused}");
+    assert!(refused.to_string().contains("Append that certificate to the file on every node first"), "{refused}");
 
     // Trusting that CA would not help, because the cluster name is part of each node's name.
     let renamed = ClusterCas::generate("test", None, now()).expect("made");
     let refused = cert_dir::renew_node(&node, &renamed, All, now()).expect_err("another name");
-    assert!(refused.to_string().contains("with the --name of the old one"), "{refused}");
+    assert!(refused.to_string().contains("with the --name of the old CA"), "{refused}");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn domain_ca_signs_only_its_domain() {
     let sign = |hosts: [&str; 2]| authorities.sign_node(1, &hosts.map(str::to_owned), now());
     sign(["n1.example.org", "10.0.0.1"]).expect("signed");
     let refused = sign(["n1.example.org", "n1.example.com"]).expect_err("another domain").to_string();
-    assert!(refused.contains("only for the domain that it was made for"), "{refused}");
+    assert!(refused.contains("restricted to one domain"), "{refused}");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn hosts_are_signed_without_port_and_scheme() {
     }
     for host in ["n1.example.org:7401", "10.0.0.1:7401", "[fd00::1]:7401", "https://n1.example.org", "n1/", ""] {
         let refused = sign(host).expect_err(host).to_string();
-        assert!(refused.contains("is neither a host name nor an address"), "{refused}");
+        assert!(refused.contains("expected a host name or an IP address"), "{refused}");
     }
 }
 

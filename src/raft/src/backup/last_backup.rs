@@ -25,7 +25,7 @@ impl LastBackup {
             Ok(text) => text.trim().parse().unwrap_or(0),
             Err(error) => {
                 if error.kind() != io::ErrorKind::NotFound {
-                    tracing::warn!(path = %path.display(), %error, "unknown when the last backup was made");
+                    tracing::warn!(path = %path.display(), %error, "cannot read the time of the last backup");
                 }
                 0
             }
@@ -43,7 +43,7 @@ impl LastBackup {
         let incoming = self.path.with_extension("new");
         let written = fs::write(&incoming, format!("{at}\n")).and_then(|()| fs::rename(&incoming, &self.path));
         if let Err(error) = written {
-            tracing::warn!(path = %self.path.display(), %error, "the time of the last backup was not written");
+            tracing::warn!(path = %self.path.display(), %error, "cannot write the time of the last backup");
         }
     }
 
@@ -53,7 +53,7 @@ impl LastBackup {
         if let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.path.display(), %error, "when another cluster had its last backup is still kept");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the previous cluster's backup time");
         }
     }
 }

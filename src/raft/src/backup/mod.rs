@@ -106,7 +106,7 @@ pub fn verify_backup_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> 
     let header = input.header()?;
     let level = header.applied.feature_level;
     if level > FeatureLevel::NEWEST {
-        let what = format!("feature level {level}, this one knows up to {}", FeatureLevel::NEWEST);
+        let what = format!("feature level {level}; this version supports up to {}", FeatureLevel::NEWEST);
         return Err(SnapshotError::NewerFormat(what));
     }
     let (mut held, mut counts) = (StateRows::default(), RowCounts::default());
@@ -115,11 +115,11 @@ pub fn verify_backup_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> 
         collect_row(&mut held, &mut counts, family, key, value)
     })?;
     if AppliedPosition::decode(&held.applied).ok().as_ref() != Some(&header.applied) {
-        return Err(SnapshotError::Corrupt("its rows are not at the index that it says".to_owned()));
+        return Err(SnapshotError::Corrupt("its rows do not match the index in its header".to_owned()));
     }
     let state = load_and_check_state(&held)?;
     if state.counters().ended != counts.ended + counts.archived {
-        return Err(SnapshotError::Corrupt("it has not as many ended jobs as it says".to_owned()));
+        return Err(SnapshotError::Corrupt("its number of finished jobs does not match its counters".to_owned()));
     }
     Ok(summary(&state, &counts, &header, trailer, input.bytes()))
 }
@@ -173,8 +173,8 @@ fn collect_row(
         held.applied = value.to_vec();
         return Ok(());
     }
-    let unreadable = |why: String| SnapshotError::Corrupt(format!("a row cannot be read: {why}"));
-    let key = rows::decode_key(family, key).ok_or_else(|| unreadable("its key is of no known kind".to_owned()))?;
+    let unreadable = |why: String| SnapshotError::Corrupt(format!("cannot read a row: {why}"));
+    let key = rows::decode_key(family, key).ok_or_else(|| unreadable("unknown key type".to_owned()))?;
     let row = codec::decode(Format::ROW, value).map_err(|error| unreadable(error.to_string()))?;
     if counts.count_row(&key, &row) {
         held.rows.insert(key, row);
@@ -233,7 +233,7 @@ fn load_and_check_state(held: &StateRows) -> Result<State, SnapshotError> {
     });
     catch_unwind(loading).map_err(|panic| {
         let why = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-        SnapshotError::Corrupt(format!("its rows contradict each other: {}", why.unwrap_or("see the output above")))
+        SnapshotError::Corrupt(format!("its rows are inconsistent: {}", why.unwrap_or("see the output above")))
     })
 }
 
@@ -274,7 +274,7 @@ impl NodeCore {
             match reached.await {
                 Ok(_) => return Ok(()),
                 Err(WaitError::Timeout(..)) if Instant::now() < deadline => {}
-                Err(_) => return Err(MembershipError::Deadline("the state was not flushed")),
+                Err(_) => return Err(MembershipError::Deadline("cannot flush the state")),
             }
         }
     }

@@ -122,7 +122,8 @@ pub enum RestoreError {
     #[error("after_job {given} is below {last}, the last job in the restored data")]
     AfterJob { given: JobId, last: JobId },
     #[error(
-        "the backup's numbers and age leave none to go on with; give the last job id of the old cluster as after_job"
+        "cannot derive the next job ID from the backup's IDs and age; specify the last job ID of the old cluster as \
+         after_job"
     )]
     IdsExhausted,
     #[error(
@@ -131,9 +132,9 @@ pub enum RestoreError {
     InUse,
     #[error("cannot replace the cluster: it changed during the operation, and remains as it was; retry")]
     Interrupted,
-    #[error("restoring needs about {wanted} bytes of disk space here, and {free} are free")]
+    #[error("cannot restore: about {wanted} bytes of disk space are required, but only {free} are free")]
     NoSpace { wanted: u64, free: u64 },
-    #[error("the backup did not arrive: {0}")]
+    #[error("cannot receive the backup: {0}")]
     Receiving(io::Error),
     #[error("the restore failed on this node: {0}")]
     Failed(String),
@@ -404,7 +405,7 @@ impl NodeCore {
 
     pub(crate) async fn elect_first_leader(&self, index: u64) -> bool {
         if let Err(error) = self.raft.trigger().elect(false).await {
-            tracing::warn!(%error, "no election yet");
+            tracing::warn!(%error, "cannot start an election yet");
         }
         // The first leader starts its term by appending an entry.
         self.wait_until_applied(index + 1, Instant::now() + LEADER_TIMEOUT).await.is_ok()

@@ -93,7 +93,7 @@ impl NodeCore {
         }
         let terms = timeout_at(deadline, self.permit_terms.write()).await;
         let mut terms =
-            terms.map_err(|_| MembershipError::Deadline("this node's commands did not get a time limit"))?;
+            terms.map_err(|_| MembershipError::Deadline("cannot set a time limit on this node's commands"))?;
         // Raft can write the change after its caller has given up, so the current membership is no longer a proof.
         terms.sole_voter_from = self.membership().log_id().map_or(0, |log_id| log_id.index + 1);
         Ok(())

@@ -125,7 +125,7 @@ async fn campaign(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
         return;
     }
     // This is not a warning: failover takes under a second, and a graceful shutdown of the leader looks the same.
-    tracing::info!(leader = leader.id, term = vote.leader_id.term, "the leader's process is gone");
+    tracing::info!(leader = leader.id, term = vote.leader_id.term, "the leader's process has exited");
     let begun = Instant::now();
     // Drop the lease immediately, so that this node can vote for the first candidate.
     drop_lease(core, leader, vote).await;
@@ -141,7 +141,7 @@ async fn campaign(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
         // Drop the lease again, because a heartbeat that the leader sent before it died may have renewed it.
         drop_lease(core, leader, vote).await;
         if let Err(error) = core.raft.trigger().elect(true).await {
-            tracing::debug!(%error, "election not begun");
+            tracing::debug!(%error, "cannot start an election");
         }
     }
 }
@@ -161,7 +161,7 @@ fn is_behind(core: &NodeCore) -> bool {
 async fn drop_lease(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
     let lift = TransferLeaderRequest::new(vote, leader.id, None);
     if let Err(error) = core.raft.handle_transfer_leader(lift).await {
-        tracing::debug!(%error, "lease not lifted");
+        tracing::debug!(%error, "cannot revoke the leader lease");
     }
 }
 

@@ -42,14 +42,14 @@ pub enum ReadError {
     #[error("no leader was found before the deadline")]
     NoLeader,
     /// The deadline passed while this node was waiting for a response. A leader may exist.
-    #[error("no leader answered before the deadline")]
+    #[error("no leader responded before the deadline")]
     NoResponse,
     /// The leader confirmed the index, but this node did not apply it before the deadline.
     #[error("index {wanted} was not applied here before the deadline; this node is at {applied}")]
     Behind { wanted: u64, applied: u64 },
-    #[error("too many reads wait")]
+    #[error("too many reads are pending")]
     Busy,
-    #[error("the node stops")]
+    #[error("the node is stopping")]
     Stopped,
 }
 

@@ -43,7 +43,7 @@ impl NodeCore {
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        self.wait_for_other_leader(left).await.ok_or(MembershipError::Deadline("no other node led"))
+        self.wait_for_other_leader(left).await.ok_or(MembershipError::Deadline("no other node became the leader"))
     }
 
     /// Selects a reachable voter as the successor, and waits until it has nearly all entries.
@@ -103,7 +103,7 @@ impl NodeCore {
             Err(error) => Some(error.to_string()),
         };
         if let Some(error) = refused {
-            tracing::info!(to = next, %error, "leadership not taken over");
+            tracing::info!(to = next, %error, "the leadership transfer failed");
             tokio::time::sleep(RETRY_DELAY).await;
             return Ok(None);
         }

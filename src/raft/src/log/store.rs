@@ -67,7 +67,7 @@ impl LogStore {
         // A vote is written before any entry of its term.
         let term = tail.vote.map_or(0, |vote| vote.leader_id.term);
         if applied.is_some_and(|applied| applied.leader_id.term > term) {
-            let reason = format!("its end is missing: it knows no term after {term}, and the state does");
+            let reason = format!("it is truncated: its last term is {term}, but the state has a later term");
             return Err(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
         }
         let tail = Arc::new(Mutex::new(tail));
@@ -119,13 +119,13 @@ impl LogStore {
     }
 
     async fn send_command(&self, order: WriterCommand) -> Result<(), io::Error> {
-        self.orders.send(order).await.map_err(|_| io::Error::other("the log writer has ended"))
+        self.orders.send(order).await.map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
     async fn send_command_and_wait(&self, order: impl FnOnce(WriteAck) -> WriterCommand) -> Result<(), io::Error> {
         let (done, waiting) = oneshot::channel();
         self.send_command(order(done)).await?;
-        waiting.await.map_err(|_| io::Error::other("the log writer has ended"))?
+        waiting.await.map_err(|_| io::Error::other("the log writer has stopped"))?
     }
 
     /// Fails if entry `start` has been purged. The reader would otherwise mistake the first remaining entry for
@@ -262,7 +262,8 @@ fn load(journal: &Journal) -> Result<LogCache, StorageError> {
         match decode_entry(bytes) {
             Ok(entry) if index == tail.next_index() && entry.log_id.index == index => tail.load(entry),
             Ok(entry) => {
-                let reason = format!("entry {} stands where {} belongs", entry.log_id.index, tail.next_index());
+                let reason =
+                    format!("found entry {} where entry {} was expected", entry.log_id.index, tail.next_index());
                 wrong = Some(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
             }
             Err(error) => wrong = Some(StorageError::undecodable(journal.path(), &error)),
@@ -302,7 +303,7 @@ fn read_range(journal: &Journal, start: u64, end: u64, bytes_max: usize) -> Resu
                 bytes += entry_bytes(&entry);
                 entries.push(entry);
             }
-            Ok(entry) => wrong = Some(format!("the log has a hole before entry {}", entry.log_id.index)),
+            Ok(entry) => wrong = Some(format!("the log has a gap before entry {}", entry.log_id.index)),
             Err(error) => wrong = Some(error.to_string()),
         }
         wrong.is_none()

@@ -92,7 +92,7 @@ impl WriterTask {
 
     fn close(&self) {
         if let Err(error) = self.journal.close() {
-            tracing::error!(%error, "the log did not close in order");
+            tracing::error!(%error, "the log did not close cleanly");
         }
     }
 
@@ -162,7 +162,7 @@ impl Drop for WriteTimer<'_> {
         if took > SLOW_WRITE_MICROS {
             tracing::warn!(
                 took_ms = took / 1000,
-                "the log's disk is slow: nothing is acknowledged while a write takes this long"
+                "the log's disk is slow; acknowledgments are delayed until each write completes"
             );
         }
     }

@@ -49,7 +49,7 @@ impl NodeCore {
         match most {
             Some(most) if agreeing(most.hash) == hashes.len() => {}
             Some(most) => {
-                tracing::error!(mark, hashes = ?answers, "the rows of a member differ from most others'");
+                tracing::error!(mark, hashes = ?answers, "a member's rows differ from the majority's");
                 self.collect_row_hashes(&RowHashRequest { agreed: Some(most.hash), ..question }).await;
             }
             None => tracing::error!(mark, hashes = ?answers, "the members' rows differ and no majority agrees"),

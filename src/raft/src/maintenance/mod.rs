@@ -159,7 +159,7 @@ impl MaintenanceTask {
         }
         self.last_purge = Some(upto);
         if let Err(error) = core.raft.trigger().purge_log(upto).await {
-            tracing::warn!(%error, "log not cut");
+            tracing::warn!(%error, "cannot truncate the log");
         }
     }
 
@@ -228,7 +228,7 @@ impl MaintenanceTask {
         let Some(leader) = self.core.own_leadership() else { return };
         let callback = crate::types::ProposalCallback::new(|_| {});
         if let Err(error) = self.core.raft.write(Payload::new(body)).responder(callback).with_leader(leader).await {
-            tracing::debug!(%error, "entry of the upkeep not written");
+            tracing::debug!(%error, "cannot write the maintenance entry");
         }
     }
 }
@@ -256,7 +256,7 @@ impl NodeCore {
     /// Requests a snapshot. Returns once it is requested, not once it is built.
     pub async fn request_snapshot(&self) {
         if let Err(error) = self.raft.trigger().snapshot().await {
-            tracing::warn!(%error, "snapshot not built");
+            tracing::warn!(%error, "cannot build a snapshot");
         }
     }
 
@@ -308,7 +308,7 @@ impl NodeCore {
         if changed {
             let free: BTreeMap<u64, u64> =
                 self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect();
-            tracing::warn!(?space, free_mb_by_node = ?free, "disk space of a majority (docs/operations.md, `A disk is full`)");
+            tracing::warn!(?space, free_mb_by_node = ?free, "the disk space status of the majority changed (docs/operations.md, `A disk is full`)");
         }
     }
 
@@ -329,8 +329,8 @@ impl NodeCore {
         match (was_off, is_off) {
             (false, true) => tracing::error!(
                 members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect::<BTreeMap<_, _>>(),
-                "this node's wall clock is more than 10 s off the other members'; while it leads, what wall time triggers \
-                 waits (docs/operations.md, `A clock is wrong`)"
+                "this node's wall clock differs from the other members' by more than 10 s; while this node is the \
+                 leader, schedules and start times are delayed (docs/operations.md, `A clock is wrong`)"
             ),
             (true, false) => tracing::info!("this node's wall clock agrees with most members' again"),
             (false, false) | (true, true) => {}

@@ -13,7 +13,8 @@ use crate::{
 const NO_LEADER: &str = "no leader is known: more than half of the members must be up and reach each other";
 
 /// The explanation from a leader that has lost its majority.
-const QUORUM_LOST: &str = "too few members answer this node: more than half of them must be up and reach each other";
+const QUORUM_LOST: &str =
+    "too few members respond to this node: more than half of them must be up and reach each other";
 
 impl NodeCore {
     /// Why this node does not serve requests, if it knows.

@@ -31,7 +31,8 @@ use crate::{
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The problem that a node reports while it belongs to no cluster.
-const NO_CLUSTER_MESSAGE: &str = "this node belongs to no cluster yet; form one with raftq cluster init or restore, or add it to one with raftq cluster add";
+const NO_CLUSTER_MESSAGE: &str = "this node does not belong to a cluster yet; create a cluster with raftq cluster init or restore, or join a \
+     cluster with raftq cluster add";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for the single entry that adds a learner or changes an address. Without a majority, the entry never
 /// commits.
@@ -62,7 +63,7 @@ impl NodeCore {
             self.invite(id, member, Invitation { cluster }).await?;
         }
         self.raft.initialize(members).await.map_err(|e| MembershipError::Failed(e.to_string()))?;
-        tracing::info!(%cluster, "cluster formed");
+        tracing::info!(%cluster, "cluster initialized");
         Ok(cluster)
     }
 
@@ -78,7 +79,7 @@ impl NodeCore {
                 Some(error) => Some(error.to_string()),
                 None if forms => {
                     let formed = self.bootstrap(InsecurePolicy::Reject).await;
-                    formed.err().map(|error| format!("the cluster is not formed yet: {error}"))
+                    formed.err().map(|error| format!("cannot initialize the cluster yet: {error}"))
                 }
                 None => Some(NO_CLUSTER_MESSAGE.to_owned()),
             };
@@ -302,7 +303,7 @@ impl NodeCore {
         }
         self.ensure_reachable_from(peer).await?;
         self.ensure_secure_with_member(&member)?;
-        let cluster = own.cluster.ok_or_else(|| MembershipError::Failed("no cluster is formed".to_owned()))?;
+        let cluster = own.cluster.ok_or_else(|| MembershipError::Failed("cannot initialize the cluster".to_owned()))?;
         self.invite(id, &member, Invitation { cluster }).await?;
         let change = ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
         self.change_membership(change, Instant::now() + ENTRY_TIMEOUT).await?;
@@ -316,7 +317,7 @@ impl NodeCore {
         let looked = self.send_hello(peer, ProbeTarget::At(own.clone())).await;
         let reason = match looked.ok().and_then(|answer| answer.found).map(|found| found.who) {
             Some(Err(error)) => error,
-            Some(Ok(who)) if who.process != self.incarnation => format!("it reaches node {} there", who.node),
+            Some(Ok(who)) if who.process != self.incarnation => format!("it reaches node {} at that address", who.node),
             Some(Ok(_)) | None => return Ok(()),
         };
         Err(MembershipError::LeaderUnreachable {
@@ -330,7 +331,7 @@ impl NodeCore {
     /// Records the new address of a member whose disk is unchanged, and redirects this leader's connections to that
     /// address.
     async fn move_member(&self, id: u64, from: &str, member: Member) -> MembershipResult<u64> {
-        tracing::info!(node = id, from, to = %member.peer, api = %member.api, "a member has moved");
+        tracing::info!(node = id, from, to = %member.peer, api = %member.api, "a member's address changed");
         self.peers.update_address(from, &member.peer);
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
         self.change_membership(change, Instant::now() + ENTRY_TIMEOUT).await?;
@@ -380,7 +381,7 @@ impl NodeCore {
         }
         self.wait_before_adding_voters(&change, deadline).await?;
         let changing = timeout_at(deadline, self.raft.change_membership(change, false)).await;
-        self.map_write_result(changing.map_err(|_| MembershipError::Deadline("the change was not seen to be written"))?)
+        self.map_write_result(changing.map_err(|_| MembershipError::Deadline("the change was not confirmed"))?)
     }
 
     fn map_write_result(&self, outcome: RaftWriteResult) -> MembershipResult<()> {
@@ -396,7 +397,7 @@ impl NodeCore {
             }
             // Another leader may still commit the entry.
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
-                Err(MembershipError::Deadline("the leader changed, and the change was not seen to be written"))
+                Err(MembershipError::Deadline("the leader changed before the change was confirmed"))
             }
             Err(error) => Err(MembershipError::Failed(error.to_string())),
         }
@@ -407,7 +408,7 @@ impl NodeCore {
         let told: Result<(), _> =
             self.call_member((id, member), RpcKind::Removed, &RemovedNotification { membership }, PROBE_TIMEOUT).await;
         if let Err(error) = told {
-            tracing::info!(node = id, %error, "removed node not told; it will hear it when it asks for votes");
+            tracing::info!(node = id, %error, "cannot notify the removed node; it will learn of the removal when it requests votes");
         }
     }
 }

@@ -97,8 +97,8 @@ impl NodeCore {
         let (_, from) = elsewhere.filter(|(since, _)| since.elapsed() >= CLONED_LEADER_GRACE)?;
         let id = self.options.id;
         Some(format!(
-            "the other members follow a copy of this node, which runs at {from}: stop it there, and delete its data, or both act as \
-             node {id} (docs/operations.md, `A copy of a node runs`)"
+            "the other members follow a copy of this node, which runs at {from}; stop that copy and delete its \
+             data, or both will act as node {id} (docs/operations.md, `A copy of a node runs`)"
         ))
     }
 
@@ -123,7 +123,7 @@ impl NodeCore {
         let who = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
             Ok(Ok(answer)) => Ok(answer.receiver),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("{address} did not answer")),
+            Err(_) => Err(format!("{address} did not respond")),
         };
         ProbeResult { address, membership, who }
     }
@@ -163,7 +163,7 @@ impl NodeCore {
         self.introductions.lock().members.insert(who.node, who.clone());
         let is_followed = self.peers.address_override(member.disk).as_ref() == Some(&who.peer);
         if member.peer != who.peer && !is_followed && self.has_moved(&member, who).await {
-            tracing::info!(node = who.node, from = %member.peer, to = %who.peer, "a member has moved");
+            tracing::info!(node = who.node, from = %member.peer, to = %who.peer, "a member's address changed");
             self.peers.override_address(member.disk, &who.peer);
         }
     }
@@ -279,10 +279,10 @@ impl NodeCore {
             Ok(who) if self.is_clone(who) => Err(found.address),
             Ok(who) if who.disk == self.identity().disk => Ok(None),
             Ok(who) => Ok(Some(format!(
-                "node {id} looks for node {own} at {}, and reaches node {} there",
+                "node {id} expects node {own} at {}, but reaches node {} there",
                 found.address, who.node
             ))),
-            Err(error) => Ok(Some(format!("node {id} does not reach node {own} at {}: {error}", found.address))),
+            Err(error) => Ok(Some(format!("node {id} cannot reach node {own} at {}: {error}", found.address))),
         }
     }
 
@@ -299,7 +299,7 @@ impl NodeCore {
         if self.own_leadership().is_some() {
             let handed = self.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT).await;
             if let Err(error) = handed {
-                tracing::warn!(%error, "leadership not handed over");
+                tracing::warn!(%error, "cannot transfer leadership");
             }
         }
         self.stop.set(FatalError::Cloned {
@@ -324,7 +324,7 @@ impl NodeCore {
                 continue;
             }
             if let Err(error) = self.add_member(Some(id), &who.peer).await {
-                tracing::info!(node = id, %error, "the new address of a member is not recorded yet");
+                tracing::info!(node = id, %error, "cannot record a member's new address yet");
             }
         }
     }
@@ -347,8 +347,8 @@ impl NodeCore {
             format!("heartbeat_ms {heartbeat_ms}, election_min_ms {election_min_ms}, election_max_ms {election_max_ms}")
         };
         Some(format!(
-            "the timers of the members differ, so leaders may change without need: node {} has {}, node {other} has {}; give all nodes the \
-             same in [raft]",
+            "the members' Raft timeouts differ, which can cause unnecessary elections: node {} has {}, node {other} \
+             has {}; use the same [raft] settings on all nodes",
             self.options.id,
             text(own),
             text(theirs)
@@ -365,8 +365,8 @@ impl NodeCore {
         let of = |(id, member): (&u64, &Member)| {
             let address = [&member.peer, &member.api].into_iter().find(|address| is_loopback(address))?;
             Some(format!(
-                "node {id} has told the others the address {address}, by which each machine reaches itself: set api and peer of that \
-                 node to an address that the others reach, and restart it"
+                "node {id} advertises the loopback address {address}; set api and peer of that node to an address \
+                 that the other nodes can reach, and restart it"
             ))
         };
         members().filter_map(of).collect()
@@ -381,7 +381,7 @@ impl NodeCore {
         let short = all.filter_map(|who| Some((who.node, who.files_left?)));
         short
             .map(|(node, left)| {
-                format!("the disk of node {node} has room for {left} more files (`df -i`): delete some")
+                format!("the disk of node {node} has only {left} free inodes (`df -i`); delete some files")
             })
             .collect()
     }

@@ -9,67 +9,70 @@ use crate::{
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader { leader: Option<KnownLeader> },
-    #[error("another change of the members is under way")]
+    #[error("another membership change is in progress")]
     Busy,
     #[error(
-        "cannot reach {peer}: {reason}; check that a node runs there, that this is its peer address, and that it listens for other machines (else \
-         its log says so); then ask again"
+        "cannot reach {peer}: {reason}; check that a node runs there, that this is its peer address, and that it \
+         accepts connections from other machines (see its log); then retry"
     )]
     Unreachable { peer: String, reason: String },
     /// The new node would send clients and reads to the leader's address.
     #[error(
-        "the node at {peer} does not reach this leader at {own}, the address that it would be given: {reason}; set api and peer of node {leader} to \
-         an address that the new node reaches, restart it (with TLS or --insecure), and ask again"
+        "the node at {peer} cannot reach this leader at its advertised address {own}: {reason}; set api and peer of \
+         node {leader} to an address that the new node can reach, restart it (with TLS or --insecure), and retry"
     )]
     LeaderUnreachable { peer: String, leader: u64, own: String, reason: String },
-    #[error("{peer} answers as node {found} where node {wanted} was expected; check the configuration files")]
+    #[error("{peer} responds as node {found}, but node {wanted} was expected; check the configuration files")]
     NodeIdMismatch { peer: String, found: u64, wanted: u64 },
     #[error(
-        "node {id} at {peer} already belongs to a cluster; to take it into this one, start it with an empty data directory, under an \
-         id that is new here and without --init-if-new, and ask again"
+        "node {id} at {peer} already belongs to a cluster; to add it to this cluster, start it with an empty data \
+         directory, an unused ID and without --init-if-new, and retry"
     )]
     NotPristine { id: u64, peer: String },
-    #[error("a cluster is formed already")]
+    #[error("the cluster is already initialized")]
     AlreadyFormed,
     #[error(
-        "this node has begun to form a cluster; finish that with `raftq cluster init`, or start it with an empty data directory"
+        "this node has started to initialize a cluster; finish with `raftq cluster init`, or start the node with an \
+         empty data directory"
     )]
     BootstrapInProgress,
     #[error(
-        "a restore was begun on this node and interrupted; repeat it here, or start the node with an empty data directory"
+        "a restore on this node was interrupted; retry the restore here, or start the node with an empty data \
+         directory"
     )]
     RestoreInProgress,
-    #[error("this node is not among the founding members of its configuration; it waits to be added")]
+    #[error("this node is not one of the initial members in its configuration; it is waiting to be added")]
     NotInitialMember,
     #[error(
-        "id {id} was used before, with another disk, and ids are never used twice; start the new node with an empty data directory \
-         under another id, and ask again with that one"
+        "ID {id} was already used with another disk, and IDs cannot be reused; start the new node with an empty \
+         data directory and another ID, and retry with that ID"
     )]
     IdRetired { id: u64 },
-    #[error(
-        "there is no member {id}: the members are {}; a new one comes in by `raftq cluster add`",
-        NodeList(members)
-    )]
+    #[error("member {id} not found: the members are {}; add a member with `raftq cluster add`", NodeList(members))]
     UnknownMember { id: u64, members: BTreeSet<u64> },
-    #[error("node {id} is no voter, so it can't lead; `raftq cluster promote {id}` makes it one")]
+    #[error("node {id} is not a voter, so it cannot become the leader; promote it with `raftq cluster promote {id}`")]
     Learner { id: u64 },
-    #[error("{}, so this node leads on; `raftq cluster status` says who answers", describe_unresponsive_voter(*.wanted))]
+    #[error("{}, so this node remains the leader; see `raftq cluster status`", describe_unresponsive_voter(*.wanted))]
     NoSuccessor { wanted: Option<u64> },
-    #[error("node {id} has not caught up yet; it goes on doing so: ask again")]
+    #[error("node {id} has not caught up yet; retry while it continues to catch up")]
     Behind { id: u64 },
     #[error(
-        "node {id} stays until it has copied {mb} MB of output that no other node has; to leave that behind, stop node {id} first"
+        "cannot remove node {id} until it has copied {mb} MB of output that no other node has; to discard that \
+         output, stop node {id} first"
     )]
     UnreplicatedOutputs { id: u64, mb: u64 },
-    #[error("node {id} is the last voter and must stay; `raftq cluster add --promote` gives it company first")]
+    #[error(
+        "cannot remove node {id}: it is the last voter; add another voter first with `raftq cluster add --promote`"
+    )]
     LastVoter { id: u64 },
     #[error(
-        "{address} can be reached from other machines, and whoever reaches it can run commands on the nodes. To protect it, make certificates \
-         (`raftq certs init`, `raftq certs node`) and give each node a [tls] section. To keep the cluster on this machine, give the nodes \
-         addresses like 127.0.0.1:7401. To form it open to everybody, say so: `raftq cluster init --insecure`, or \
-         `insecure = true` in the nodes' configuration files, `raftq node --insecure`, RAFTQ_INSECURE=1"
+        "other machines can reach {address}, so anyone on the network could run commands on the nodes. To secure \
+         the cluster, create certificates (`raftq certs init`, `raftq certs node`) and add a [tls] section to each \
+         node. To keep the cluster on this machine, use addresses such as 127.0.0.1:7401. To accept the risk, use \
+         `raftq cluster init --insecure`, `insecure = true` in the nodes' configuration files, `raftq node \
+         --insecure` or RAFTQ_INSECURE=1"
     )]
     InsecureCluster { address: String },
     #[error(
@@ -83,7 +86,7 @@ pub enum MembershipError {
     NoMajority(QuorumShortfall),
     #[error("{0}")]
     Unfinished(JointConfig),
-    #[error("{0} before the deadline; `raftq cluster status --local` says who answers")]
+    #[error("{0} before the deadline; see `raftq cluster status --local`")]
     Deadline(&'static str),
     #[error("the change failed: {0}")]
     Failed(String),
@@ -92,5 +95,5 @@ pub enum MembershipError {
 pub(crate) type MembershipResult<T> = Result<T, MembershipError>;
 
 fn describe_unresponsive_voter(wanted: Option<u64>) -> String {
-    wanted.map_or_else(|| "no other voter answers".to_owned(), |id| format!("node {id} does not answer"))
+    wanted.map_or_else(|| "no other voter is responding".to_owned(), |id| format!("node {id} is not responding"))
 }

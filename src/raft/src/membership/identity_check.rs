@@ -83,15 +83,15 @@ impl NodeCore {
         let (id, peer, api) = (self.options.id, &self.options.peer, &self.options.api);
         let (then, new) = match id == node {
             true => (
-                "If that disk is lost, give this node an id that was never used, take the [[member]] entries out of its \
+                "If that disk is lost, give this node an unused ID, remove the [[member]] entries from its \
                  configuration, start it (docs/operations.md, `Replace a node`), and run",
                 "NEW_ID".to_owned(),
             ),
-            false => ("To put this node in its place, run", id.to_string()),
+            false => ("To replace that node with this node, run", id.to_string()),
         };
         Some(MembershipError::ExpectedMember(format!(
-            "this data directory is new, but the members of cluster {cluster} look for node {node} with disk {disk} here. {then}: \
-             raftq cluster replace {node} {new} --peer {peer} --api {api}"
+            "this data directory is new, but the members of cluster {cluster} expect node {node} with disk {disk} \
+             here. {then}: raftq cluster replace {node} {new} --peer {peer} --api {api}"
         )))
     }
 
@@ -155,8 +155,8 @@ impl NodeCore {
             None => {
                 let stranger = foreign.values().next().map(|&other| {
                     format!(
-                        "no leader is known, and {} belongs to cluster {other} while the data of this node belongs to {own}; \
-                         check data_dir and the [[member]] entries here and there",
+                        "no leader is known, and {} belongs to cluster {other} while the data of this node belongs \
+                         to {own}; check data_dir and the [[member]] entries on both nodes",
                         addresses(&foreign, other)
                     )
                 });

@@ -14,7 +14,10 @@ pub struct JointConfig {
 impl fmt::Display for JointConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, to) = (NodeList(&self.from), NodeList(&self.to));
-        write!(f, "a change of the voters from {from} to {to} is not finished: it needs a majority of both")?;
+        write!(
+            f,
+            "the membership change from {from} to {to} is incomplete: it needs a majority of both sets of voters"
+        )?;
         if self.waits_for.is_empty() {
             return Ok(());
         }
@@ -22,8 +25,8 @@ impl fmt::Display for JointConfig {
         let verb = if self.waits_for.len() == 1 { "does" } else { "do" };
         write!(
             f,
-            ", and {missing} {verb} not answer. Start {missing} again, and the change is finished by itself; where that can't be, \
-             `raftq --local cluster backup` takes what one node has, for `raftq cluster restore`"
+            ", and {missing} {verb} not respond. Restart {missing} to complete the change automatically. If that is \
+             impossible, back up a single node with `raftq --local cluster backup` and use `raftq cluster restore`"
         )
     }
 }
@@ -58,15 +61,15 @@ impl fmt::Display for QuorumShortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = spell_number(self.answering.len() + self.silent.len());
         let (answering, silent) = (NodeList(&self.answering), NodeList(&self.silent));
-        let verb = if self.answering.len() > 1 { "answer" } else { "answers" };
+        let verb = if self.answering.len() > 1 { "respond" } else { "responds" };
         match self.without {
-            Some(id) if self.answering.is_empty() => write!(f, "without node {id} no voter answers")?,
-            Some(id) => write!(f, "without node {id} only {answering} of the remaining {count} {verb}")?,
-            None => write!(f, "of the {count} voters that there would be only {answering} {verb}")?,
+            Some(id) if self.answering.is_empty() => write!(f, "without node {id}, no voter responds")?,
+            Some(id) => write!(f, "without node {id}, only {answering} of the remaining {count} {verb}")?,
+            None => write!(f, "of the {count} resulting voters, only {answering} {verb}")?,
         }
         write!(f, "; start {silent} first")?;
         match self.instead {
-            Some(id) => write!(f, ", or take that one out instead: raftq cluster remove {id}"),
+            Some(id) => write!(f, ", or remove that node instead: raftq cluster remove {id}"),
             None => Ok(()),
         }
     }

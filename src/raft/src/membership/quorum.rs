@@ -132,8 +132,8 @@ impl NodeCore {
         // An empty change makes Raft leave the joint configuration for the new voter set.
         let change = self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false);
         match timeout(FINISH_TIMEOUT, change).await {
-            Ok(Ok(_)) => tracing::info!(voters = ?to, "a change of the voters that was cut short is finished"),
-            Ok(Err(error)) => return tracing::debug!(%error, "a change of the voters is not finished yet"),
+            Ok(Ok(_)) => tracing::info!(voters = ?to, "completed an interrupted membership change"),
+            Ok(Err(error)) => return tracing::debug!(%error, "a membership change is still incomplete"),
             Err(_) => return,
         }
         for (id, member) in removed_voters {
@@ -164,24 +164,30 @@ mod tests {
                 &[1][..],
                 &[3][..],
                 Some(3),
-                "without node 2 only node 1 of the remaining two answers; start node 3 first, or take that one out instead: \
+                "without node 2, only node 1 of the remaining two responds; start node 3 first, or remove that node instead: \
                  raftq cluster remove 3",
             ),
-            (Some(2), &[1], &[3], None, "without node 2 only node 1 of the remaining two answers; start node 3 first"),
-            (Some(1), &[], &[2], None, "without node 1 no voter answers; start node 2 first"),
+            (
+                Some(2),
+                &[1],
+                &[3],
+                None,
+                "without node 2, only node 1 of the remaining two responds; start node 3 first",
+            ),
+            (Some(1), &[], &[2], None, "without node 1, no voter responds; start node 2 first"),
             (
                 Some(2),
                 &[1, 3],
                 &[4, 5],
                 None,
-                "without node 2 only nodes 1 and 3 of the remaining four answer; start nodes 4 and 5 first",
+                "without node 2, only nodes 1 and 3 of the remaining four respond; start nodes 4 and 5 first",
             ),
             (
                 None,
                 &[1],
                 &[2, 3],
                 None,
-                "of the three voters that there would be only node 1 answers; start nodes 2 and 3 first",
+                "of the three resulting voters, only node 1 responds; start nodes 2 and 3 first",
             ),
         ] {
             let shortage = QuorumShortfall { without, answering: set(answering), silent: set(silent), instead };
@@ -200,7 +206,7 @@ mod tests {
     fn unfinished_change_lists_awaited_members() {
         let change = JointConfig { from: set(&[1, 2, 3]), to: set(&[1, 3]), waits_for: set(&[3]) };
         let said = change.to_string();
-        assert!(said.contains("from nodes 1, 2 and 3 to nodes 1 and 3 is not finished"), "{said}");
-        assert!(said.contains("node 3 does not answer. Start node 3 again"), "{said}");
+        assert!(said.contains("from nodes 1, 2 and 3 to nodes 1 and 3 is incomplete"), "{said}");
+        assert!(said.contains("node 3 does not respond. Restart node 3"), "{said}");
     }
 }

@@ -79,6 +79,6 @@ impl Node {
         let cancel = self.cancel.clone();
         let work = Box::pin(work);
         let task = self.tasks.spawn(async move { cancel.run_until_cancelled(work).await });
-        task.await.ok().flatten().ok_or_else(|| RestoreError::Failed("the node stops".to_owned()))
+        task.await.ok().flatten().ok_or_else(|| RestoreError::Failed("the node is stopping".to_owned()))
     }
 }

@@ -70,11 +70,14 @@ pub enum OpenError {
     Storage(#[from] StorageError),
     #[error("{0}")]
     Timers(#[from] openraft::ConfigError),
-    #[error("raft does not start: {0}")]
+    #[error("cannot start Raft: {0}")]
     Raft(String),
-    #[error("node {id} was removed from its cluster and its id is spent; start a new node under a new id and add it")]
+    #[error(
+        "node {id} was removed from its cluster and its ID cannot be reused; start a new node with a new ID and \
+             add it"
+    )]
     Removed { id: u64 },
-    #[error("a thread does not start: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
 
@@ -202,11 +205,11 @@ impl Node {
         let node = Self { core, read_indexes, tasks, cancel, threads: Arc::new(Mutex::new(Some(threads))) };
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", asker.run());
-        node.spawn("the node's upkeep", MaintenanceTask::new(Arc::clone(&node.core)).run());
+        node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
         node.spawn(
-            "the check of the data directory",
+            "the data directory check",
             data_dir_check::watch_data_dir(Arc::clone(&node.core), node.tasks.clone()),
         );
         if node.core.options.raft.crash_hint {
@@ -244,7 +247,7 @@ impl Node {
     /// the caller's runtime.
     pub fn serve_peers(&self, listener: impl Into<Listener>) {
         let serving = server::serve(listener.into(), Arc::clone(&self.core), Handle::current(), self.cancel.clone());
-        self.tasks.spawn_on(self.supervise("the listener for other nodes", serving), &self.core.consensus);
+        self.tasks.spawn_on(self.supervise("the peer listener", serving), &self.core.consensus);
     }
 
     /// Starts the tasks that find and verify this node's cluster. A node without a cluster determines whether its disk
@@ -252,9 +255,9 @@ impl Node {
     /// doing so. A node with a cluster checks that its peers belong to the same cluster and that no copy of this node
     /// is running.
     pub fn start_cluster_discovery(&self, form_if_new: bool) {
-        self.spawn("the search for the cluster", Arc::clone(&self.core).wait_for_cluster(form_if_new));
-        self.spawn("the check of the cluster's identity", Arc::clone(&self.core).watch_identity());
-        self.spawn("the record of the members", Arc::clone(&self.core).run_hello_loop());
+        self.spawn("the cluster discovery task", Arc::clone(&self.core).wait_for_cluster(form_if_new));
+        self.spawn("the cluster identity check", Arc::clone(&self.core).watch_identity());
+        self.spawn("the task that records the members", Arc::clone(&self.core).run_hello_loop());
     }
 
     /// Proposes a request and waits until it is committed on a majority and applied here, or until `deadline`.
@@ -443,7 +446,7 @@ impl Node {
         if self.core.own_leadership().is_some() && self.core.voters().len() > 1 {
             let deadline = Instant::now() + TRANSFER_TIMEOUT;
             if let Err(error) = self.core.transfer_leadership(None, deadline).await {
-                tracing::warn!(%error, "leadership not handed over");
+                tracing::warn!(%error, "cannot transfer leadership");
             }
         }
         self.halt().await;
@@ -453,7 +456,7 @@ impl Node {
     pub async fn halt(self) {
         self.core.stop.mark_raft_shutdown();
         if let Err(error) = self.core.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         // Raft must stop first, because it would treat an aborted snapshot as a storage failure.
         self.core.snapshots.shutdown().await;
@@ -474,7 +477,7 @@ impl Node {
         let core = self.core;
         // Other clones of this node may still be alive, but the database's background threads stop here.
         if tokio::task::spawn_blocking(move || core.replica.store().quiesce()).await.is_err() {
-            tracing::error!("the state store did not close in order");
+            tracing::error!("the state store did not close cleanly");
         }
     }
 }

@@ -35,7 +35,7 @@ impl NodeCore {
     /// The time was too short. A retry resumes where this call stopped.
     pub(crate) async fn evacuate_outputs(&self, leaving: u64, deadline: Instant) -> MembershipResult<Option<String>> {
         if !self.is_responsive(leaving).await {
-            return Ok(Some(unreplicated_output_warning(leaving, "does not answer")));
+            return Ok(Some(unreplicated_output_warning(leaving, "is not responding")));
         }
         let within = deadline.saturating_duration_since(Instant::now()) / 2;
         let departure = RemovalNotice { leaving, within_ms: within.as_millis() as u64 };
@@ -65,12 +65,12 @@ impl NodeCore {
             Some(Ok(UnreplicatedOutputs { bytes, is_refused: false })) => {
                 return Err(MembershipError::UnreplicatedOutputs { id: leaving, mb: bytes.div_ceil(1 << 20) });
             }
-            Some(Ok(_)) => "finds no other node with room for it",
+            Some(Ok(_)) => "found no other node with enough space",
             Some(Err(CallError::Timeout { .. })) => {
                 return Err(MembershipError::Deadline("the node did not copy its output"));
             }
-            Some(Err(CallError::Rejected { .. })) => "runs a version that can't copy it",
-            Some(Err(_)) | None => "does not answer",
+            Some(Err(CallError::Rejected { .. })) => "runs a version that cannot copy output",
+            Some(Err(_)) | None => "is not responding",
         };
         Ok(Some(unreplicated_output_warning(leaving, why)))
     }
@@ -139,7 +139,7 @@ impl NodeCore {
 
 fn unreplicated_output_warning(id: u64, why: &str) -> String {
     format!(
-        "output of commands that only node {id} has stays there, because it {why}; to keep that, copy `output` from its data directory into that \
-         of another node"
+        "job output that only node {id} has was not copied, because the node {why}; to preserve the output, copy \
+         `output` from its data directory into the data directory of another node"
     )
 }

@@ -275,7 +275,7 @@ fn send_responses(replies: Vec<ProposalResponder>, result: ClientWriteResult<Typ
             }
         }
         Err(error) => {
-            tracing::info!(%error, requests = replies.len(), "fate of proposals unknown");
+            tracing::info!(%error, requests = replies.len(), "the outcome of proposals is unknown");
             for reply in replies {
                 drop(reply.send(Err(ProposeError::OutcomeUnknown)));
             }

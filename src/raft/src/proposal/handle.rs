@@ -50,13 +50,13 @@ pub struct CommittedResponse {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The request was never proposed. `leader` is the node to retry on, if known.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader { leader: Option<KnownLeader> },
     /// The request was never proposed: its deadline passed while it waited.
     #[error("the request was not proposed before its deadline")]
     Deadline,
     /// The request was never proposed: too many requests are waiting.
-    #[error("too many requests wait")]
+    #[error("too many requests are pending")]
     Busy,
     /// The request was never proposed: too little disk space is left on a majority of the members.
     #[error("too little disk space is left on a majority of the members")]
@@ -66,7 +66,7 @@ pub enum ProposeError {
     TooLarge,
     /// The request may have been committed, or may be committed later. The caller learns the outcome by retrying with
     /// the same idempotency key.
-    #[error("the outcome is unknown; repeat the request under the same idempotency key")]
+    #[error("the outcome is unknown; retry the request with the same idempotency key")]
     OutcomeUnknown,
 }
 

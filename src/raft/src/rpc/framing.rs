@@ -41,8 +41,8 @@ const UNACKED_TIMEOUT: Duration =
 /// and restart.
 const SNAPSHOT_UNACKED_TIMEOUT: Duration = Duration::from_secs(60);
 /// The response to an HTTP client. Interpreted as a length, the first bytes of an HTTP request exceed the frame limit.
-const HTTP_REJECTION: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
-    this is the door for raftq nodes; clients use the api address\n";
+const HTTP_REJECTION: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: \
+                                text/plain\r\n\r\nthis is the raftq peer port; clients must use the api address\n";
 
 /// Splits a request body into frames that a peer accepts.
 pub fn frames(mut body: Bytes) -> impl Iterator<Item = Bytes> {
@@ -306,6 +306,6 @@ mod tests {
         let mut told = String::new();
         // Unread bytes of the request may reset the connection after the response.
         _ = far.read_to_string(&mut told).await;
-        assert!(told.starts_with("HTTP/1.1 400 ") && told.contains("clients use the api address"), "{told}");
+        assert!(told.starts_with("HTTP/1.1 400 ") && told.contains("clients must use the api address"), "{told}");
     }
 }

@@ -80,20 +80,20 @@ pub struct Envelope {
 /// The reason why a node rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PeerRejection {
-    #[error("it speaks peer protocol {known}")]
+    #[error("it uses peer protocol {known}")]
     Protocol { known: u16 },
     #[error("it is node {id}")]
     OtherNode { id: u64 },
     #[error("it belongs to another cluster")]
     OtherCluster,
-    #[error("its disk is not the one that is a member; if it was wiped: raftq cluster replace")]
+    #[error("its disk is not the disk that joined the cluster; if it was wiped, run raftq cluster replace")]
     OtherDisk,
-    #[error("it belongs to no cluster yet; if it was wiped: raftq cluster replace")]
+    #[error("it does not belong to a cluster yet; if it was wiped, run raftq cluster replace")]
     Pristine,
     /// The receiver does not know the sender as a member. Its membership is that of log entry `membership`.
-    #[error("it does not know the sender as a member")]
+    #[error("it does not recognize the sender as a member")]
     NotMember { membership: Option<u64> },
-    #[error("it does not lead")]
+    #[error("it is not the leader")]
     NotLeader { leader: Option<u64> },
     #[error("it failed: {0}")]
     Failed(String),

@@ -53,13 +53,13 @@ pub enum ConnectionKind {
 pub enum CallError {
     #[error("cannot reach {address}: {reason}")]
     Unreachable { address: String, reason: String },
-    #[error("{address} did not answer within {within:?}")]
+    #[error("{address} did not respond within {within:?}")]
     Timeout { address: String, within: Duration },
-    #[error("{address} takes no more of it")]
+    #[error("{address} stopped reading the request")]
     Stalled { address: String },
     #[error("{address} refused: {refusal}")]
     Rejected { address: String, refusal: PeerRejection },
-    #[error("{address} answered nonsense: {reason}")]
+    #[error("{address} sent an invalid response: {reason}")]
     Malformed { address: String, reason: String },
 }
 
@@ -180,7 +180,7 @@ impl PeerLink {
     ) -> Result<A, CallError> {
         let mut wire = self.acquire_connection(envelope.disk).await?;
         if let Some(other) = wire.peer.node.filter(|node| envelope.to != ANY_NODE && *node != envelope.to) {
-            let reason = format!("it is to be node {}, and showed a certificate of node {other}", envelope.to);
+            let reason = format!("expected node {}, but it presented the certificate of node {other}", envelope.to);
             // Send only the head, which contains no secrets. It shows a new node that a member is expected at its
             // address, so that the node does not bootstrap a cluster. The call fails regardless of the response.
             _ = exchange(&mut wire, &RpcHeader { envelope, topic }, stream::empty()).await;
@@ -249,8 +249,9 @@ impl PeerLink {
             tracing::warn!(
                 peer = %self.address(),
                 ?round_trip,
-                "this member is too far away for the timers in use, and leaders will change without need; give every node \
-                 `profile = \"wan\"` in [raft], or a heartbeat_ms of more than twice the round trip"
+                "the latency to this member is too high for the Raft timeouts, which causes unnecessary elections; \
+                 set `profile = \"wan\"` in [raft] on every node, or set heartbeat_ms to more than twice the \
+                 round-trip time"
             );
         }
     }
@@ -298,7 +299,7 @@ async fn exchange(
         wire.feed(chunk?).await?;
     }
     wire.finish_request().await?;
-    wire.next_frame().await?.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "it hung up"))
+    wire.next_frame().await?.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection"))
 }
 
 #[cfg(test)]
@@ -434,7 +435,7 @@ mod tests {
         let error = asked(&PeerPool::new(SOON, own).link(&address, ConnectionKind::Service), SOON)
             .await
             .expect_err("not node 2");
-        assert!(error.to_string().contains("showed a certificate of node 3"), "{error}");
+        assert!(error.to_string().contains("presented the certificate of node 3"), "{error}");
         assert_eq!(peer.await.expect("no panic"), RpcHeader { envelope: envelope(), topic: RpcKind::ReadIndex });
     }
 

@@ -62,11 +62,11 @@ pub struct SnapshotTrailer {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("the snapshot is damaged: {0}")]
+    #[error("invalid snapshot: {0}")]
     Corrupt(String),
     #[error("the snapshot was written by a newer version of raftq ({0}); use that version")]
     NewerFormat(String),
-    #[error("the snapshot is of cluster {found}, this is {wanted}")]
+    #[error("the snapshot belongs to cluster {found}, but this is cluster {wanted}")]
     ClusterMismatch { found: ClusterId, wanted: ClusterId },
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -153,10 +153,10 @@ fn rows(input: &mut impl Read, each: RowVisitor<'_>) -> Result<SnapshotTrailer, 
     let trailer: SnapshotTrailer = codec::decode(Format::TRAILER, &read_frame(input)?).map_err(decode_error)?;
     let found = SnapshotTrailer { rows, hash: hasher.digest128() };
     if found != trailer {
-        return Err(corrupt_error(format!("it has {} rows, its trailer says {}", found.rows, trailer.rows)));
+        return Err(corrupt_error(format!("it has {} rows, but its trailer specifies {}", found.rows, trailer.rows)));
     }
     if input.read(&mut [0])? != 0 {
-        return Err(corrupt_error("bytes follow its end"));
+        return Err(corrupt_error("it has trailing bytes"));
     }
     Ok(trailer)
 }
@@ -214,8 +214,9 @@ fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, each: RowVisitor<'_>) -> Resul
     hasher.update(frame);
     let mut rows = 0;
     while !frame.is_empty() {
-        let ((family, key, value), rest) = take_row(frame).ok_or_else(|| corrupt_error("a row is cut short"))?;
-        let family = FAMILIES.get(usize::from(family)).ok_or_else(|| corrupt_error("a row is of an unknown family"))?;
+        let ((family, key, value), rest) = take_row(frame).ok_or_else(|| corrupt_error("a row is truncated"))?;
+        let family =
+            FAMILIES.get(usize::from(family)).ok_or_else(|| corrupt_error("a row has an unknown column family"))?;
         each(*family, key, value)?;
         rows += 1;
         frame = rest;
@@ -237,9 +238,9 @@ fn take_row(frame: &[u8]) -> Option<(Row<'_>, &[u8])> {
 
 fn header(input: &mut impl Read) -> Result<SnapshotHeader, SnapshotError> {
     let mut magic = [0; MAGIC.len()];
-    input.read_exact(&mut magic).map_err(|_| corrupt_error("it is shorter than its first line"))?;
+    input.read_exact(&mut magic).map_err(|_| corrupt_error("it is too short to be a raftq backup file"))?;
     if &magic != MAGIC {
-        return Err(corrupt_error("it does not begin as one"));
+        return Err(corrupt_error("not a raftq backup file"));
     }
     codec::decode_or_older::<SnapshotHeader, SnapshotHeaderV1>(Format::SNAPSHOT, &read_frame(input)?)
         .map_err(decode_error)
@@ -259,7 +260,7 @@ fn read_frame(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError> {
     let mut content = Vec::with_capacity(length.min(2 * FRAME_BYTES));
     input.take(length as u64).read_to_end(&mut content)?;
     if content.len() < length {
-        return Err(corrupt_error("it is cut short"));
+        return Err(corrupt_error("it is truncated"));
     }
     if crc32c::crc32c(&content) != sum {
         return Err(corrupt_error("a checksum does not match"));
@@ -269,7 +270,7 @@ fn read_frame(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError> {
 
 fn read_u32(input: &mut impl Read) -> Result<u32, SnapshotError> {
     let mut bytes = [0; 4];
-    input.read_exact(&mut bytes).map_err(|_| corrupt_error("it is cut short"))?;
+    input.read_exact(&mut bytes).map_err(|_| corrupt_error("it is truncated"))?;
     Ok(u32::from_le_bytes(bytes))
 }
 

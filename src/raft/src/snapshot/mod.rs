@@ -318,7 +318,7 @@ impl SnapshotManager {
         let store = self.data.create_state(next, &identity, FAMILIES)?;
         let header = self.load_rows(&store, path).map_err(io::Error::other)?;
         if header.meta() != *meta {
-            return Err(io::Error::other("the snapshot's rows are not at the index it was sent for"));
+            return Err(io::Error::other("the snapshot's rows do not match its announced index"));
         }
         store.flush()?;
         let current = CurrentState::load(Arc::new(store), self.replica.knows)?;
@@ -406,7 +406,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuildTask {
         let snapshots = Arc::clone(&frozen.snapshots);
         let flushing = snapshots.work.spawn_blocking(move || frozen.pinned.store().flush().map(|()| frozen));
         let frozen = flushing.await.map_err(io::Error::other)?.inspect_err(|error| {
-            tracing::error!(%error, "state not flushed");
+            tracing::error!(%error, "cannot flush the state");
         })?;
         snapshots.set_flushed(meta.last_log_id);
         snapshots.replica.record_snapshot_bytes(self.bytes_before);

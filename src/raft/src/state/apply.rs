@@ -130,7 +130,7 @@ impl Applier {
 }
 
 fn thread_stopped_error() -> io::Error {
-    io::Error::other("the apply thread has ended")
+    io::Error::other("the apply thread has stopped")
 }
 
 impl ApplyThread {
@@ -153,7 +153,7 @@ fn exit_process(reason: &FatalError) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-const FAILED: &str = "applying the log failed; the process ends, its data is kept";
+const FAILED: &str = "cannot apply the log; exiting with the data preserved";
 
 impl ApplyWorker {
     fn run(&self, mut tasks: mpsc::Receiver<ApplyTask>) {
@@ -314,7 +314,7 @@ impl ApplyWorker {
         let knows = self.replica.knows;
         if level > knows {
             self.stop.set(FatalError::NewerLevel { level, knows });
-            let what = format!("feature level {level}, this one knows up to {knows}");
+            let what = format!("feature level {level}; this version supports up to {knows}");
             return Err(StorageError::NewerFormat { path: current.store.path().to_path_buf(), what });
         }
         current.applied.feature_level = current.applied.feature_level.max(level);

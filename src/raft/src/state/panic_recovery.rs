@@ -122,8 +122,9 @@ fn failed_on(current: &CurrentState, chunk: &impl RetryableApply) -> (u64, Strin
     (entry, chunk.on_panic(entry).map(|requests| current.state.describe_current_unit(&requests)).unwrap_or_default())
 }
 
-const RETRY_MESSAGE: &str = "this node has failed on an entry of the log, by a fault in raftq or in its memory; it loads its state and tries again";
-const SKIPPED_MESSAGE: &str = "raftq fails on this; all members leave it out, and go on. Please report the message above \
-                        (docs/operations.md, `A request that raftq fails on`)";
-const VERSION_MISMATCH_MESSAGE: &str = "raftq fails on this, and does not leave it out, because the members ran different versions when it was written; \
-     docs/operations.md, `A request that raftq fails on`, says what to do";
+const RETRY_MESSAGE: &str =
+    "this node panicked on a log entry, because of a bug in raftq or a memory fault; reloading the state and retrying";
+const SKIPPED_MESSAGE: &str = "raftq panics on this request; all members skip it and continue. Please report the \
+                               preceding message (docs/operations.md, `A request that raftq fails on`)";
+const VERSION_MISMATCH_MESSAGE: &str = "raftq panics on this request and cannot skip it, because the members ran different versions when it was \
+     written; see docs/operations.md, `A request that raftq fails on`";

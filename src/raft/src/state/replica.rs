@@ -326,7 +326,7 @@ impl CurrentState {
     pub fn load(store: Arc<Store>, knows: FeatureLevel) -> Result<Self, StorageError> {
         let applied = AppliedPosition::load(&store)?;
         if applied.feature_level > knows {
-            let what = format!("feature level {}, this one knows up to {knows}", applied.feature_level);
+            let what = format!("feature level {}; this version supports up to {knows}", applied.feature_level);
             return Err(StorageError::NewerFormat { path: store.path().to_path_buf(), what });
         }
         let mut state = with_rows(&store, |rows| State::load(rows))?;

@@ -309,7 +309,7 @@ fn expect_readable<T>(result: Result<T, StorageError>) -> T {
 /// core and skip part of the entry.
 fn row(bytes: &[u8]) -> Row {
     codec::decode(Format::ROW, bytes).unwrap_or_else(|error| {
-        tracing::error!(%error, "a row of the state store can't be read");
+        tracing::error!(%error, "cannot read a row of the state store");
         read(Err(StorageError::undecodable(Path::new("state"), &error)))
     })
 }

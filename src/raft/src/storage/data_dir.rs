@@ -182,7 +182,7 @@ impl DataDir {
         let Some(name) = state else { return self.check_identities(of_log, None, node) };
         let state = Store::open_read_only(&self.state(name), &[META])?;
         let of_state = DiskIdentity::read_from_state(&state)?
-            .ok_or_else(|| truncated_manifest_error(&state, "it does not say whose it is"))?;
+            .ok_or_else(|| truncated_manifest_error(&state, "it has no node identity"))?;
         let identity = self.check_identities(of_log, Some(of_state), node)?;
         check_state_reaches_log(log, &state, reach)?;
         Ok(identity)
@@ -234,12 +234,12 @@ impl DataDir {
         };
         let name = text.trim().parse().map(StoreGeneration).map_err(|_| StorageError::Corrupt {
             path: pointer,
-            reason: format!("it names the state store {:?}", text.trim()),
+            reason: format!("it refers to the state store {:?}", text.trim()),
         })?;
         if !self.state(name).exists() {
             return Err(StorageError::StoreMissing {
                 path: self.0.clone(),
-                missing: "the state store that state/CURRENT names",
+                missing: "the state store that state/CURRENT refers to",
             });
         }
         Ok(Some(name))
@@ -253,7 +253,7 @@ impl DataDir {
             if name.is_ok_and(|name| name != current)
                 && let Err(error) = fs::remove_dir_all(entry.path())
             {
-                tracing::warn!(path = %entry.path().display(), %error, "superseded state store stays");
+                tracing::warn!(path = %entry.path().display(), %error, "cannot delete a superseded state store");
             }
         }
     }
@@ -265,7 +265,7 @@ impl DataDir {
         let made = make_entry_private(&self.0)
             .and_then(|()| stores.iter().filter(|path| path.exists()).try_for_each(|path| make_private(path)));
         if let Err(error) = made {
-            tracing::warn!(path = %self.0.display(), %error, "others on this machine may be able to read the data");
+            tracing::warn!(path = %self.0.display(), %error, "other users of this machine may be able to read the data");
         }
     }
 
@@ -289,12 +289,12 @@ fn check_state_reaches_log(log: &Journal, state: &Store, reach: AppliedIndexRead
     if next >= first {
         return Ok(());
     }
-    Err(truncated_manifest_error(state, &format!("the state needs entry {next} next, and the log begins at {first}")))
+    Err(truncated_manifest_error(state, &format!("the state needs entry {next}, but the log begins at {first}")))
 }
 
 /// RocksDB accepts a truncated MANIFEST as complete, and then sees only the older files.
 fn truncated_manifest_error(state: &Store, shown_by: &str) -> StorageError {
-    StorageError::corrupt(&manifest(state.path()), &format!("its end is missing, or it is an old copy: {shown_by}"))
+    StorageError::corrupt(&manifest(state.path()), &format!("it is truncated or an old copy: {shown_by}"))
 }
 
 fn sync_dir(path: &Path) -> std::io::Result<()> {

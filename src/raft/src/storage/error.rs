@@ -6,11 +6,13 @@ use raftq_types::codec::CodecError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    #[error("{path} is in use by another process; stop that node first, or give this one its own data directory")]
+    #[error(
+        "{path} is in use by another process; stop that node first, or use a separate data directory for this node"
+    )]
     Locked { path: PathBuf },
     #[error(
-        "{path} is damaged ({reason}); nothing was deleted. Keep it for examination, and bring this node back \
-         with an empty data directory and a new id: raftq cluster replace (docs/operations.md, `A file is damaged`)"
+        "{path} is corrupt ({reason}); nothing was deleted. Save it for analysis, and rejoin with an empty data \
+         directory and a new ID: raftq cluster replace (docs/operations.md, `A file is damaged`)"
     )]
     Corrupt { path: PathBuf, reason: String },
     #[error(
@@ -19,32 +21,32 @@ pub enum StorageError {
     )]
     Lost { path: PathBuf, change: &'static str },
     #[error(
-        "no space is left for {path} ({reason}); free some, or delete files where `df -i` shows that no more fit, and start the node again \
-         (docs/operations.md, `A disk is full`)"
+        "no space is left for {path} ({reason}); free disk space, or delete files if `df -i` shows no free inodes, \
+         and restart the node (docs/operations.md, `A disk is full`)"
     )]
     NoSpace { path: PathBuf, reason: String },
-    #[error("cannot read or write {path}: {reason}; check the disk and its permissions, then start the node again")]
+    #[error("cannot read or write {path}: {reason}; check the disk and its permissions, then restart the node")]
     Io { path: PathBuf, reason: String },
     #[error(
-        "half of the data directory {path} is gone: {missing} is missing and the rest is there. Put it back from where \
-         it was moved; if it is lost, empty the directory and rejoin under a new id: raftq cluster replace \
-         (docs/operations.md, `Replace a node`)"
+        "the data directory {path} is incomplete: {missing} is missing. If it was moved, move it back; if it is \
+         lost, empty the directory and rejoin with a new ID: raftq cluster replace (docs/operations.md, `Replace a \
+         node`)"
     )]
     StoreMissing { path: PathBuf, missing: &'static str },
     #[error(
-        "the two stores in {path} are not from one disk ({reason}). Restore the ones that belong together, or empty the \
-         directory and rejoin under a new id: raftq cluster replace \
-         (docs/operations.md, `Replace a node`)"
+        "the two stores in {path} are from different disks ({reason}). Restore a matching pair, or empty the \
+         directory and rejoin with a new ID: raftq cluster replace (docs/operations.md, `Replace a node`)"
     )]
     Mismatched { path: PathBuf, reason: String },
-    #[error("{path} belongs to node {found}, this is node {wanted}; give it the right data directory or id")]
+    #[error("{path} belongs to node {found}, but this is node {wanted}; correct the data directory or the ID")]
     NodeIdMismatch { path: PathBuf, found: u64, wanted: u64 },
     #[error(
-        "{path} was written by an older version of raftq, which kept its log otherwise; nothing was changed. Run that version, take a \
-         backup with `raftq cluster backup`, and restore it into an empty data directory with this one"
+        "{path} was written by an older version of raftq, which used a different log format; nothing was changed. \
+         Run that version, take a backup with `raftq cluster backup`, and restore it into an empty data directory \
+         with this version"
     )]
     OlderFormat { path: PathBuf },
-    #[error("{path} was written by a newer version of raftq ({what}); nothing was changed, run that version")]
+    #[error("{path} was written by a newer version of raftq ({what}); nothing was changed. Run that version")]
     NewerFormat { path: PathBuf, what: String },
 }
 

@@ -62,7 +62,8 @@ impl DiskIdentity {
         let identity: Self =
             codec::decode(Format::META, bytes).map_err(|error| StorageError::undecodable(path, &error))?;
         if identity.format > FORMAT_VERSION {
-            let what = format!("the store has format {}, this one reads up to {FORMAT_VERSION}", identity.format);
+            let what =
+                format!("the store has format {}; this version supports up to {FORMAT_VERSION}", identity.format);
             return Err(StorageError::NewerFormat { path: path.to_path_buf(), what });
         }
         Ok(identity)

@@ -133,7 +133,7 @@ impl Store {
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors, false).map_err(|e| match e.kind() {
             // Every store is created with these families.
             rocksdb::ErrorKind::InvalidArgument => {
-                StorageError::corrupt(&manifest(path), &format!("its end is missing: {e}"))
+                StorageError::corrupt(&manifest(path), &format!("it is truncated: {e}"))
             }
             _ => StorageError::from_rocksdb(path, &e),
         })?;
@@ -334,7 +334,7 @@ impl Drop for RemoveOnDrop {
         if self.set.load(Ordering::Relaxed)
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "superseded store stays until the next start");
+            tracing::warn!(path = %self.path.display(), %error, "cannot delete a superseded store until the next start");
         }
     }
 }

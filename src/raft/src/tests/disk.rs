@@ -106,8 +106,8 @@ async fn open_log_with_lost_vote_is_rejected() {
     frame.set_metadata(VOTE, &codec::encode(Format::META, &Vote::new(0, 1)));
     journal.write(frame).expect("writes");
     drop(journal);
-    let error = cluster.open(1).await.err().expect("its end is missing");
-    assert!(error.to_string().contains("its end is missing"), "{error}");
+    let error = cluster.open(1).await.err().expect("it is truncated");
+    assert!(error.to_string().contains("it is truncated"), "{error}");
 }
 
 /// The Raft library reports a panic only to callers that send it a request.
@@ -193,7 +193,7 @@ async fn open_log_with_an_entry_of_a_newer_format_is_rejected_and_kept() {
     let newer = change_last(&|value| value[0] += 1);
     let error = cluster.open(1).await.err().expect("not of this version");
     assert!(matches!(error, OpenError::Storage(StorageError::NewerFormat { .. })), "{error}");
-    assert!(error.to_string().contains("run that version"), "{error}");
+    assert!(error.to_string().contains("Run that version"), "{error}");
     assert_eq!(change_last(&|_| {}), newer, "what could not be read was changed");
     change_last(&|value| value[0] -= 1);
     cluster.open(1).await.expect("opens with what it knows").halt().await;

@@ -214,7 +214,7 @@ async fn uncopyable_outputs_do_not_block_removal() {
         std::fs::write(node.outputs().local_store().root(), "in the way").expect("written");
     }
     let told = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
-    assert!(told.as_ref().is_some_and(|told| told.contains("finds no other node")), "{told:?}");
+    assert!(told.as_ref().is_some_and(|told| told.contains("found no other node")), "{told:?}");
 
     // A stopped member cannot report its output.
     let new = cluster.join(4).await;
@@ -223,7 +223,8 @@ async fn uncopyable_outputs_do_not_block_removal() {
     cluster.halt(4).await;
     let told = leader.remove_member(4, test_deadline()).await.expect("removed");
     assert!(
-        told.as_ref().is_some_and(|told| told.contains("only node 4 has stays there, because it does not answer")),
+        told.as_ref()
+            .is_some_and(|told| told.contains("only node 4 has was not copied, because the node is not responding")),
         "{told:?}"
     );
     drop((leader, gone));

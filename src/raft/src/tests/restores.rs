@@ -329,6 +329,6 @@ async fn examine_with_any_byte_changed_is_rejected() {
         damaged[at] ^= 1;
         std::fs::write(&path, &damaged).expect("writes");
         let error = verify_backup(&path, &mut |_| {}).expect_err("a flipped bit");
-        assert!(error.to_string().contains("damaged"), "at {at}: {error}");
+        assert!(error.to_string().contains("invalid snapshot"), "at {at}: {error}");
     }
 }

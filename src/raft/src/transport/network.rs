@@ -197,8 +197,9 @@ impl RaftClient {
                 tracing::error!(
                     member = self.envelope.to,
                     entry = before,
-                    "this member has lost entries that it had acknowledged: an old copy of its data is in use, or its disk loses what \
-                     was synced. It may break its votes as well: replace it (docs/operations.md, `Replace a node`)"
+                    "this member has lost entries that it had acknowledged: it uses an old copy of its data, or its \
+                     disk loses synced writes. It can also have lost its votes; replace it (docs/operations.md, \
+                     `Replace a node`)"
                 );
             }
             wire::AppendResponse::PartialSuccess(_)
@@ -291,8 +292,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
             sent = self.send_snapshot(vote, snapshot) => sent.map_err(|error| {
                 match &error {
                     // This recurs for as long as the node is down, so it does not merit a warning.
-                    CallError::Unreachable { .. } => tracing::debug!(%error, "snapshot not delivered"),
-                    _ => tracing::warn!(to = self.envelope.to, %error, "snapshot not delivered"),
+                    CallError::Unreachable { .. } => tracing::debug!(%error, "cannot send a snapshot"),
+                    _ => tracing::warn!(to = self.envelope.to, %error, "cannot send a snapshot"),
                 }
                 StreamingError::Unreachable(Unreachable::new(&error))
             }),

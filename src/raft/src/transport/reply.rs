@@ -29,5 +29,5 @@ pub(super) fn failure_rejection(error: impl std::fmt::Display) -> PeerRejection 
 }
 
 pub(super) fn decode_rejection(error: impl std::fmt::Display) -> PeerRejection {
-    failure_rejection(format!("the question does not decode: {error}"))
+    failure_rejection(format!("cannot decode the request: {error}"))
 }

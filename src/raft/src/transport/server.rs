@@ -89,7 +89,7 @@ async fn serve_connection(
         () = cancel.cancelled() => return,
     };
     if let Err(error) = ended {
-        tracing::debug!(%from, %error, "peer connection ended");
+        tracing::debug!(%from, %error, "peer connection closed");
     }
 }
 
@@ -102,7 +102,7 @@ async fn serve_requests(
     let port = &core.options.tls.peer;
     let mut changes = port.watch_config();
     // Omit the source port, which differs for each connection.
-    let refused = || format!("a node at {} was refused", from.ip().to_canonical());
+    let refused = || format!("rejected a node at {}", from.ip().to_canonical());
     let accepted = port.accept_peer(stream).await.inspect_err(|error| port.log_rejection(&refused(), error))?;
     let mut wire = FramedConnection::new(accepted)?;
     loop {
@@ -206,7 +206,7 @@ impl RequestBody<'_> {
 async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerServer) -> Bytes {
     let core = &server.core;
     let Ok(RpcHeader { envelope, topic }) = codec::decode(Format::PEER, head) else {
-        return encode_response::<()>(&Err(failure_rejection("the question does not decode")));
+        return encode_response::<()>(&Err(failure_rejection("cannot decode the request")));
     };
     if let Some(refusal) = certificate_rejection(&body.wire.peer, &envelope) {
         return encode_response::<()>(&Err(refusal));
@@ -253,8 +253,9 @@ async fn dispatch(server: &PeerServer, head: RpcHeader, request: Bytes, address:
 fn certificate_rejection(peer: &PeerIdentity, envelope: &Envelope) -> Option<PeerRejection> {
     let from = envelope.from;
     let other = peer.node.filter(|node| *node != from);
-    let other = other
-        .map(|node| failure_rejection(format!("the sender is node {from}, and showed a certificate of node {node}")));
+    let other = other.map(|node| {
+        failure_rejection(format!("the sender is node {from}, but presented the certificate of node {node}"))
+    });
     peer.refusal.map(failure_rejection).or(other)
 }
 
@@ -281,12 +282,12 @@ async fn install(
         .map_err(failure_rejection)?
         .map_err(failure_rejection)?;
     if header.meta() != prologue.meta {
-        return Err(failure_rejection("the snapshot is not the one it was announced as"));
+        return Err(failure_rejection("the snapshot does not match its announcement"));
     }
     let (level, knows) = (header.applied.feature_level, core.replica.knows);
     if level > knows {
         core.stop.set(FatalError::NewerLevel { level, knows });
-        return Err(failure_rejection("it does not know the feature level of the snapshot"));
+        return Err(failure_rejection("it does not support the feature level of the snapshot"));
     }
     let file =
         tokio::task::spawn_blocking(|| incoming.open()).await.map_err(failure_rejection)?.map_err(failure_rejection)?;
@@ -297,7 +298,7 @@ async fn install(
             return failure_rejection(error);
         }
         core.stop.set(FatalError::Raft(error.to_string()));
-        failure_rejection("the snapshot could not be installed")
+        failure_rejection("cannot install the snapshot")
     })
 }
 
@@ -311,7 +312,7 @@ async fn receive_file(body: &mut RequestBody<'_>, mut file: ThrottledFile) -> io
 }
 
 fn truncated_error() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the question was cut short")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the request was truncated")
 }
 
 impl NodeCore {

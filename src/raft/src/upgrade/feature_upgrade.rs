@@ -141,14 +141,14 @@ impl NodeCore {
         }
         match now {
             Some(LocalPinEffect::Active(max)) => {
-                tracing::info!(%max, "this node holds the cluster's feature level (docs/operations.md, `Hold the level`)");
+                tracing::info!(%max, "this node pins the cluster's feature level (docs/operations.md, `Hold the level`)");
             }
             Some(LocalPinEffect::TooLate(max)) => tracing::warn!(
                 %max, %in_force,
-                "feature_level_max came too late: a newer feature level is in force and stays; this node holds back \
-                 later ones only"
+                "feature_level_max was set too late: a newer feature level is already active and cannot be lowered; \
+                 this node blocks only later levels"
             ),
-            None => tracing::info!("this node no longer holds the feature level"),
+            None => tracing::info!("this node no longer pins the feature level"),
         }
         *told = now;
     }

@@ -144,11 +144,11 @@ fn check(fields: &[&str]) -> Result<(), Refusal> {
             None if CronExpression::parse(&alone.join(" ")).is_some() => continue,
             hint => hint.unwrap_or_else(|| format!("{}, also as lists, a-b and */n", field.may_hold)),
         };
-        return Err(invalid(format!("field {} (`{text}`) is no {}: {hint}", at + 1, field.name)));
+        return Err(invalid(format!("field {} (`{text}`) is not a valid {}: {hint}", at + 1, field.name)));
     }
     match CronExpression::parse(&fields.join(" ")) {
         Some(_) => Ok(()),
-        None => Err(invalid("these fields do not go together".to_owned())),
+        None => Err(invalid("this combination of fields is invalid".to_owned())),
     }
 }
 
@@ -169,19 +169,24 @@ impl CronField {
     /// Describes an oversized or zero step, a descending range, or an extra comma.
     fn invalid_part_message(&self, part: &str) -> Option<String> {
         if part.is_empty() {
-            return Some("a comma stands between two values".into());
+            return Some("expected a value on both sides of each comma".into());
         }
         let (range, step) = part.split_once('/').unwrap_or((part, "1"));
         match step.parse::<u32>() {
-            Ok(0) => Some("a step is at least 1".into()),
+            Ok(0) => Some("the step must be at least 1".into()),
             Ok(step) if step > self.high - self.low + 1 => Some(self.oversized_step_message(step)),
             Ok(_) | Err(_) => self.descending_range_message(range),
         }
     }
 
     fn oversized_step_message(&self, step: u32) -> String {
-        let hint = self.unit.map_or(String::new(), |unit| format!("; `--every {step}{unit}` counts on"));
-        format!("each {} begins anew, so a step is at most {}{hint}", self.whole, self.high - self.low + 1)
+        let hint =
+            self.unit.map_or(String::new(), |unit| format!("; for a continuous interval, use `--every {step}{unit}`"));
+        format!(
+            "steps restart with each {}, so the step must be at most {}{hint}",
+            self.whole,
+            self.high - self.low + 1
+        )
     }
 
     fn descending_range_message(&self, range: &str) -> Option<String> {
@@ -199,7 +204,7 @@ impl CronField {
             _ => (self.low.to_string(), self.high.to_string()),
         };
         let rest = if begin > self.high { String::new() } else { format!("{from}-{last},") };
-        Some(format!("a range goes upwards; write {rest}{first}-{to}"))
+        Some(format!("a range must be ascending; use {rest}{first}-{to}"))
     }
 
     fn number(&self, word: &str) -> Option<u32> {
@@ -212,29 +217,29 @@ impl CronField {
 fn malformed_expression_message(fields: &[&str]) -> String {
     let other = match fields {
         [name, ..] if name.eq_ignore_ascii_case("@reboot") => {
-            return "`@reboot` has no time: the queue does not start with a machine, it goes on while its nodes come and go; \
-                    let the machine run `raftq submit` when it starts"
+            return "`@reboot` is not supported, because the cluster keeps running while its machines restart; run \
+                    `raftq submit` from the machine's startup scripts"
                 .into();
         }
         [name, period] if name.eq_ignore_ascii_case("@every") => {
-            return format!("a period is no expression; write `--every {period}`, or `every_ms` in a request");
+            return format!("an interval is not a cron expression; use `--every {period}`, or `every_ms` in a request");
         }
         [zone, ..] if zone.contains('=') => {
             return format!(
-                "`{zone}` is no field; the time zone has its own place: `--time-zone`, or `time_zone` in a request"
+                "`{zone}` is not a cron field; set the time zone with `--time-zone`, or `time_zone` in a request"
             );
         }
         [_, _, _, _, _, _]
             if fields.iter().all(|field| field.starts_with(|c: char| c == '*' || c.is_ascii_digit())) =>
         {
-            "; there is none for seconds or years"
+            "; seconds and years are not supported"
         }
-        [_, _, _, _, _, _, ..] => "; a command has its place behind `--`",
+        [_, _, _, _, _, _, ..] => "; put the command after `--`",
         _ => "",
     };
     format!(
-        "an expression has five fields (minute, hour, day of the month, month, day of the week) and this has {}{other}; \
-         or write one of {}",
+        "expected five fields (minute, hour, day of the month, month, day of the week), found {}{other}; or use one \
+         of {}",
         fields.len(),
         NICKNAMES.join(", ")
     )
@@ -268,43 +273,43 @@ mod tests {
     #[test]
     fn error_identifies_field_and_includes_hint() {
         for (text, wanted) in [
-            ("60 * * * *", "field 1 (`60`) is no minute: 0-59"),
-            ("0 24 * * *", "field 2 (`24`) is no hour"),
-            ("0 2 0 * *", "field 3 (`0`) is no day of the month"),
-            ("0 2 32 * *", "field 3 (`32`) is no day of the month"),
-            ("0 2 * 13 *", "field 4 (`13`) is no month"),
-            ("0 2 * 0 *", "field 4 (`0`) is no month"),
-            ("0 2 * foo *", "field 4 (`foo`) is no month"),
-            ("0 2 * * 8", "field 5 (`8`) is no day of the week"),
-            ("0 2 * * monday", "field 5 (`monday`) is no day of the week"),
+            ("60 * * * *", "field 1 (`60`) is not a valid minute: 0-59"),
+            ("0 24 * * *", "field 2 (`24`) is not a valid hour"),
+            ("0 2 0 * *", "field 3 (`0`) is not a valid day of the month"),
+            ("0 2 32 * *", "field 3 (`32`) is not a valid day of the month"),
+            ("0 2 * 13 *", "field 4 (`13`) is not a valid month"),
+            ("0 2 * 0 *", "field 4 (`0`) is not a valid month"),
+            ("0 2 * foo *", "field 4 (`foo`) is not a valid month"),
+            ("0 2 * * 8", "field 5 (`8`) is not a valid day of the week"),
+            ("0 2 * * monday", "field 5 (`monday`) is not a valid day of the week"),
             (
                 "0 2 * fri *",
-                "field 4 (`fri`) is no month: 1-12 or JAN-DEC; `fri` is a day of the week, which is field 5",
+                "field 4 (`fri`) is not a valid month: 1-12 or JAN-DEC; `fri` is a day of the week, which is field 5",
             ),
-            ("0 2 * MON-FRI *", "field 4 (`MON-FRI`) is no month"),
-            ("0 2 fri * *", "field 3 (`fri`) is no day of the month"),
+            ("0 2 * MON-FRI *", "field 4 (`MON-FRI`) is not a valid month"),
+            ("0 2 fri * *", "field 3 (`fri`) is not a valid day of the month"),
             (
                 "0 2 1 * jan",
-                "field 5 (`jan`) is no day of the week: 0-7 or SUN-SAT; 0 and 7 are Sunday; `jan` is a month",
+                "field 5 (`jan`) is not a valid day of the week: 0-7 or SUN-SAT; 0 and 7 are Sunday; `jan` is a month",
             ),
-            ("mon 2 * * *", "field 1 (`mon`) is no minute"),
-            ("0 jan * * *", "field 2 (`jan`) is no hour"),
-            ("0 2 * * fri-mon", "a range goes upwards; write fri-SAT,SUN-mon"),
-            ("0 2 * * 5-1", "field 5 (`5-1`) is no day of the week: a range goes upwards; write 5-6,0-1"),
-            ("0 2 * * 7-2", "a range goes upwards; write 0-2"),
-            ("0 22-6 * * *", "field 2 (`22-6`) is no hour: a range goes upwards; write 22-23,0-6"),
-            ("0 2 * nov-feb *", "write nov-DEC,JAN-feb"),
-            ("*/0 * * * *", "field 1 (`*/0`) is no minute: a step is at least 1"),
-            ("*/90 * * * *", "each hour begins anew, so a step is at most 60; `--every 90m` counts on"),
-            ("0 */36 * * *", "each day begins anew, so a step is at most 24; `--every 36h` counts on"),
-            ("5/15 * * * *", "field 1 (`5/15`) is no minute"),
-            ("0 2 * *", "this has 4"),
-            ("0 0 2 * * *", "this has 6; there is none for seconds or years"),
-            ("0 2 * * * /usr/bin/backup --all", "a command has its place behind `--`"),
-            ("", "this has 0"),
-            ("@never", "or write one of @yearly"),
-            ("@reboot", "let the machine run `raftq submit` when it starts"),
-            ("@every 5m", "write `--every 5m`"),
+            ("mon 2 * * *", "field 1 (`mon`) is not a valid minute"),
+            ("0 jan * * *", "field 2 (`jan`) is not a valid hour"),
+            ("0 2 * * fri-mon", "a range must be ascending; use fri-SAT,SUN-mon"),
+            ("0 2 * * 5-1", "field 5 (`5-1`) is not a valid day of the week: a range must be ascending; use 5-6,0-1"),
+            ("0 2 * * 7-2", "a range must be ascending; use 0-2"),
+            ("0 22-6 * * *", "field 2 (`22-6`) is not a valid hour: a range must be ascending; use 22-23,0-6"),
+            ("0 2 * nov-feb *", "use nov-DEC,JAN-feb"),
+            ("*/0 * * * *", "field 1 (`*/0`) is not a valid minute: the step must be at least 1"),
+            ("*/90 * * * *", "each hour, so the step must be at most 60; for a continuous interval, use `--every 90m`"),
+            ("0 */36 * * *", "each day, so the step must be at most 24; for a continuous interval, use `--every 36h`"),
+            ("5/15 * * * *", "field 1 (`5/15`) is not a valid minute"),
+            ("0 2 * *", "found 4"),
+            ("0 0 2 * * *", "found 6; seconds and years are not supported"),
+            ("0 2 * * * /usr/bin/backup --all", "put the command after `--`"),
+            ("", "found 0"),
+            ("@never", "or use one of @yearly"),
+            ("@reboot", "run `raftq submit` from the machine's startup scripts"),
+            ("@every 5m", "use `--every 5m`"),
             ("CRON_TZ=Europe/Berlin 0 2 * * *", "`--time-zone`"),
         ] {
             let refusal = to_stored_form(text).expect_err(text).to_string();

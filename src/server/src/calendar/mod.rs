@@ -46,7 +46,7 @@ impl Calendar {
             Timing::Every { ms } => Recurrence::Every { ms: (*ms).max(1), from },
             Timing::Cron { expression, time_zone } => {
                 let zone = load_time_zone(time_zone)?;
-                let unreadable = || Refusal::invalid("cron", format!("`{expression}` is no expression"));
+                let unreadable = || Refusal::invalid("cron", format!("invalid cron expression '{expression}'"));
                 let expression = CronExpression::parse(expression).ok_or_else(unreadable)?;
                 Recurrence::Cron(Box::new(ZonedCron { expression, zone }))
             }
@@ -54,7 +54,7 @@ impl Calendar {
         let calendar = Self { slots };
         match calendar.next_after(from) {
             Some(_) => Ok(calendar),
-            None => Err(Refusal::invalid("cron", "there is no such day")),
+            None => Err(Refusal::invalid("cron", "the expression matches no date")),
         }
     }
 
@@ -112,7 +112,7 @@ fn load_time_zone(name: &str) -> Result<TimeZone, Refusal> {
         return Ok(TimeZone::UTC);
     }
     TimeZoneDatabase::bundled().get(name).map_err(|_| {
-        let message = format!("`{name}` is no time zone; write one like Europe/Berlin, or UTC");
+        let message = format!("invalid time zone '{name}': expected a name such as Europe/Berlin or UTC");
         Refusal::invalid("time_zone", message)
     })
 }
@@ -262,8 +262,8 @@ mod tests {
     #[test]
     fn timing_without_occurrences_is_rejected() {
         for (zone, expression, wanted) in [
-            ("UTC", "0 0 30 2 *", "no such day"),
-            ("Mars/Olympus", "0 2 * * *", "time_zone: `Mars/Olympus` is no time zone"),
+            ("UTC", "0 0 30 2 *", "matches no date"),
+            ("Mars/Olympus", "0 2 * * *", "time_zone: invalid time zone 'Mars/Olympus'"),
         ] {
             let timing = Timing::Cron { expression: expression.into(), time_zone: zone.into() };
             let refusal =

@@ -291,7 +291,7 @@ fn load_accepts_editor_encodings() {
     }
     let latin = [FILE.as_bytes(), b"# f\xfcr"].concat();
     let told = read(&latin).expect_err("no UTF-8").to_string();
-    assert!(told.starts_with("node.toml, line 16: byte 0xfc (`\u{fc}` in Latin-1) is no UTF-8"), "{told}");
+    assert!(told.starts_with("node.toml, line 16: byte 0xfc (`\u{fc}` in Latin-1) is not valid UTF-8"), "{told}");
 }
 
 #[test]

@@ -40,31 +40,34 @@ impl ApiError {
     }
 
     pub fn no_leader() -> Self {
-        Self::new("no_leader", "no node leads that a majority can reach; nothing was changed, try again")
+        Self::new(
+            "no_leader",
+            "the cluster has no leader that a majority can reach; nothing was changed, so you can retry",
+        )
     }
 
     pub fn busy() -> Self {
-        Self::new("busy", "too much is waiting already; try again in a moment")
+        Self::new("busy", "too many requests are pending; retry shortly")
     }
 
     pub fn outcome_unknown() -> Self {
-        Self::new("outcome_unknown", "it may or may not have been done; repeat it under the same idempotency key")
+        Self::new("outcome_unknown", "the outcome of the request is unknown; retry with the same idempotency key")
     }
 
     pub fn timeout() -> Self {
-        Self::new("timeout", "no answer by the deadline; ask again, or give more time with raftq-timeout-ms")
+        Self::new("timeout", "the request timed out; retry, or allow more time with raftq-timeout-ms")
     }
 
     /// The state machine returned a result that belongs to a different command type. This is a bug in raftq, and the
     /// command was applied.
     pub fn unexpected_result() -> Self {
-        tracing::error!("a command was answered with another command's answer");
+        tracing::error!("a command returned the result of another command type");
         Self::internal()
     }
 
     /// An error whose details the client does not need. The caller must have logged them.
     pub fn internal() -> Self {
-        Self::new("internal", "this node failed to answer; its log says why")
+        Self::new("internal", "internal error; see this node's log")
     }
 }
 
@@ -101,7 +104,7 @@ fn redirect_response(leader: &LeaderInfo, scheme: &str, path: &str) -> Response 
     let Ok(location) = HeaderValue::from_str(&format!("{scheme}://{}{path}", leader.api)) else {
         return ApiError::internal().into_response();
     };
-    let body = ErrorBody::new("not_leader", "another node leads; ask it")
+    let body = ErrorBody::new("not_leader", "another node is the leader; send the request there")
         .with("leader", serde_json::json!(LeaderView { id: leader.id, api: leader.api.clone() }));
     let mut response =
         JsonResponse::json(&ErrorEnvelope { error: body }).with_status(StatusCode::TEMPORARY_REDIRECT).into_response();

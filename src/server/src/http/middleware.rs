@@ -177,11 +177,14 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         (Some(_), Some(_)) => None,
     };
     // With two Host headers, a proxy in front of this node might have checked the other header (RFC 9112, 3.2).
-    let Some(host) = host else { return Err(ApiError::invalid("host", "send one Host header, no more and no fewer")) };
+    let Some(host) = host else { return Err(ApiError::invalid("host", "expected exactly one Host header")) };
     let is_ours = |host: &str| is_known_host(host, &http.names) || is_covered_by_certificate(http, host);
-    if !asked().is_none_or(is_ours) || !is_ours(host) {
-        let message = "this Host is none of ours; ask by address, as localhost, or by a name in the node's certificate or \
-                       under `names` in its configuration";
+    if let Some(unknown) = asked().into_iter().chain([host]).find(|host| !is_ours(host)) {
+        let message = format!(
+            "host '{}' is not allowed; use an IP address, localhost or a name in the node's certificate, or add the \
+             host to `names` in the node's configuration",
+            raftq_types::limits::truncate_for_quote(unknown)
+        );
         return Err(ApiError::new("forbidden", message));
     }
     match headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default()) {
@@ -191,7 +194,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         {
             Ok(())
         }
-        Some(_) => Err(ApiError::new("forbidden", "pages of other origins may not ask this API")),
+        Some(_) => Err(ApiError::new("forbidden", "cross-origin requests to this API are not allowed")),
     }
 }
 

@@ -78,6 +78,7 @@ impl Denial {
     }
 }
 
+/// These texts are written into replicated rows and must never change. `raftq_api` words denials for people.
 impl std::fmt::Display for Denial {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -97,24 +98,6 @@ impl std::fmt::Display for Denial {
                 write!(f, "job {id} is not yours; a token with the role operate may do this to everybody's jobs")
             }
             Self::OtherHolder => f.write_str("another user's token holds this lease"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PAGE: &str = include_str!("../../../../docs/security.md");
-
-    /// Users search the documentation for the message that they received.
-    #[test]
-    fn documentation_quotes_denial_messages() {
-        let role = Denial::Role { needs: Role::Operate, has: Roles::from_roles([Role::Submit]) };
-        let queue = Denial::Queue { queue: "prod".into(), reach: "build".into() };
-        for said in [role.to_string(), queue.to_string()] {
-            let said = said.split(", only: ").next().unwrap_or_default();
-            assert!(PAGE.contains(&format!("| `{said}` |")), "{said}");
         }
     }
 }

@@ -250,7 +250,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     cluster.kill_all();
 
     let told = |log: &str| {
-        let line = log.lines().find(|line| line.contains("does not leave it out"))?;
+        let line = log.lines().find(|line| line.contains("cannot skip it"))?;
         Some(line.split_once("entry=")?.1.split(' ').next()?.to_owned())
     };
     let entry = cluster.nodes.iter().find_map(|node| told(&node.log())).expect("a node says on what it fails");

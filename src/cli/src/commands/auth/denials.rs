@@ -21,7 +21,7 @@ pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliErr
     for (server, seen) in servers.iter().zip(context.query_each_node(&servers, "/v1/auth", Duration::ZERO).await) {
         match seen {
             Ok(mut seen) => lists.push(seen["refused"].take()),
-            Err(error) => context.output.note(&format!("what {server} knows is missing: {error}")),
+            Err(error) => context.output.note(&format!("cannot list the requests that {server} denied: {error}")),
         }
     }
     answer["refused"] = merge_denials(&lists);

@@ -57,7 +57,7 @@ pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
         [vec![("tokens", view.mode.clone())], view.you.as_ref().map(describe_identity).unwrap_or_default()].concat();
     context.output.record(&whole)?;
     if view.you.as_ref().is_some_and(is_queue_restricted) {
-        context.output.note("this token can't set limits or change anything else that belongs to all queues");
+        context.output.note("this token cannot set limits or change other settings that apply to all queues");
     }
     let refused = view.refused.unwrap_or_default();
     if !refused.is_empty() {

@@ -127,7 +127,7 @@ impl BeanstalkdArgs {
             }
         }
         if self.job_bytes > JOB_BYTES_MAX {
-            output.note(&format!("the largest job is {JOB_BYTES_MAX} bytes here"));
+            output.note(&format!("the maximum job size is {JOB_BYTES_MAX} bytes"));
         }
     }
 
@@ -143,13 +143,15 @@ impl BeanstalkdArgs {
 
     fn bind(&self, output: Console) -> Result<BoundSocket, CliError> {
         let bound = match BoundSocket::from_systemd() {
-            Some(inherited) => inherited.map_err(|error| CliError::usage(format!("the inherited socket: {error}")))?,
+            Some(inherited) => {
+                inherited.map_err(|error| CliError::usage(format!("cannot use the inherited socket: {error}")))?
+            }
             None => self.open(output)?,
         };
         match bound.address().filter(|_| bound.is_remotely_reachable() && !self.insecure) {
             Some(address) => Err(CliError::usage(format!(
-                "anyone who can connect to {address} could put and take jobs; listen on {LOOPBACK}, or allow it \
-                 with --insecure or RAFTQ_INSECURE=1"
+                "anyone who can connect to {address} could submit and reserve jobs; listen on {LOOPBACK}, or accept \
+                 the risk with --insecure or RAFTQ_INSECURE=1"
             ))),
             None => Ok(bound),
         }
@@ -161,7 +163,8 @@ impl BeanstalkdArgs {
             (None, true) => ALL_INTERFACES,
             (None, false) => {
                 output.note(&format!(
-                    "listens on {LOOPBACK} only; to let other machines connect, set RAFTQ_INSECURE=1 or name an address with -l"
+                    "listening on {LOOPBACK} only; to let other machines connect, set RAFTQ_INSECURE=1 or specify \
+                     an address with -l"
                 ));
                 LOOPBACK
             }
@@ -183,7 +186,7 @@ impl BeanstalkdArgs {
 fn drop_privileges(name: &str) -> Result<(), CliError> {
     let refused = |error: nix::Error| CliError::usage(format!("cannot become user {name}: {error}"));
     let user = User::from_name(name).map_err(refused)?;
-    let user = user.ok_or_else(|| CliError::usage(format!("there is no user {name}")))?;
+    let user = user.ok_or_else(|| CliError::usage(format!("user '{name}' not found")))?;
     if user.uid == nix::unistd::geteuid() {
         return Ok(());
     }
@@ -260,7 +263,7 @@ fn serve_standalone(args: &BeanstalkdArgs, bound: BoundSocket) -> CliResult {
     let beside = move |inside: EmbeddedNode| -> LifecycleEvent {
         Box::pin(async move {
             if let Err(failure) = serve_as_sidecar(inside, bound, options).await {
-                tracing::error!(%failure, "clients can't be served");
+                tracing::error!(%failure, "cannot serve clients");
             }
         })
     };

@@ -127,16 +127,18 @@ impl LoadArgs {
 
     pub fn check(&self, mode: Workload) -> Result<(), CliError> {
         if self.in_flight.contains(&0) {
-            return Err(CliError::usage("--in-flight is at least 1"));
+            return Err(CliError::usage("invalid --in-flight: expected at least 1"));
         }
         if self.connections == Some(0) {
-            return Err(CliError::usage("--connections is at least 1"));
+            return Err(CliError::usage("invalid --connections: expected at least 1"));
         }
         if self.http2 && self.in_flight.iter().any(|in_flight| self.connections > Some(*in_flight)) {
-            return Err(CliError::usage("with --http2, --connections is at most --in-flight"));
+            return Err(CliError::usage(
+                "invalid --connections: with --http2, expected at most the value of --in-flight",
+            ));
         }
         if self.total.is_some() && !matches!(mode, Workload::Submit | Workload::Lifecycle { .. }) {
-            return Err(CliError::usage("--total counts submissions; a read has none"));
+            return Err(CliError::usage("cannot use --total with reads: it counts submissions"));
         }
         Ok(())
     }

@@ -69,7 +69,7 @@ async fn resize(context: &CliContext, size: u32) -> Result<PoolView, CliError> {
 
 async fn measure(context: &CliContext, args: &ExecArgs, pool: &PoolView) -> CliResult {
     let Some(queue) = pool.queues.first().filter(|_| pool.active && pool.size > 0) else {
-        return Err(CliError::usage("the pool is not active: `raftq pool activate` and `raftq pool resize N`"));
+        return Err(CliError::usage("the pool is not active; run `raftq pool activate` and `raftq pool resize N`"));
     };
     let bare = baseline_rate(&args.command, pool.size as usize)?;
     let group = format!("bench-{:08x}", rand::random::<u32>());
@@ -120,7 +120,7 @@ async fn wait_until_finished(
             return Ok(now);
         }
         if now >= patience {
-            return Err(CliError::TimedOut("the commands have not all ended; see `raftq list`".into()));
+            return Err(CliError::TimedOut("some commands have not finished; see `raftq list`".into()));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -155,7 +155,7 @@ fn baseline_rate(command: &[String], threads: usize) -> Result<f64, CliError> {
         .collect();
     let mut runs = 0;
     for ended in loops {
-        runs += ended.join().map_err(|_| CliError::usage("the bare loop broke"))??;
+        runs += ended.join().map_err(|_| CliError::usage("the baseline loop failed"))??;
     }
     Ok(runs as f64 / began.elapsed().as_secs_f64())
 }
@@ -165,7 +165,7 @@ fn baseline_loop(command: &[String], end: WallInstant) -> Result<u64, CliError> 
     while WallInstant::now() < end {
         let mut child = Command::new(&command[0]);
         child.args(&command[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        child.status().map_err(|error| CliError::usage(format!("`{}` cannot be started: {error}", command[0])))?;
+        child.status().map_err(|error| CliError::usage(format!("cannot start `{}`: {error}", command[0])))?;
         runs += 1;
     }
     Ok(runs)

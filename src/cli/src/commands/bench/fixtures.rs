@@ -80,7 +80,7 @@ pub async fn count_missing(context: &CliContext, samples: &Samples) -> Result<u6
 pub async fn delete(context: &CliContext, requests: &RequestFactory) {
     if let Err(failure) = delete_all(context, requests).await {
         let RequestFactory { queue, idle_queue, .. } = requests;
-        context.output.note(&format!("the jobs in the queues {queue} and {idle_queue} were not deleted: {failure}"));
+        context.output.note(&format!("cannot delete the jobs in the queues {queue} and {idle_queue}: {failure}"));
     }
 }
 

@@ -37,7 +37,7 @@ pub async fn run(context: &CliContext, args: BenchArgs) -> CliResult {
     };
     args.check(mode)?;
     if args.http2 && context.client.known_servers().starts_with("https:") {
-        return Err(CliError::usage("--http2 is spoken without TLS only; leave it out"));
+        return Err(CliError::usage("cannot use --http2 with TLS; omit --http2"));
     }
     let target = TargetCluster::discover(&context.client, context.deadline()).await?;
     let conditions = RunConditions::new(mode, &args, &target);

@@ -95,17 +95,17 @@ pub async fn backup(context: &CliContext, args: &BackupArgs) -> CliResult {
     match (&args.into, &args.out) {
         (Some(directory), _) => backup_to_directory(context, args, directory).await,
         (None, Some(out)) if is_output(out) && args.hook_command().is_some() => {
-            Err(CliError::usage("--then needs a file: give --out FILE, or --into DIR"))
+            Err(CliError::usage("--then requires a file; specify --out FILE or --into DIR"))
         }
         (None, Some(out)) if is_output(out) => backup_to_stdout(context).await,
         (None, Some(out)) => backup_to_file(context, args, out).await,
-        (None, None) => Err(CliError::usage("where should the backup go? Give --out FILE, or --into DIR")),
+        (None, None) => Err(CliError::usage("missing backup destination; specify --out FILE or --into DIR")),
     }
 }
 
 async fn backup_to_file(context: &CliContext, args: &BackupArgs, out: &Path) -> CliResult {
     if out.exists() {
-        return Err(CliError::usage(format!("{} exists already; name another file", out.display())));
+        return Err(CliError::usage(format!("{} already exists; specify another file", out.display())));
     }
     let partial = PartialFile::next_to(out);
     // The backup contains all job input, including secrets, so only the owner can read the file.
@@ -121,7 +121,7 @@ async fn backup_to_file(context: &CliContext, args: &BackupArgs, out: &Path) -> 
 
 /// Prunes old backups before writing the new backup, so that they cannot cause a failure by filling the disk.
 async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Path) -> CliResult {
-    let unusable = || format!("cannot keep backups in {}", path.display());
+    let unusable = || format!("cannot store backups in {}", path.display());
     let keep = RetentionPolicy { hourly: args.keep_hourly, daily: args.keep_daily };
     let now = i64::try_from(Clock::system().wall_ms()).map_err(anyhow::Error::from)?;
     let now = Timestamp::from_millisecond(now).map_err(anyhow::Error::from)?;
@@ -141,12 +141,12 @@ async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Pat
 }
 
 fn free_space(context: &CliContext, directory: &BackupDir, path: &Path, bytes: u64) -> Result<Vec<String>, CliError> {
-    let unusable = || format!("cannot keep backups in {}", path.display());
+    let unusable = || format!("cannot store backups in {}", path.display());
     match directory.free_space(bytes).with_context(unusable)? {
         Ok(deleted) => {
             if !deleted.is_empty() {
                 context.output.note(&format!(
-                    "the disk of {} has no room for all backups: {} were deleted early",
+                    "the disk of {} has too little space for all backups: {} were deleted early",
                     path.display(),
                     deleted.join(", ")
                 ));
@@ -154,8 +154,8 @@ fn free_space(context: &CliContext, directory: &BackupDir, path: &Path, bytes: u
             Ok(deleted)
         }
         Err(lacking) => Err(CliError::Other(anyhow::anyhow!(
-            "the disk of {} has no room for a backup of {} MB: free {} MB, or use another disk. The backups of the last seven days \
-             are not deleted",
+            "the disk of {} has too little space for a backup of {} MB; free {} MB, or use another disk. Backups \
+             from the last seven days are never deleted",
             path.display(),
             bytes.div_ceil(1 << 20),
             lacking.div_ceil(1 << 20)
@@ -192,7 +192,10 @@ async fn confirm(context: &CliContext) {
     match told {
         // Older nodes record a backup as soon as they have sent it.
         Err(ClientError::Refused(error)) if error.code == "not_found" => {}
-        Err(error) => context.output.note(&format!("the backup is complete, but the cluster does not know of it, so an alert may say that there is none: {error}")),
+        Err(error) => context.output.note(&format!(
+            "the backup is complete, but the cluster did not record it, so an alert can report a missing backup: \
+             {error}"
+        )),
         Ok(_) => {}
     }
 }
@@ -285,7 +288,8 @@ async fn require_leader(context: &CliContext, deadline: Instant) -> Result<(), C
     if context.is_local() {
         return Ok(());
     }
-    let advised = |why: String| format!("{why}. `raftq --local cluster backup` takes what one node has");
+    let advised =
+        |why: String| format!("{why}. To back up the state of a single node, run `raftq --local cluster backup`");
     match context.client.call(Call::read("/v1/drain", deadline)).await {
         Err(ClientError::NoLeader { servers, problem }) => {
             let why = problem.unwrap_or_else(|| "more than half of the members must be up".to_owned());
@@ -335,12 +339,12 @@ fn read_summary(context: &CliContext, backup: &InputFile) -> Result<BackupSummar
     let read = file.read(&mut first).with_context(|| format!("cannot read {}", backup.name()))?;
     if let Some(unpack) = decompressor_for(&first[..read]) {
         let name = backup.name();
-        return Err(CliError::Other(anyhow::anyhow!("{name} is compressed; unpack it on the way: <({unpack} {name})")));
+        return Err(CliError::Other(anyhow::anyhow!("{name} is compressed; decompress it with <({unpack} {name})")));
     }
     let bar = context.output.progress(backup.length(), "verifying");
     let summary = examine_backup((&first[..read]).chain(file), &mut |bytes| bar.inc(bytes));
     bar.finish_and_clear();
-    Ok(summary.with_context(|| format!("{} can't be used as a backup", backup.name()))?)
+    Ok(summary.with_context(|| format!("cannot use {} as a backup", backup.name()))?)
 }
 
 /// Returns the program that decompresses a file with these magic bytes.
@@ -422,6 +426,8 @@ fn print_next_steps(context: &CliContext, restored: &RestoreResponse) {
         context.output.note("all queues are paused: check the jobs, then run `raftq resume --all`");
     }
     if restored.backup.drained {
-        context.output.note("new jobs are still refused, as before the backup: `raftq drain off` accepts them again");
+        context.output.note(
+            "the cluster is still drained, as it was before the backup; run `raftq drain off` to accept new jobs",
+        );
     }
 }

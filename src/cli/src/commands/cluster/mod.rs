@@ -226,7 +226,7 @@ async fn is_leader(context: &CliContext, node: Option<u64>) -> bool {
 fn time_limit_message(time: Duration) -> String {
     let seconds = time.as_secs_f64();
     let more = if seconds < 10.0 { "; with --timeout 14s or more it is 10 s" } else { "" };
-    format!("running jobs on the leader have {seconds:.1} s to end before another node leads{more}")
+    format!("running jobs on the leader have {seconds:.1} s to finish before the leadership transfer{more}")
 }
 
 /// Adds a node and waits until the node can vote. The node must first catch up, which can take arbitrarily long. If a
@@ -242,7 +242,7 @@ async fn retry_until_done(context: &CliContext, path: &str, order: &Value) -> Re
             return Err(CliError::TimedOut(format!("{CATCHING_UP}; run the command again to continue")));
         }
         if !std::mem::replace(&mut told, true) {
-            context.output.note(&format!("{CATCHING_UP}, which this command waits for"));
+            context.output.note(&format!("{CATCHING_UP}; waiting"));
         }
     }
 }

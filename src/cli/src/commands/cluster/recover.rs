@@ -36,7 +36,7 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
     context.output.note(&consequences);
     if !args.yes {
         if !confirm::is_interactive() {
-            return Err(CliError::usage("cannot recover without confirmation: repeat the command with --yes"));
+            return Err(CliError::usage("cannot recover without confirmation: rerun the command with --yes"));
         }
         if !confirm::confirm_prompt(context, "recover, and accept that acknowledged writes can be lost")? {
             return Ok(ExitKind::Failed);

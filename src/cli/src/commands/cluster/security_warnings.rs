@@ -12,7 +12,7 @@ pub fn insecure_warning(status: &ClusterStatus) -> Option<String> {
             "anyone who can connect to {insecure} controls the cluster: set up TLS and tokens (docs/security.md)"
         )),
         (None, Some(open)) => {
-            Some(format!("anyone who can connect to {open} can run commands: `raftq auth require` asks for a token"))
+            Some(format!("anyone who can connect to {open} can run commands: require tokens with `raftq auth require`"))
         }
         (None, None) => None,
     }

@@ -46,7 +46,7 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
         query_unlisted_leader(context, &mut nodes).await;
     }
     let Some(Decoded { typed: status, raw }) = most_authoritative(&nodes).cloned() else {
-        return Err(CliError::usage("no node was asked"));
+        return Err(CliError::usage("no node was queried"));
     };
     if asks_others {
         query_unlisted_members(context, &status, &mut nodes).await;
@@ -159,7 +159,7 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
                 return None;
             }
             let name = member.map_or_else(|| "the node".to_owned(), |member| format!("node {}", member.id));
-            return Some(format!("{name} at {server} does not answer: {cause}"));
+            return Some(format!("{name} at {server} is not responding: {cause}"));
         }
     };
     let name = format!("node {} at {server}", answer.id);
@@ -171,10 +171,10 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
         return None;
     }
     if status.leader.is_some() && answer.leader.is_none() {
-        return Some(format!("{name} knows no leader{why}"));
+        return Some(format!("{name} has no known leader{why}"));
     }
     let is_unreachable = |member: &&MemberView| member.id == answer.id && member.reachable == Some(false);
-    members.iter().find(is_unreachable).map(|_| format!("{name} answers this command, but not the leader"))
+    members.iter().find(is_unreachable).map(|_| format!("{name} responds to this command, but not to the leader"))
 }
 
 fn queried_node_json(node: &NodeResponse) -> Value {
@@ -226,11 +226,14 @@ mod tests {
         let gone = NodeResponse { server: "c:3".into(), answer: Err("Connection refused".into()) };
         for (node, expect) in [
             (&leader, None),
-            (&gone, Some("node 3 at c:3 does not answer: Connection refused")),
+            (&gone, Some("node 3 at c:3 is not responding: Connection refused")),
             (&NodeResponse { server: SERVERS[2].into(), answer: Err("Connection refused".into()) }, None),
             (&view("b:2", 2, "pristine", 0, None), Some("node 2 at b:2 belongs to no cluster")),
-            (&view("b:2", 2, "follower", 5, None), Some("node 2 at b:2 knows no leader")),
-            (&view("c:3", 3, "follower", 5, Some(1)), Some("node 3 at c:3 answers this command, but not the leader")),
+            (&view("b:2", 2, "follower", 5, None), Some("node 2 at b:2 has no known leader")),
+            (
+                &view("c:3", 3, "follower", 5, Some(1)),
+                Some("node 3 at c:3 responds to this command, but not to the leader"),
+            ),
         ] {
             assert_eq!(node_warning(node, status).as_deref(), expect);
         }

@@ -22,8 +22,8 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
         (port.mode == "optional" && !port.plain_from.is_empty()).then(|| port.plain_from.join(", "))
     };
     let mut remarks = Vec::new();
-    remarks.extend(plain(&tls.peer).map(|from| format!("other nodes reach node {node} without TLS, from {from}")));
-    remarks.extend(plain(&tls.api).map(|from| format!("clients ask node {node} without TLS, from {from}")));
+    remarks.extend(plain(&tls.peer).map(|from| format!("other nodes connect to node {node} without TLS, from {from}")));
+    remarks.extend(plain(&tls.api).map(|from| format!("clients connect to node {node} without TLS, from {from}")));
     for (of, &ends) in &tls.certificates_end_at {
         let days = ends.saturating_sub(now_ms) / DAY_MS;
         // Nodes of the first version with TLS leave this decision to the client.
@@ -32,17 +32,17 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
             None => days < EXPIRY_WARNING_DAYS,
         };
         if is_soon {
-            let when = if ends <= now_ms { "has ended".to_owned() } else { format!("ends in {days} days") };
+            let when = if ends <= now_ms { "has expired".to_owned() } else { format!("expires in {days} days") };
             remarks.push(format!("the certificate {of} of node {node} {when}; {}", renewal_hint(of)));
         }
     }
     if let Some(host) = &tls.host_without_certificate {
         remarks.push(format!(
-            "clients refuse node {node} at {host}, because its certificate is for other hosts; {NEW_HOST_HINT}"
+            "clients reject node {node} at {host}, because its certificate is for other hosts; {NEW_HOST_HINT}"
         ));
     }
     if tls.reload_failed {
-        remarks.push(format!("node {node} has new certificates that it can't use; its log says why"));
+        remarks.push(format!("node {node} cannot use its new certificates; see its log"));
     }
     remarks
 }
@@ -65,10 +65,10 @@ mod tests {
         let status: ClusterStatus = serde_json::from_value(status).unwrap();
         assert_eq!(summary(&status).as_deref(), Some("api optional, nodes require"));
         let expect = [
-            "clients ask node 2 without TLS, from 10.0.0.9",
-            "the certificate api of node 2 ends in 3 days; make a new one: `raftq certs renew`, or as your own CA does it",
-            "the certificate peer-ca of node 2 ends in 9 days; replace this CA as in docs/security.md, `When certificates expire`",
-            &format!("clients refuse node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
+            "clients connect to node 2 without TLS, from 10.0.0.9",
+            "the certificate api of node 2 expires in 3 days; renew it with `raftq certs renew` or your own CA",
+            "the certificate peer-ca of node 2 expires in 9 days; replace this CA as in docs/security.md, `When certificates expire`",
+            &format!("clients reject node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
         ];
         assert_eq!(tls_warnings(&status, 0), expect);
         let plaintext = ClusterStatus::default();

@@ -27,12 +27,13 @@ const FIELDS: [&str; 4] = ["id", "api", "index", "hash"];
 
 pub async fn verify_members(context: &CliContext) -> CliResult {
     if context.uses_admin_socket() {
-        let message = "a node's socket opens no other node; name the nodes with --server, their CA and a token";
+        let message = "cannot reach other nodes through a node's socket; specify the nodes with --server, along \
+                       with their CA and a token";
         return Err(CliError::usage(message));
     }
     let members = fetch_status::<ClusterStatus>(context).await?.members;
     if members.is_empty() {
-        return Err(CliError::usage("this node belongs to no cluster yet; there is nothing to compare"));
+        return Err(CliError::usage("cannot compare states: this node does not belong to a cluster yet"));
     }
     let servers: Vec<String> = members.iter().map(|member| member.api.clone()).collect();
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
@@ -101,26 +102,28 @@ fn report(
     let left_out: Vec<u64> = missing.iter().map(|member| member.id).collect();
     let answer = json!({ "agree": agree, "members": rows, "missing": left_out });
     context.output.listing(&FIELDS, &answer, "members")?;
-    let who = if missing.is_empty() { "all members" } else { "the members that answer" };
+    let who = if missing.is_empty() { "all members" } else { "the responding members" };
     context.output.note(&match agree {
-        true => format!("{who} hold the same state"),
+        true => format!("{who} have the same state"),
         false => format!("the states of {who} differ"),
     });
     match missing.is_empty() || !agree {
         true => Ok(ExitKind::ok_if(agree)),
-        false => Err(CliError::TimedOut(format!("{} did not answer and is not compared", format_members(missing)))),
+        false => Err(CliError::TimedOut(format!("{} did not respond and was not compared", format_members(missing)))),
     }
 }
 
 fn single_member_error(missing: &[&MemberView]) -> CliError {
-    CliError::TimedOut(format!("no answer from {}: there is nobody to compare with", format_members(missing)))
+    CliError::TimedOut(format!("cannot compare states: no response from {}", format_members(missing)))
 }
 
 fn no_response_error(missing: &[&MemberView]) -> CliError {
     match missing.is_empty() {
-        true => CliError::TimedOut("the members were not seen at one index; try again when there is less load".into()),
+        true => CliError::TimedOut(
+            "cannot compare states: the members were never at the same index; retry when the load is lower".into(),
+        ),
         false => CliError::TimedOut(format!(
-            "no answer from {}; the rest was not seen at one index",
+            "no response from {}; the other members were never at the same index",
             format_members(missing)
         )),
     }

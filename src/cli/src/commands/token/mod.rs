@@ -134,7 +134,7 @@ fn parse_lifetime(text: &str) -> Result<TokenLifetime, String> {
         "never" => Ok(TokenLifetime(None)),
         text => match units::parse_duration(text)? {
             Duration::ZERO => {
-                Err("such a token would expire at once: give a longer time, such as 90d, or `never`".to_owned())
+                Err("the token would expire immediately; specify a longer duration, such as 90d, or `never`".to_owned())
             }
             life => Ok(TokenLifetime(Some(life))),
         },
@@ -198,7 +198,7 @@ async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
     } else {
         context.output.line(secret.reveal())?;
     }
-    context.output.note("keep it in a file that only its user can read; it can't be shown again");
+    context.output.note("store the token in a file that only its user can read; it cannot be shown again");
     Ok(ExitKind::Ok)
 }
 
@@ -232,9 +232,14 @@ fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
     let told = [
         (
             "admin",
-            "admin rights for some queues only, which is little more than pausing them; `raftq token edit ID --queue '*'` gives all rights",
+            "admin rights for some queues only, which allows little more than pausing them; grant all rights with \
+             `raftq token edit ID --queue '*'`",
         ),
-        ("operate", "operate rights for some queues only, so they can't set limits, which apply to all queues"),
+        (
+            "operate",
+            "operate rights for some queues only, which does not allow setting limits, because limits apply \
+                     to all queues",
+        ),
     ];
     told.into_iter()
         .map(|(role, what)| (with(role), what))
@@ -268,7 +273,7 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
         run_as: if no_run_as { Some(None) } else { run_as },
     };
     if request == EditTokenRequest::default() {
-        return Err(CliError::usage("nothing to change: give --role, --queue, --name or --run-as".to_owned()));
+        return Err(CliError::usage("nothing to change; specify --role, --queue, --name or --run-as".to_owned()));
     }
     for id in &ids {
         let path = format!("/v1/tokens/{}", path_segment(id));
@@ -280,7 +285,7 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
 async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: TokenLifetime) -> CliResult {
     let old = fetch_tokens(context).await?.into_iter().find(|token| &*token.id == id);
     let Some(old) = old else {
-        return Err(CliError::usage(format!("there is no token {id}; `raftq token list` shows all")));
+        return Err(CliError::usage(format!("token {id} not found; list the tokens with `raftq token list`")));
     };
     let request = TokenRequest {
         id: "".into(),

@@ -57,7 +57,7 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
             context.output.note(&match is_known {
                 true => format!("{} of {user} canceled{paused}", pluralize(canceled, "job")),
                 // The name may be misspelled, so the output must not suggest that access was revoked.
-                false => format!("{user} has nothing here; `raftq token list` shows the users"),
+                false => format!("{user} has no tokens, jobs or schedules; list the users with `raftq token list`"),
             });
         } else if known
             .iter()

@@ -72,7 +72,7 @@ pub fn replay(path: &Path) -> Result<(WritePosition, JournalIndex), StorageError
     let end = replay_segment(&newest, journal, &mut index)?;
     let SegmentEnd { offset, last, frames, continued, .. } = end;
     if continued {
-        return Err(StorageError::corrupt(newest.path(), "the file that the log goes on in is missing, or damaged"));
+        return Err(StorageError::corrupt(newest.path(), "the next log file is missing or corrupt"));
     }
     check_format(&newest, offset)?;
     check_length(&newest, &end)?;
@@ -86,8 +86,8 @@ pub fn replay(path: &Path) -> Result<(WritePosition, JournalIndex), StorageError
     }
     for part in index.take_external_ranges() {
         let segment = files.iter().find(|segment| segment.number == part.segment);
-        let segment = segment
-            .ok_or_else(|| StorageError::corrupt(path, "a file of it is missing, or its beginning is damaged"))?;
+        let segment =
+            segment.ok_or_else(|| StorageError::corrupt(path, "a log file is missing or has a corrupt header"))?;
         let mut own = JournalIndex::default();
         let end = replay_segment(segment, journal, &mut own)?;
         if end.offset <= part.offset {
@@ -131,7 +131,7 @@ fn read_first_frame(segment: &Segment) -> Result<Option<FrameHeader>, StorageErr
 fn check_format(segment: &Segment, offset: u64) -> Result<(), StorageError> {
     match segment.read_header(offset).map_err(|error| StorageError::from_io(segment.path(), &error))? {
         BlockContent::NewerFormat { version } => {
-            let what = format!("a log of format {version}, this one reads up to {}", frame::VERSION);
+            let what = format!("log format {version}; this version supports up to {}", frame::VERSION);
             Err(StorageError::NewerFormat { path: segment.path().to_path_buf(), what })
         }
         BlockContent::Frame(_) | BlockContent::Nothing => Ok(()),
@@ -147,7 +147,11 @@ fn check_length(segment: &Segment, end: &SegmentEnd) -> Result<(), StorageError>
     if segment.bytes() >= end.file_bytes || (segment.bytes() >= end.offset + BLOCK as u64 && !is_next) {
         return Ok(());
     }
-    let cut = format!("it had {} bytes and has {}: what was written last is missing", end.file_bytes, segment.bytes());
+    let cut = format!(
+        "it shrank from {} to {} bytes, so the most recent writes are missing",
+        end.file_bytes,
+        segment.bytes()
+    );
     Err(StorageError::corrupt(segment.path(), &cut))
 }
 
@@ -160,7 +164,7 @@ fn warn_if_torn(segment: &Segment, journal: u64, end: &SegmentEnd) -> Result<(),
         tracing::warn!(
             path = %segment.path().display(),
             offset = end.offset,
-            "the last record of the log is damaged, and is left out; a crash in the middle of a write does that, and so does a bad disk"
+            "skipping the last log record, which is corrupt; the cause is a crash during a write or a faulty disk"
         );
     }
     Ok(())
@@ -209,5 +213,5 @@ fn has_frame_after(
 }
 
 pub fn corrupt_error(segment: &Segment, offset: u64) -> StorageError {
-    StorageError::corrupt(segment.path(), &format!("what was written at byte {offset} does not read"))
+    StorageError::corrupt(segment.path(), &format!("cannot read the record at byte {offset}"))
 }

@@ -247,7 +247,7 @@ fn corrupt_last_record_is_reported_but_stale_data_is_not() {
         file.read_exact_at(&mut byte, at).expect("reads");
         file.write_all_at(&[!byte[0]], at).expect("writes");
         let told = logged(|| drop(stage.open()));
-        assert!(told.contains("the last record of the log is damaged"), "seed {seed}: {told}");
+        assert!(told.contains("the last log record, which is corrupt"), "seed {seed}: {told}");
     }
 }
 

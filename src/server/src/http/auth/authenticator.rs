@@ -278,12 +278,13 @@ impl AuthError {
         let told = match &denial {
             Denial::Expired { at } => {
                 format!(
-                    "the token {id} ({name}) expired on {}; an administrator makes a new one with `raftq token renew {id}`",
+                    "the token {id} ({name}) expired on {}; an administrator can renew it with `raftq token renew \
+                     {id}`",
                     day(*at)
                 )
             }
             Denial::Revoked { at } => {
-                format!("the token {id} ({name}) was revoked on {}; ask an administrator for a new one", day(*at))
+                format!("the token {id} ({name}) was revoked on {}; ask an administrator for a new token", day(*at))
             }
             _ => return Self::Denied(denial),
         };
@@ -304,7 +305,8 @@ impl From<AuthError> for ApiError {
     fn from(problem: AuthError) -> Self {
         let message = match &problem {
             AuthError::MissingToken => {
-                "this cluster asks for a token: store yours with `raftq login`, or name its file with --token-file or RAFTQ_TOKEN_FILE"
+                "this cluster requires a token; store your token with `raftq login`, or specify its file with \
+                 --token-file or RAFTQ_TOKEN_FILE"
                     .to_owned()
             }
             AuthError::Malformed(problem) => problem.to_string(),

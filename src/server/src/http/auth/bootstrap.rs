@@ -104,7 +104,6 @@ fn is_bootstrap_request(context: &RequestOptions) -> bool {
     BOOTSTRAP_ROUTES.contains(&context.path.split('?').next().unwrap_or_default())
 }
 
-const INIT_LOCALLY_MESSAGE: &str = "other machines reach this node, so its cluster is formed or restored only from the \
-                             machine of one of its nodes: give the same command there, or set insecure = true on them";
-const NOT_READY_MESSAGE: &str =
-    "the cluster was formed a moment ago, and will ask for tokens before it does anything; ask again";
+const INIT_LOCALLY_MESSAGE: &str = "cannot initialize or restore the cluster remotely, because other machines can reach this node; run the same \
+     command on the machine of one of the nodes, or set insecure = true on the nodes";
+const NOT_READY_MESSAGE: &str = "the cluster was just initialized and is still enabling tokens; retry";

@@ -30,7 +30,7 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
         match accepted {
             Ok((stream, _)) => drop(connections.spawn(serve_connection(stream, middleware.clone(), shutdown.clone()))),
             Err(error) => {
-                tracing::debug!(%error, "could not accept a connection to the administrator's socket");
+                tracing::debug!(%error, "cannot accept a connection on the admin socket");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -42,7 +42,7 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
 
 async fn serve_connection(stream: UnixStream, middleware: Middleware, shutdown: CancellationToken) {
     let uid = stream.peer_cred().map(|peer| peer.uid()).ok();
-    tracing::info!(?uid, "somebody uses the administrator's socket");
+    tracing::info!(?uid, "accepted a connection on the admin socket");
     let visitor = Arc::new(ClientConnection::from_admin_socket(uid));
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(DisconnectWatcher::unwatched(false, Arc::clone(&visitor)));
@@ -54,7 +54,7 @@ async fn serve_connection(stream: UnixStream, middleware: Middleware, shutdown: 
     tokio::select! {
         served = served => {
             if let Err(error) = served {
-                tracing::debug!(%error, "a connection to the administrator's socket broke off");
+                tracing::debug!(%error, "a connection to the admin socket failed");
             }
         }
         () = shutdown.cancelled() => {}

@@ -75,7 +75,7 @@ pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middlewar
     ending.closing.trigger();
     connections.close();
     if tokio::time::timeout(SHUTDOWN_GRACE * 2, connections.wait()).await.is_err() {
-        tracing::warn!("some connections did not end in time");
+        tracing::warn!("some connections did not close in time");
     }
 }
 
@@ -111,7 +111,7 @@ async fn serve_connection(
     endings: ShutdownSignals,
 ) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "connection was gone at once");
+        tracing::debug!(%error, "connection closed immediately");
         return;
     }
     let beginning = tokio::select! {
@@ -136,8 +136,8 @@ async fn serve_connection(
             let stream = RewindStream::new(stream.into(), Vec::new());
             Box::pin(serve_http1(stream, visitor, middleware, ending.shutdown)).await;
         }
-        Ok(Err(error)) => tracing::debug!(%error, "connection was gone at once"),
-        Err(_) => tracing::debug!("nothing was asked"),
+        Ok(Err(error)) => tracing::debug!(%error, "connection closed immediately"),
+        Err(_) => tracing::debug!("no request was received"),
     }
 }
 
@@ -187,8 +187,8 @@ async fn serve_tls(
     let Some(config) = port.config().server.clone() else {
         let client =
             socket.peer_addr().map_or_else(|_| "somewhere".to_owned(), |from| from.ip().to_canonical().to_string());
-        let mistake = io::Error::new(io::ErrorKind::InvalidData, "it speaks TLS, and this port does not");
-        port.log_rejection(&format!("a client at {client} was refused"), &mistake);
+        let mistake = io::Error::new(io::ErrorKind::InvalidData, "the client uses TLS, but this port does not");
+        port.log_rejection(&format!("rejected a client at {client}"), &mistake);
         return tls::send_no_tls_alert(socket).await;
     };
     let accepted = tokio::select! {
@@ -198,7 +198,7 @@ async fn serve_tls(
     match accepted {
         Ok(stream) if stream.is_http2() => serve_http2(stream, visitor, middleware, ending.shutdown).await,
         Ok(stream) => serve_fast_path(stream, visitor, middleware, ending).await,
-        Err(error) => tracing::debug!(%error, "no TLS connection came about"),
+        Err(error) => tracing::debug!(%error, "the TLS handshake failed"),
     }
 }
 
@@ -283,7 +283,7 @@ async fn serve_until_shutdown<C: Future<Output = hyper::Result<()>>>(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "connection ended");
+        tracing::debug!(%error, "connection closed");
     }
 }
 

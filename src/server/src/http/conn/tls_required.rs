@@ -26,7 +26,7 @@ pub async fn reject_plaintext(mut stream: TcpStream) {
 }
 
 fn response_text() -> String {
-    let error = ErrorBody::new(CODE, "this port speaks only TLS: ask with https://");
+    let error = ErrorBody::new(CODE, "this port requires TLS; use https://");
     let body = serde_json::to_string(&ErrorEnvelope { error }).expect("texts are JSON");
     let head = "upgrade: TLS/1.3\r\nconnection: upgrade, close\r\ncontent-type: application/json";
     let (status, length) = (status_of(CODE), body.len());

@@ -468,7 +468,7 @@ impl Future for FastConnection {
         let end = match this.drive(task) {
             Ok(()) => this.park(task),
             Err(error) => {
-                tracing::debug!(%error, "connection ended");
+                tracing::debug!(%error, "connection closed");
                 Some(FastPathExit::Closed)
             }
         };

@@ -70,7 +70,10 @@ impl Forwarder {
 
     pub async fn forward(&self, call: &ApiRequest, leader: &LeaderInfo) -> Result<Response, ApiError> {
         let Ok(Ok(_place)) = tokio::time::timeout(call.context.time_left(), self.places.acquire()).await else {
-            return Err(ApiError::new("busy", format!("too many requests are forwarded here; ask {}", leader.api)));
+            return Err(ApiError::new(
+                "busy",
+                format!("too many requests are being forwarded by this node; send the request to {}", leader.api),
+            ));
         };
         let left = call.context.time_left();
         let request = self.request(call, leader, left)?;

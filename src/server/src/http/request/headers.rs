@@ -142,7 +142,7 @@ impl RequestOptions {
         if self.principal == *ANONYMOUS || self.principal == token.user {
             self.principal = Arc::clone(&token.user);
         } else if !token.speaks_for_others {
-            let message = format!("this token speaks for {} only; leave {USER} out", token.user);
+            let message = format!("this token can act only as {}; omit {USER}", token.user);
             return Err(ApiError::Http(ErrorBody::new("forbidden", message).with("reason", "user")));
         }
         Ok(())
@@ -210,7 +210,7 @@ impl<'h> RequestHeaders<'h> {
         };
         match place.replace(value) {
             None => Ok(()),
-            Some(_) => Err(invalid(name, "say this header once")),
+            Some(_) => Err(invalid(name, "duplicate header; send it only once")),
         }
     }
 
@@ -240,18 +240,18 @@ fn header_text<'h>(name: &str, value: Option<&'h [u8]>) -> Result<Option<&'h str
     let Some(value) = value else { return Ok(None) };
     let is_plain = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
     let text = std::str::from_utf8(value).ok().filter(|_| is_plain);
-    text.map(|text| Some(text.trim())).ok_or_else(|| invalid(name, "this header is plain text"))
+    text.map(|text| Some(text.trim())).ok_or_else(|| invalid(name, "expected plain text"))
 }
 
 fn parse_number(name: &str, text: &str) -> Result<u64, ApiError> {
-    text.parse().map_err(|_| invalid(name, "this header is a whole number"))
+    text.parse().map_err(|_| invalid(name, "expected an integer"))
 }
 
 fn parse_consistency(text: Option<&str>) -> Result<Consistency, ApiError> {
     match text {
         None | Some("linearizable") => Ok(Consistency::Linearizable),
         Some("local") => Ok(Consistency::Local),
-        Some(_) => Err(invalid(CONSISTENCY, "this header is linearizable or local")),
+        Some(_) => Err(invalid(CONSISTENCY, "expected linearizable or local")),
     }
 }
 
@@ -259,7 +259,8 @@ fn parse_consistency(text: Option<&str>) -> Result<Consistency, ApiError> {
 fn parse_index_token(text: &str) -> Result<IndexToken, ApiError> {
     let token = text.rsplit_once('.').filter(|(cluster, _)| !cluster.is_empty());
     let token = token.and_then(|(cluster, index)| Some((cluster, index.parse().ok()?)));
-    let (cluster, index) = token.ok_or_else(|| invalid(MIN_INDEX, "give the raftq-index of an answer: CLUSTER.N"))?;
+    let (cluster, index) =
+        token.ok_or_else(|| invalid(MIN_INDEX, "expected the raftq-index of a response: CLUSTER.N"))?;
     Ok(IndexToken { cluster: cluster.to_owned(), index })
 }
 
@@ -272,7 +273,7 @@ fn follower_policy(known: &RequestHeaders<'_>) -> Result<FollowerPolicy, ApiErro
         None if known.authorization.is_some() => Ok(FollowerPolicy::Forward),
         None | Some("0") => Ok(FollowerPolicy::Redirect),
         Some("1") => Ok(FollowerPolicy::Forward),
-        Some(_) => Err(invalid(FORWARD, "this header is 0 or 1")),
+        Some(_) => Err(invalid(FORWARD, "expected 0 or 1")),
     }
 }
 
@@ -280,7 +281,7 @@ fn parse_principal(text: Option<&str>) -> Result<Arc<str>, ApiError> {
     match text {
         None | Some("") => Ok(Arc::clone(&ANONYMOUS)),
         Some(name) if name.len() <= NAME_BYTES_MAX => Ok(name.into()),
-        Some(_) => Err(invalid(USER, "a name has at most 200 bytes")),
+        Some(_) => Err(invalid(USER, "expected a name of at most 200 bytes")),
     }
 }
 
@@ -290,7 +291,7 @@ fn parse_idempotency_key(text: &str) -> Result<(Arc<str>, u64), ApiError> {
     let (name, number) =
         numbered.filter(|(name, number)| !name.is_empty() && *number < NUMBER_LIMIT).unwrap_or((text, 0));
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(invalid(KEY, "the name of a key has 1 to 200 bytes"));
+        return Err(invalid(KEY, "expected a key name of 1 to 200 bytes"));
     }
     Ok((name.into(), number))
 }

@@ -128,18 +128,18 @@ async fn read_small_body(context: &RequestOptions, body: axum::body::Body) -> Re
         Err(_) => Err(body_timeout_error()),
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(ApiError::new("too_large", "a request that needs no token has at most 1 KiB"))
+            Err(ApiError::new("too_large", "the request is too large: the limit without a token is 1 KiB"))
         }
         Ok(Err(_)) => Err(body_read_error()),
     }
 }
 
 fn body_timeout_error() -> ApiError {
-    ApiError::new("timeout", "the request's body did not arrive by its deadline")
+    ApiError::new("timeout", "the request body did not arrive before the deadline")
 }
 
 fn body_read_error() -> ApiError {
-    ApiError::invalid("body", "the body ended before it was complete")
+    ApiError::invalid("body", "the request body is incomplete")
 }
 
 async fn read_body(context: &RequestOptions, mut body: axum::body::Body) -> Result<Bytes, ApiError> {
@@ -178,7 +178,7 @@ fn first_denial<T>(results: &[Result<T, Refusal>]) -> Option<&Refusal> {
 }
 
 fn body_too_large_error() -> ApiError {
-    ApiError::new("too_large", "a request has at most 16 MiB; send it in pieces")
+    ApiError::new("too_large", "the request is too large: the limit is 16 MiB; split it into smaller requests")
 }
 
 /// Rejects unexpected media types, because a web page can make a browser send some of them without a preflight request.
@@ -191,9 +191,11 @@ fn check_media_type(method: &Method, headers: &HeaderMap, body: &Bytes, takes_by
     let given = types.next().filter(|_| types.next().is_none()).and_then(|value| value.to_str().ok());
     match given {
         Some(OCTET_STREAM) if takes_bytes => Ok(()),
-        _ if takes_bytes => Err(ApiError::new("unsupported_media_type", "send the bytes as application/octet-stream")),
+        _ if takes_bytes => {
+            Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))
+        }
         Some(given) if is_json(given) => Ok(()),
-        _ => Err(ApiError::new("unsupported_media_type", "send bodies as application/json")),
+        _ => Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/json")),
     }
 }
 
@@ -209,9 +211,10 @@ pub fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
         && has_only_encoding(headers, &header::TRANSFER_ENCODING, "chunked")
     {
         true => Ok(()),
-        false => {
-            Err(ApiError::new("unsupported_media_type", "send bodies as they are, without an encoding such as gzip"))
-        }
+        false => Err(ApiError::new(
+            "unsupported_media_type",
+            "unsupported content encoding; send the body without an encoding such as gzip",
+        )),
     }
 }
 
@@ -392,7 +395,7 @@ impl ApiRequest {
             ProposeError::OutcomeUnknown => ApiError::outcome_unknown(),
             ProposeError::Busy => ApiError::busy(),
             ProposeError::NoSpace => self.no_space_error(),
-            ProposeError::TooLarge => ApiError::new("too_large", format!("{error}; send it in pieces")),
+            ProposeError::TooLarge => ApiError::new("too_large", format!("{error}; split it into smaller requests")),
         }
     }
 

@@ -38,7 +38,7 @@ impl<S: Send + Sync> FromRequestParts<S> for MemberPath {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let NamePath(text) = NamePath::from_request_parts(parts, state).await?;
-        text.parse().map(Self).map_err(|_| ApiError::invalid("id", "an id is a whole number"))
+        text.parse().map(Self).map_err(|_| ApiError::invalid("id", "expected an integer job ID"))
     }
 }
 
@@ -77,7 +77,7 @@ pub async fn reject_any_middleware(request: Request, next: Next) -> Response {
     }
 }
 
-const NO_PARAMETERS_MESSAGE: &str = "there is no such parameter here";
+const NO_PARAMETERS_MESSAGE: &str = "unknown parameter";
 
 /// Decodes a query string. The error identifies the invalid parameter.
 fn decode<T: DeserializeOwned>(query: &str) -> Result<T, Refusal> {
@@ -88,11 +88,11 @@ fn decode<T: DeserializeOwned>(query: &str) -> Result<T, Refusal> {
 fn parameter_error(path: &serde_path_to_error::Path, message: &str) -> Refusal {
     match FieldNameError::parse(message) {
         Some(FieldNameError::Unknown { name, known }) => {
-            let meant = near(name, &known).map(|meant| format!("; perhaps {meant} is meant")).unwrap_or_default();
+            let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
             Refusal::invalid(name, format!("{NO_PARAMETERS_MESSAGE}{meant}"))
         }
-        Some(FieldNameError::Missing { name }) => Refusal::invalid(name, "this parameter is needed"),
-        Some(FieldNameError::Duplicate { name }) => Refusal::invalid(name, "say this parameter once"),
+        Some(FieldNameError::Missing { name }) => Refusal::invalid(name, "missing required parameter"),
+        Some(FieldNameError::Duplicate { name }) => Refusal::invalid(name, "duplicate parameter; specify it only once"),
         None => match path.iter().next() {
             Some(Segment::Map { key }) => Refusal::invalid(key.as_str(), parse_hint(message)),
             _ => Refusal::invalid("query", message),
@@ -103,9 +103,9 @@ fn parameter_error(path: &serde_path_to_error::Path, message: &str) -> Refusal {
 /// Turns the messages of the number and bool parsers into advice.
 fn parse_hint(message: &str) -> &str {
     match message {
-        "invalid digit found in string" | "cannot parse integer from empty string" => "give a whole number",
+        "invalid digit found in string" | "cannot parse integer from empty string" => "expected an integer",
         "number too large to fit in target type" => "the number is too large",
-        "provided string was not `true` or `false`" => "give true or false",
+        "provided string was not `true` or `false`" => "expected true or false",
         other => other,
     }
 }

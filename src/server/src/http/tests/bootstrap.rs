@@ -62,7 +62,7 @@ async fn bootstrap_and_restore_require_local_client() {
     let stage = TestCluster::beginning(1, BEGINNING).await;
     for path in ["/v1/cluster/init", "/v1/cluster/restore?paused=true"] {
         let refused = stage.asked_from_outside(path).await;
-        assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("from the machine"), "{path}: {refused}");
+        assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("on the machine"), "{path}: {refused}");
     }
     assert_eq!(stage.get(0, "/v1/cluster").await.ok()["role"], "pristine");
     let soon = [("raftq-timeout-ms", "500")];

@@ -94,12 +94,12 @@ async fn schedule_emits_events_and_metrics() {
 async fn invalid_schedule_is_rejected_by_field() {
     let stage = TestCluster::formed(1).await;
     for (body, field, says) in [
-        (r#"{"cron": "0 25 * * *", "spec": {"sleep": 1}}"#, "cron", "field 2 (`25`) is no hour"),
-        (r#"{"cron": "0 0 30 2 *", "spec": {"sleep": 1}}"#, "cron", "no such day"),
-        (r#"{"cron": "@daily", "time_zone": "Nowhere", "spec": {"sleep": 1}}"#, "time_zone", "`Nowhere`"),
+        (r#"{"cron": "0 25 * * *", "spec": {"sleep": 1}}"#, "cron", "field 2 (`25`) is not a valid hour"),
+        (r#"{"cron": "0 0 30 2 *", "spec": {"sleep": 1}}"#, "cron", "matches no date"),
+        (r#"{"cron": "@daily", "time_zone": "Nowhere", "spec": {"sleep": 1}}"#, "time_zone", "'Nowhere'"),
         (r#"{"every_ms": 10, "spec": {"sleep": 1}}"#, "every_ms", "from 1000"),
-        (r#"{"every_ms": 5000, "spec": {"sleep": 1, "run_at_ms": 5}}"#, "spec.run_at_ms", "leave this out"),
-        (r#"{"every_ms": 5000, "spec": {"sleep": 1, "depends": [[1, []]]}}"#, "spec.depends", "leave this out"),
+        (r#"{"every_ms": 5000, "spec": {"sleep": 1, "run_at_ms": 5}}"#, "spec.run_at_ms", "omit this field"),
+        (r#"{"every_ms": 5000, "spec": {"sleep": 1, "depends": [[1, []]]}}"#, "spec.depends", "omit this field"),
         (r#"{"every_ms": 5000, "spec": {"sleep": 1}, "colour": 1}"#, "colour", "no such field"),
     ] {
         let refused = stage.put(0, "/v1/schedules/n", body).await;

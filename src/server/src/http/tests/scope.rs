@@ -162,7 +162,7 @@ async fn job_access_matches_docs_and_denied_jobs_appear_missing() {
         // from a missing job.
         let is_seen = may(asked.roles, false, asked.whose);
         if is_seen && asked.roles.contains(&"submit") {
-            assert!(status == 403 && answer.text.contains("is not yours"), "{asked:?}: {}", answer.text);
+            assert!(status == 403 && answer.text.contains("belongs to another user"), "{asked:?}: {}", answer.text);
             return;
         }
         let missing = asked.of(&cast.guarded, secret, MISSING).await;
@@ -226,7 +226,7 @@ async fn only_operators_rerun_other_users_jobs_as_themselves() {
     rerun(JobOwner::Own).await.ok();
     assert_eq!(rerun(JobOwner::OutOfScope).await.status, 404);
     let refused = rerun(JobOwner::Colleagues).await;
-    assert!(refused.status == 403 && refused.text.contains("is not yours"), "{}", refused.text);
+    assert!(refused.status == 403 && refused.text.contains("belongs to another user"), "{}", refused.text);
 
     guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
     guarded.stage.until("it observes", async || rerun(JobOwner::Colleagues).await.status == 200).await;

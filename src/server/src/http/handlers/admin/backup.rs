@@ -111,7 +111,9 @@ pub async fn restore(
 fn check_media_type(headers: &HeaderMap) -> Result<(), ApiError> {
     match headers.get(header::CONTENT_TYPE).is_some_and(|given| given.as_bytes() == MEDIA_TYPE.as_bytes()) {
         true => Ok(()),
-        false => Err(ApiError::new("unsupported_media_type", "send a backup as application/octet-stream")),
+        false => {
+            Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))
+        }
     }
 }
 
@@ -124,7 +126,7 @@ pub(crate) fn restore_error(error: RestoreError) -> ApiError {
         RestoreError::NoSpace { .. } => ApiError::new("no_space", message),
         RestoreError::Members(error) => membership_error(&error),
         RestoreError::Failed(_) => {
-            tracing::error!(%message, "not restored");
+            tracing::error!(%message, "the restore failed");
             ApiError::internal()
         }
     }

@@ -163,7 +163,7 @@ pub fn membership_error(error: &MembershipError) -> ApiError {
             ApiError::new(code, message)
         }
         MembershipError::Failed(_) => {
-            tracing::warn!(%message, "a change of the members failed");
+            tracing::warn!(%message, "a membership change failed");
             ApiError::internal()
         }
     }

@@ -68,7 +68,8 @@ pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 /// Prevents the client from being locked out, and from relying on isolation that does not exist.
 async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<(), ApiError> {
     if !call.who.is_administrator() {
-        let message = "without an administrator's token you would be locked out: raftq token create NAME --role admin";
+        let message = "cannot require tokens: without an administrator's token you would be locked out; run raftq \
+                       token create NAME --role admin";
         return Err(ApiError::new("forbidden", message));
     }
     let view = call.view().await?;
@@ -103,8 +104,8 @@ pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     // A retry must succeed even if the first attempt, whose response was lost, reached the limit.
     if tokens >= TOKENS_MAX && !is_made {
         let message = format!(
-            "there are {tokens} tokens, the most that are allowed: remove some with `raftq token revoke ID` and \
-             `raftq token delete ID`"
+            "there are {tokens} tokens, which is the maximum; remove some with `raftq token revoke ID` and `raftq \
+             token delete ID`"
         );
         return Err(ApiError::invalid("tokens", &message));
     }
@@ -125,7 +126,10 @@ pub async fn edit(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonRespon
 pub async fn revoke(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let RevokeRequest { at, release } = call.decode_or_empty().await?;
     if release && at.is_some() {
-        return Err(ApiError::invalid("release", "this works only for tokens that end now; leave out `at`"));
+        return Err(ApiError::invalid(
+            "release",
+            "this option applies only to tokens that are revoked immediately; omit `at`",
+        ));
     }
     let id: Arc<str> = id.into();
     let wanted = match at {

@@ -144,7 +144,7 @@ fn check_no_attempt_requested(id: JobId, params: StreamParams) -> Result<(), Api
     let Some((what, number)) = requested.into_iter().find_map(|(what, number)| Some((what, number?))) else {
         return Ok(());
     };
-    let message = format!("job {id} has no {what} {number} that is kept; `raftq show {id}` lists them");
+    let message = format!("job {id} has no stored {what} {number}; list the attempts with `raftq show {id}`");
     Err(ApiError::Http(ErrorBody::new("not_found", message).with("id", id.0)))
 }
 
@@ -255,7 +255,7 @@ async fn partial_response(
     // The total length is unknown while the command runs.
     let total = chosen.record.is_some().then_some(extent.end);
     if extent.begins >= end {
-        let error = ErrorBody::new("invalid", "there is nothing in this range").with("field", "range");
+        let error = ErrorBody::new("invalid", "the requested range is empty").with("field", "range");
         let next = (extent.begins < extent.end).then_some(extent.begins);
         let error = error.with("op", chosen.op).with("attempt", chosen.number).with("lease", chosen.run.lease.0);
         let mut error = error.with("total", total).with("next", next);
