@@ -361,7 +361,7 @@ fn tally_results(
             Err(refusal) => {
                 answer.refused += 1;
                 if answer.refusals.len() < REJECTIONS_MAX {
-                    let (code, message) = (refusal.code().to_owned(), refusal.to_string());
+                    let (code, message) = (refusal.code().to_owned(), raftq_api::ErrorBody::from(refusal).message);
                     answer.refusals.push(BulkRefusal { id: *id, code, message });
                 }
             }
