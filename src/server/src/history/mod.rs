@@ -95,7 +95,7 @@ struct Series {
     filled_until: u64,
 }
 
-/// The activity during one step, and the state at its end.
+/// The activity and the peak backlog during one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryPoint {
     /// The end of the step, in milliseconds since 1970.
@@ -278,6 +278,7 @@ impl Series {
                     submitted: last.submitted + point.submitted,
                     succeeded: last.succeeded + point.succeeded,
                     failed: last.failed + point.failed,
+                    waiting: last.waiting.max(point.waiting),
                     oldest_ms: last.oldest_ms.max(point.oldest_ms),
                     ..point
                 }
@@ -401,6 +402,16 @@ mod tests {
         assert_eq!((week.submitted[0], week.at.last()), (360, hour.at.last()));
         assert_eq!((year.submitted.iter().sum::<u64>(), year.at.last()), (2 * steps, hour.at.last()));
         assert_eq!(day.at.last(), hour.at.last());
+    }
+
+    #[test]
+    fn merge_shrinking_backlog_keeps_peak() {
+        let data = tempfile::tempdir().expect("a directory");
+        let history = History::open(data.path(), 0);
+        for (step, waiting) in [(1, 5), (2, 2341), (3, 220)] {
+            history.add(HistoryPoint { at: step * STEP_MS, waiting, ..HistoryPoint::default() });
+        }
+        assert_eq!(history.range(HistoryRange::Day).waiting, [2341]);
     }
 
     #[tokio::test]
