@@ -38,7 +38,7 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     assert!(told.contains(&format!("at {PINNED_LEVEL} by node 2; level {newest} is possible")), "{told}");
     eventually("all is well, and nobody forgets the hold", SETTLE, || {
         let health = cluster.client().get("/v1/health").ok();
-        let end = format!("Feature level {newest} is possible, and held back by node 2.");
+        let end = format!("Feature level {newest} is available, but the level is pinned by node 2.");
         let is_told = |text: &str| text.ends_with(&end);
         (health["level"] == "ok" && health["text"].as_str().is_some_and(is_told)).then_some(())
     });

@@ -39,7 +39,7 @@ impl HistoryFile {
             Err(error) => Err(error),
         };
         let mut kept = kept.unwrap_or_else(|error| {
-            tracing::warn!(path = %path.display(), %error, "the charts begin anew");
+            tracing::warn!(path = %path.display(), %error, "cannot read the chart history; starting with empty charts");
             Self::default()
         });
         for points in [&mut kept.hour, &mut kept.day, &mut kept.week, &mut kept.year] {
@@ -53,7 +53,7 @@ impl HistoryFile {
         let path = data.join(FILE);
         let written = serde_json::to_vec(self).map_err(io::Error::from).and_then(|bytes| replace_file(&path, &bytes));
         if let Err(error) = written {
-            tracing::debug!(path = %path.display(), %error, "the history was not written");
+            tracing::debug!(path = %path.display(), %error, "cannot write the chart history");
         }
     }
 }
@@ -64,7 +64,7 @@ pub fn delete_history(data: &Path) {
     if let Err(error) = fs::remove_file(&path)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(path = %path.display(), %error, "the charts go on with those of another cluster");
+        tracing::warn!(path = %path.display(), %error, "cannot remove the chart history of the previous cluster");
     }
 }
 

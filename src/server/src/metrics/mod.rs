@@ -49,7 +49,7 @@ pub fn write(
     }
     write_failure_counters(&waiters.events, text);
     if let Some(at) = node.last_backup() {
-        let help = "when a client last told this node of a whole backup, in seconds since 1970";
+        let help = "time of the last complete backup confirmed to this node, in seconds since 1970";
         text.single("raftq_last_backup_seconds", "gauge", help, at as f64 / 1e3);
     }
     write_waiters(waiters, text);
@@ -57,7 +57,7 @@ pub fn write(
     write_certificates(tls, text);
     settings::write_output_metrics(text, node.outputs().local_store());
     settings::write_process_metrics(text);
-    let dropped = "lines of the node's log that could not be written";
+    let dropped = "log lines that this node could not write";
     text.single("raftq_log_lines_dropped_total", "counter", dropped, stderr::dropped_line_count() as f64);
 }
 
@@ -65,11 +65,16 @@ fn write_replication(node: &Node, auth: AuthMode, text: &mut PrometheusWriter) {
     let status = node.status();
     // A leader that has lost its majority reports no leader, not even itself.
     let leads = f64::from(u8::from(status.role == RaftRole::Leader && status.leader.is_some()));
-    text.single("raftq_is_leader", "gauge", "1 on the node that leads", leads);
-    text.single("raftq_has_leader", "gauge", "1 where a leader is known", f64::from(u8::from(status.leader.is_some())));
+    text.single("raftq_is_leader", "gauge", "1 on the leader", leads);
+    text.single(
+        "raftq_has_leader",
+        "gauge",
+        "1 if this node knows a leader",
+        f64::from(u8::from(status.leader.is_some())),
+    );
     let open = f64::from(u8::from(is_insecure(&status, auth)));
-    text.single("raftq_insecure", "gauge", "1 where other machines reach the node without TLS, or need no token", open);
-    text.single("raftq_term", "gauge", "election term; each change of leader raises it", status.term as f64);
+    text.single("raftq_insecure", "gauge", "1 if other machines can connect without TLS or without a token", open);
+    text.single("raftq_term", "gauge", "election term; increases with each leader change", status.term as f64);
     text.single("raftq_applied_index", "gauge", "last entry applied here", status.applied as f64);
     text.single("raftq_committed_index", "gauge", "last entry known to be committed", status.committed as f64);
     text.single("raftq_last_log_index", "gauge", "last entry in the log here", status.last_log as f64);
@@ -88,25 +93,30 @@ fn write_replication(node: &Node, auth: AuthMode, text: &mut PrometheusWriter) {
     text.family("raftq_log_sync_seconds", "summary", "time to make a batch of log entries durable");
     text.sample("raftq_log_sync_seconds_sum", "", status.sync.total_micros as f64 / 1e6);
     text.sample("raftq_log_sync_seconds_count", "", status.sync.count as f64);
-    text.single("raftq_log_sync_max_seconds", "gauge", "the slowest of them", status.sync.max_micros as f64 / 1e6);
-    text.family("raftq_entry_requests", "summary", "requests that one log entry carries, of those proposed here");
+    text.single(
+        "raftq_log_sync_max_seconds",
+        "gauge",
+        "duration of the slowest log sync",
+        status.sync.max_micros as f64 / 1e6,
+    );
+    text.family("raftq_entry_requests", "summary", "requests per log entry proposed by this node");
     text.sample("raftq_entry_requests_sum", "", status.proposed_requests as f64);
     text.sample("raftq_entry_requests_count", "", status.proposed_entries as f64);
-    let low = "new jobs are refused where a majority of the nodes has less than this free";
-    text.single("raftq_disk_free_bytes", "gauge", "free on the disk of data_dir", status.disk.free as f64);
+    let low = "new jobs are rejected if a majority of the nodes has less free space";
+    text.single("raftq_disk_free_bytes", "gauge", "free space on the disk of data_dir", status.disk.free as f64);
     text.single("raftq_disk_low_bytes", "gauge", low, status.disk.low as f64);
     write_members(&status, text);
     write_clock_skew(&status, text);
 }
 
 fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
-    text.family("raftq_member_lag", "gauge", "entries that a member lacks; known by the leader");
+    text.family("raftq_member_lag", "gauge", "entries that a member is missing; reported by the leader");
     for member in &status.members {
         if let Some(lag) = member.lag {
             text.sample("raftq_member_lag", &format!("member=\"{}\"", member.id), lag as f64);
         }
     }
-    text.family("raftq_member_reachable", "gauge", "1 if a member answers the leader; known by the leader");
+    text.family("raftq_member_reachable", "gauge", "1 if a member responds to the leader; reported by the leader");
     // A leader without a majority may already have been replaced. It reports no leader, and its reachability data is
     // skipped.
     let leads = status.role == RaftRole::Leader && status.leader.is_some();
@@ -119,7 +129,7 @@ fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
 }
 
 fn write_certificates(ports: &TlsPorts, text: &mut PrometheusWriter) {
-    let ends = "when a certificate that is in use ends, in seconds since 1970";
+    let ends = "expiry time of an active certificate, in seconds since 1970";
     text.family("raftq_certificate_expires_seconds", "gauge", ends);
     for ActiveCertificate { of, ends, .. } in ports.certificates() {
         text.sample("raftq_certificate_expires_seconds", &format!("use=\"{of}\""), ends as f64);
@@ -133,7 +143,7 @@ fn write_clock_skew(status: &RaftStatus, text: &mut PrometheusWriter) {
     text.family(
         "raftq_wall_clock_ahead_seconds",
         "gauge",
-        "a member's wall clock against most others; known by the leader",
+        "offset of a member's wall clock from the majority; reported by the leader",
     );
     for member in &status.members {
         if let Some(ahead_ms) = member.clock_ahead_ms {
@@ -151,12 +161,12 @@ fn write_jobs(view: &StateView, text: &mut PrometheusWriter) {
     for (status, count) in JobStatus::ALL.into_iter().zip(counts).filter(|(status, _)| !status.is_final()) {
         text.sample("raftq_jobs", &format!("status=\"{}\"", status.name()), count as f64);
     }
-    text.family("raftq_jobs_ended_total", "counter", "jobs that have ended, by how");
+    text.family("raftq_jobs_ended_total", "counter", "finished jobs by status");
     let ended = [("success", totals.ends.success), ("error", totals.ends.error), ("canceled", totals.ends.canceled)];
     for (status, count) in ended {
         text.sample("raftq_jobs_ended_total", &format!("status=\"{status}\""), count as f64);
     }
-    text.single("raftq_jobs_submitted_total", "counter", "job ids given", totals.last_job.0 as f64);
+    text.single("raftq_jobs_submitted_total", "counter", "job IDs assigned", totals.last_job.0 as f64);
     text.single("raftq_leases_granted_total", "counter", "leases granted", totals.last_lease.0 as f64);
     text.single("raftq_pool_running", "gauge", "jobs that the built-in pool holds", pool as f64);
 }
@@ -191,7 +201,7 @@ fn write_schedules(view: &StateView, sight: Option<&ReadScope>, text: &mut Prome
     text.family("raftq_schedules", "gauge", "schedules by whether they are paused");
     text.sample("raftq_schedules", "state=\"active\"", (known.len() - paused) as f64);
     text.sample("raftq_schedules", "state=\"paused\"", paused as f64);
-    text.family("raftq_schedule_slots_total", "counter", "slots taken, by whether they gave a job");
+    text.family("raftq_schedule_slots_total", "counter", "schedule occurrences by whether they submitted a job");
     for (label, seen) in &known {
         for (outcome, count) in [("submitted", seen.submitted), ("skipped", seen.skipped)] {
             let labels = format!("{label},outcome=\"{outcome}\"");
@@ -226,9 +236,9 @@ impl ScheduleSample {
 /// Writes the losses that this node has observed since it started.
 fn write_failure_counters(events: &EventLog, text: &mut PrometheusWriter) {
     let losses = events.failure_counters();
-    let expired = "leases whose holder fell silent, since the start";
+    let expired = "leases that expired since this node started";
     text.single("raftq_leases_expired_total", "counter", expired, losses.leases_expired as f64);
-    let help = "jobs that were buried or failed because their last attempt did, by its reason, since the start";
+    let help = "jobs that failed permanently since this node started, by reason";
     text.family("raftq_jobs_given_up_total", "counter", help);
     for reason in fail_reason::TERMINAL_REASONS {
         let count = losses.given_up.get(reason).copied().unwrap_or(0);
@@ -248,11 +258,11 @@ fn write_waiters(waiters: &Waiters, text: &mut PrometheusWriter) {
 
 fn write_store(node: &Node, text: &mut PrometheusWriter) {
     let usage = node.store_usage();
-    text.family("raftq_store_memory_bytes", "gauge", "what the state's store keeps in memory beside its files");
+    text.family("raftq_store_memory_bytes", "gauge", "memory used by the state store");
     for (of, bytes) in [("rows", usage.memtable_bytes), ("cache", usage.cache_bytes), ("indexes", usage.index_bytes)] {
         text.sample("raftq_store_memory_bytes", &format!("of=\"{of}\""), bytes as f64);
     }
-    let files = "files not sorted into the rest yet; at twenty writes slow down";
+    let files = "level 0 files awaiting compaction; writes slow down at 20";
     text.single("raftq_store_level_0_files", "gauge", files, usage.level_0_files as f64);
     let due = "bytes that compaction has yet to rewrite";
     text.single("raftq_store_compaction_due_bytes", "gauge", due, usage.compaction_bytes_due as f64);

@@ -53,7 +53,7 @@ pub fn sample_queues(state: &State, now_ms: u64) -> Vec<QueueSample> {
 }
 
 pub fn write_queues(samples: &[QueueSample], text: &mut PrometheusWriter) {
-    text.family("raftq_queue_jobs", "gauge", "live jobs of a queue by status; small queues together as `other`");
+    text.family("raftq_queue_jobs", "gauge", "live jobs of a queue by status; small queues are summed as `other`");
     for queue in samples {
         let label = PrometheusWriter::label("queue", &queue.name);
         for (status, count) in Status::ALL.into_iter().zip(queue.counts).filter(|(status, _)| !status.is_final()) {
@@ -84,7 +84,7 @@ pub fn count_unhealthy(state: &State) -> usize {
 }
 
 pub fn write_unhealthy(workers: usize, text: &mut PrometheusWriter) {
-    let help = "workers that could not start several jobs in a row, and take few since";
+    let help = "unhealthy workers, which failed to start jobs that other workers can run";
     text.single("raftq_workers_troubled", "gauge", help, workers as f64);
 }
 
@@ -94,12 +94,12 @@ pub fn count_losing_output(state: &State) -> usize {
 }
 
 pub fn write_losing_output(workers: usize, text: &mut PrometheusWriter) {
-    let help = "workers that could not keep some output of their commands lately";
+    let help = "workers that recently lost command output";
     text.single("raftq_workers_losing_output", "gauge", help, workers as f64);
 }
 
 pub fn write_workers(seen: [usize; 3], text: &mut PrometheusWriter) {
-    text.family("raftq_workers", "gauge", "workers in the registry, by when they were last heard of");
+    text.family("raftq_workers", "gauge", "registered workers by time since their last heartbeat");
     for (within, count) in ["1m", "1h", "older"].into_iter().zip(seen) {
         text.sample("raftq_workers", &format!("last_seen=\"{within}\""), count as f64);
     }

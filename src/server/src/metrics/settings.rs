@@ -53,18 +53,18 @@ impl SettingsSample {
 
     pub fn write(&self, text: &mut PrometheusWriter) {
         let flag = |is_so: bool| f64::from(u8::from(is_so));
-        text.single("raftq_drained", "gauge", "1 while new jobs are refused by `raftq drain`", flag(self.is_drained));
+        text.single("raftq_drained", "gauge", "1 while `raftq drain` rejects new jobs", flag(self.is_drained));
         text.single("raftq_all_paused", "gauge", "1 while all queues are paused", flag(self.is_paused));
         text.single("raftq_paused_queues", "gauge", "queues paused by name", self.paused_queues as f64);
-        let max = "new jobs are refused while there are so many live ones";
+        let max = "number of live jobs at which new jobs are rejected";
         text.single("raftq_live_jobs_max", "gauge", max, self.live_jobs_max as f64);
         let level = "the feature level that all members share";
         text.single("raftq_feature_level", "gauge", level, f64::from(self.feature_level));
-        let left_out = "the last entry of which something was left out, because raftq itself fails on it";
+        let left_out = "last log entry that was partly skipped after an internal error";
         text.single("raftq_left_out_index", "gauge", left_out, self.left_out.0 as f64);
-        let put_off = "parts of its work that raftq itself fails on, and tries again later";
+        let put_off = "tasks postponed after an internal error";
         text.single("raftq_put_off", "gauge", put_off, self.put_off as f64);
-        let ends = "when a token ends that was made for long and has no successor, in seconds since 1970";
+        let ends = "expiry time of a long-lived token that has not been renewed, in seconds since 1970";
         text.family("raftq_token_expires_seconds", "gauge", ends);
         for (id, end) in &self.tokens {
             text.sample("raftq_token_expires_seconds", &PrometheusWriter::label("token", id), end.0 as f64 / 1e3);
@@ -95,7 +95,7 @@ fn expiring_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
 pub fn write_output_metrics(text: &mut PrometheusWriter, outputs: &OutputStore) {
     let kept = "disk space that the output of commands uses on this node";
     text.single("raftq_output_bytes", "gauge", kept, outputs.disk_bytes() as f64);
-    let lost = "output that was dropped for lack of room";
+    let lost = "output that was dropped because the disk space ran out";
     text.single("raftq_output_lost_bytes_total", "counter", lost, outputs.lost_bytes() as f64);
     let unreplicated = "finished attempts whose output on this node has no verified copy on another member";
     text.single("raftq_output_unreplicated", "gauge", unreplicated, outputs.unreplicated_count() as f64);
@@ -107,10 +107,10 @@ pub fn write_process_metrics(text: &mut PrometheusWriter) {
     text.sample("raftq_version", &PrometheusWriter::label("version", env!("CARGO_PKG_VERSION")), 1.0);
     let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
     if let Some(seconds) = cpu_seconds(&read("stat")) {
-        text.single("process_cpu_seconds_total", "counter", "processor time that the node has taken", seconds);
+        text.single("process_cpu_seconds_total", "counter", "CPU time used by the node", seconds);
     }
     if let Some(bytes) = resident_bytes(&read("status")) {
-        text.single("process_resident_memory_bytes", "gauge", "memory that the node takes", bytes);
+        text.single("process_resident_memory_bytes", "gauge", "resident memory of the node", bytes);
     }
 }
 

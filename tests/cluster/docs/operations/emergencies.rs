@@ -271,7 +271,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     // With identical versions, the nodes skip such entries automatically.
     assert!(world.claim().is_none());
     for (command, told) in [
-        (status, format!("raftq itself fails on this, and tries again later: job {stuck}.")),
+        (status, format!("Postponed after an internal error: job {stuck}.")),
         (format!("{why} {stuck}"), "raftq itself fails on it, and tries again later".to_owned()),
     ] {
         let said = String::from_utf8(run(&cluster, &command).stdout).expect("text");

@@ -77,24 +77,25 @@ pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>
 
 /// Returns the problem to report when member reachability cannot be obtained from the leader.
 pub fn reachability_unknown(leader: &LeaderInfo, why: &str) -> HealthProblemView {
-    let text = format!("Which members answer is not known: node {} leads, and {why}.", leader.id);
+    let text = format!("Cannot determine which members are reachable: the leader, node {}, {why}.", leader.id);
     HealthProblemView { node: Some(leader.id), ..HealthProblemView::warning("unknown", text) }
 }
 
 fn healthy_summary(status: &RaftStatus, pool: &PoolView) -> String {
     let leads = status.leader.as_ref().map_or(status.id, |leader| leader.id);
     let members = match status.members.len() {
-        1 => "it is the only member".to_owned(),
-        2 => "both members answer".to_owned(),
-        members => format!("all {members} members answer"),
+        1 => " and the only member".to_owned(),
+        2 => ", both members are reachable".to_owned(),
+        members => format!(", all {members} members are reachable"),
     };
     let slots = match pool.size {
         0 => String::new(),
         size => format!(", {} of {size} slots are busy", pool.running),
     };
-    let advice = if status.members.len() == 2 { " If one member is lost, the cluster stops: add a third." } else { "" };
+    let advice =
+        if status.members.len() == 2 { " The cluster stops if either member fails. Add a third member." } else { "" };
     format!(
-        "All is well. Node {leads} leads, {members}{slots}.{advice}{}",
+        "All is well. Node {leads} is the leader{members}{slots}.{advice}{}",
         pinned_level_problem(status).unwrap_or_default()
     )
 }
@@ -104,7 +105,7 @@ fn pinned_level_problem(status: &RaftStatus) -> Option<String> {
     let hold = status.level_hold.as_ref()?;
     let (level, nodes) = (hold.unpinned_level(status.feature_level)?, &hold.nodes);
     let nodes = nodes.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(" and ");
-    Some(format!(" Feature level {level} is possible, and held back by {nodes}."))
+    Some(format!(" Feature level {level} is available, but the level is pinned by {nodes}."))
 }
 
 fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
@@ -113,7 +114,7 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
         let why = explained.unwrap_or_else(|| "more than half of the members must be up".to_owned());
         return vec![HealthProblemView::critical(
             "no_leader",
-            format!("No node leads, so no job is accepted or started: {why}."),
+            format!("The cluster has no leader and cannot accept or start jobs: {why}."),
         )];
     }
     let mut problems: Vec<HealthProblemView> = disk_problem(status).into_iter().collect();
@@ -132,17 +133,17 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
 }
 
 fn output_problem(node: u64, why: &str) -> HealthProblemView {
-    let text = format!("Node {node} keeps only the ends of what commands write: {why}.");
+    let text = format!("Node {node} cannot store complete command output: {why}.");
     HealthProblemView { node: Some(node), ..HealthProblemView::warning("output", text) }
 }
 
 fn disk_problem(status: &RaftStatus) -> Option<HealthProblemView> {
     let (code, what) = match status.space? {
         DiskState::Sufficient => return None,
-        DiskState::Low => ("disks_low", "nearly full, so new jobs are refused"),
-        DiskState::Full => ("disks_full", "full, so jobs can't even be finished"),
+        DiskState::Low => ("disks_low", "nearly full, so new jobs are rejected"),
+        DiskState::Full => ("disks_full", "full, so jobs cannot be submitted or finished"),
     };
-    Some(HealthProblemView::critical(code, format!("The disks of a majority are {what}.")))
+    Some(HealthProblemView::critical(code, format!("The disks of most members are {what}.")))
 }
 
 fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
@@ -155,9 +156,9 @@ fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
             match is_last && member.voter {
                 true => HealthProblemView::critical(
                     "member_silent",
-                    format!("{name} does not answer. If another member fails, no job is accepted or started."),
+                    format!("{name} is not responding. If another member fails, the cluster stops."),
                 ),
-                false => HealthProblemView::warning("member_silent", format!("{name} does not answer.")),
+                false => HealthProblemView::warning("member_silent", format!("{name} is not responding.")),
             }
         } else {
             let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
@@ -174,8 +175,7 @@ fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<
     let full = job_limit_problem(state.live_count() as u64, state.settings().live_jobs_max);
     let mut problems: Vec<HealthProblemView> = drain_problem(state.drain()).into_iter().chain(full).collect();
     if state.is_paused_all() {
-        problems
-            .push(HealthProblemView::critical("all_paused", "All queues are paused, so no job is started.".to_owned()));
+        problems.push(HealthProblemView::critical("all_paused", "All queues are paused, so no jobs start.".to_owned()));
     } else {
         problems.extend(unserved_queue_problems(state, now, is_seen));
         problems.extend(paused_queue_problems(state, is_seen));
@@ -183,12 +183,13 @@ fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<
     let pool = state.pool();
     // A cluster that has only remote workers has a pool of size 0.
     if !pool.active && pool.size > 0 {
-        problems.push(HealthProblemView::warning("pool_off", "The built-in workers are switched off.".to_owned()));
+        problems.push(HealthProblemView::warning("pool_off", "The built-in workers are disabled.".to_owned()));
     }
     let tokens = state.access().tokens.len();
     if tokens * 100 >= TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
-        let text =
-            format!("There are {tokens} tokens, and {TOKENS_MAX} are allowed: delete some with `raftq token delete`.");
+        let text = format!(
+            "The cluster has {tokens} of at most {TOKENS_MAX} tokens. Delete unused tokens with `raftq token delete`."
+        );
         problems.push(HealthProblemView::warning("tokens", text));
     }
     problems.extend(panic_problem(state.faults(), sight));
@@ -200,8 +201,8 @@ fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<
     let failed = state.failed_count();
     if failed > 0 {
         let text = match failed {
-            1 => "1 job failed. Run it again, or discard it.".to_owned(),
-            _ => format!("{failed} jobs failed. Run them again, or discard them."),
+            1 => "1 job failed. Retry or cancel it.".to_owned(),
+            _ => format!("{failed} jobs failed. Retry or cancel them."),
         };
         problems.push(HealthProblemView::warning("buried", text));
     }
@@ -217,12 +218,12 @@ fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<Heal
     };
     let what = match (named.len(), put_off.len()) {
         (_, 0) => return None,
-        (0, _) => "a part of its work".to_owned(),
+        (0, _) => "some internal work".to_owned(),
         (all, count) if all == count => named.join(", "),
         (some, count) => format!("{}, and {} more", named.join(", "), count - some),
     };
     let text = format!(
-        "raftq itself fails on this, and tries again later: {what}. The log of each node says more; report it."
+        "Postponed after an internal error: {what}. raftq will retry later. Please report this bug with the node logs."
     );
     Some(HealthProblemView::warning("fault", text))
 }
@@ -231,7 +232,7 @@ fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<Heal
 fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblemView> {
     let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, unhealthy_reason(state, id, worker)?)));
     let problem = |(id, trouble): (&Arc<str>, &StartFailureStreak)| {
-        let text = format!("Worker {id} is in trouble: {}.", format_unhealthy_reason(trouble));
+        let text = format!("Worker {id} is unhealthy: {}.", format_unhealthy_reason(trouble));
         HealthProblemView::warning("worker_trouble", text)
     };
     troubles.take(QUEUES_LISTED_MAX).map(problem).collect()
@@ -239,20 +240,21 @@ fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblemView> {
 
 fn drain_problem(drain: &Drain) -> Option<HealthProblemView> {
     let reason = drain.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    let text = || format!("New jobs are refused, because {} has closed the queue{reason}.", drain.by);
+    let text = || format!("New jobs are rejected because {} drained the cluster{reason}.", drain.by);
     drain.drained.then(|| HealthProblemView::critical("closed", text()))
 }
 
 /// Reports that the live job limit is reached or nearly reached. New jobs are rejected at the limit.
 fn job_limit_problem(live: u64, max: u64) -> Option<HealthProblemView> {
-    let how = "`raftq policy --live-jobs-max` allows";
+    let hint = "Raise the limit with `raftq policy --live-jobs-max`.";
     if live >= max {
-        let text = format!("New jobs are refused, because {live} have not ended yet, and {how} no more.");
+        let text = format!("New jobs are rejected because {live} jobs are unfinished, which is the limit. {hint}");
         return Some(HealthProblemView::critical("full", text));
     }
     let is_near = live.saturating_mul(100) >= max.saturating_mul(NEARLY_FULL_PERCENT);
-    is_near
-        .then(|| HealthProblemView::warning("nearly_full", format!("{live} jobs have not ended yet, and {how} {max}.")))
+    is_near.then(|| {
+        HealthProblemView::warning("nearly_full", format!("{live} jobs are unfinished, and the limit is {max}. {hint}"))
+    })
 }
 
 /// Reports queues whose jobs are waiting for a worker that does not exist.
@@ -274,7 +276,7 @@ fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) ->
             |why: String| (&**name, jobs, format!("{} in queue {name}, but {why}", format_waiting_count(jobs)));
         match state.wait_reasons(id).into_iter().find(is_unserved) {
             Some(WaitReason::PoolInactive) => {
-                still.push(stands("the built-in workers are switched off, and no other worker serves it.".to_owned()));
+                still.push(stands("the built-in workers are disabled, and no other worker serves it.".to_owned()));
             }
             Some(WaitReason::NoWorker) => {
                 let (_, _, text) = stands(format!("no worker serves it. {}", worker_hint(state, name, &is_seen)));
@@ -327,7 +329,7 @@ fn job_problem(id: JobId, queue: &str, code: &'static str, text: String) -> Heal
 fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblemView {
     let lacks = state.shortfalls(id).first().map(ToString::to_string);
     let lacks = lacks.as_deref().and_then(|text| text.strip_prefix("it ")).unwrap_or("needs more than any worker has");
-    let text = format!("Job {id} {lacks}. Lower its needs, cancel it, or start a larger worker.");
+    let text = format!("Job {id} {lacks}. Lower its resource requests, cancel it, or start a larger worker.");
     job_problem(id, queue, "job_too_large", text)
 }
 
@@ -359,9 +361,9 @@ fn problems_per_queue(
     each.chain(rest).collect()
 }
 
-/// `1 job waits` or `2 jobs wait`.
+/// `1 job is waiting` or `2 jobs are waiting`.
 fn format_waiting_count(jobs: usize) -> String {
-    if jobs == 1 { "1 job waits".to_owned() } else { format!("{jobs} jobs wait") }
+    if jobs == 1 { "1 job is waiting".to_owned() } else { format!("{jobs} jobs are waiting") }
 }
 
 /// Capitalizes and punctuates an explanation.
@@ -406,7 +408,7 @@ mod tests {
         let mut queue = TestQueue::default();
         let well = health(&queue);
         assert_eq!((well.level, &*well.problems), (HealthLevel::Ok, &[][..]));
-        assert_eq!(well.text, "All is well. Node 1 leads, it is the only member.");
+        assert_eq!(well.text, "All is well. Node 1 is the leader and the only member.");
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let aside = queue.submit(json!({ "kind": "x" }));
         queue.apply(Command::Bury { ids: vec![aside], reason: None });
@@ -418,9 +420,9 @@ mod tests {
         queue.apply(Command::Drain { drained: true, reason: Some("the disks move".into()) });
         let ill = health(&queue);
         assert_eq!(codes(&ill), ["closed", "queue_paused", "buried"]);
-        assert_eq!(ill.problems[2].text, "1 job failed. Run it again, or discard it.");
+        assert_eq!(ill.problems[2].text, "1 job failed. Retry or cancel it.");
         assert_eq!(ill.level, HealthLevel::Critical);
-        assert_eq!(ill.text, "New jobs are refused, because test has closed the queue: the disks move.");
+        assert_eq!(ill.text, "New jobs are rejected because test drained the cluster: the disks move.");
         assert_eq!((ill.problems[1].queue.as_deref(), ill.problems[1].level), (Some("mail"), HealthLevel::Warning));
     }
 

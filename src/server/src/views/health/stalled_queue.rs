@@ -36,9 +36,9 @@ pub fn stalled_queue_problem(state: &State, now: WallMs, sight: Option<&ReadScop
     let (minutes, queue, waiting, _) =
         still.into_iter().rfind(|(.., first)| why::busy_slots(state, first).is_some())?;
     Some(format!(
-        " In queue {queue} no job has begun or ended for {minutes} min: its running jobs take all slots, and {waiting} more \
-         {}.",
-        if waiting == 1 { "waits" } else { "wait" }
+        " No job in queue {queue} has started or finished for {minutes} min: all slots are busy, and {waiting} more {} \
+         waiting.",
+        if waiting == 1 { "is" } else { "are" }
     ))
 }
 
@@ -62,7 +62,7 @@ mod tests {
         queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["mail"], "start": true }));
         assert_eq!(later(&queue, 4), None);
         let told =
-            " In queue mail no job has begun or ended for 7 min: its running jobs take all slots, and 2 more wait.";
+            " No job in queue mail has started or finished for 7 min: all slots are busy, and 2 more are waiting.";
         assert_eq!(later(&queue, 7).as_deref(), Some(told));
     }
 }

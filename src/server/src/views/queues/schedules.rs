@@ -121,14 +121,14 @@ fn redefinition_note(schedule: &Schedule, now: WallMs) -> Option<String> {
         Ok(stored) if *stored == **expression => return None,
         Ok(stored) => stored.into(),
         Err(refusal) => {
-            return Some(format!("it keeps its slots, but could not be defined like this any more: {refusal}"));
+            return Some(format!("the schedule keeps running, but its expression is no longer accepted: {refusal}"));
         }
     };
     let calendar = Calendar::from_timing(&Timing::Cron { expression, time_zone: time_zone.clone() }, now).ok()?;
     let next = calendar.format_slot(calendar.next_after(now)?);
     Some(format!(
-        "it keeps the reading under which it was defined: a day is taken if one of its two day fields matches. \
-         Once it is replaced (`--replace`) both must match, as in a crontab; the next slot would be {next}"
+        "the schedule keeps its original interpretation: it runs if either day field matches. \
+         After `--replace`, both must match, as in a crontab; the next slot would be {next}"
     ))
 }
 

@@ -204,7 +204,7 @@ impl BulkSelection {
     ) -> Result<BulkChunk, ApiError> {
         let limit = request.limit.unwrap_or(CHUNK_MAX);
         if limit == 0 || limit > CHUNK_MAX {
-            return Err(ApiError::invalid("limit", "a piece has 1 to 1000 jobs"));
+            return Err(ApiError::invalid("limit", "expected 1 to 1000 jobs per request"));
         }
         let chunk = self.page(call, request, cursor, limit).await?;
         if cursor.is_descending() && request.limit.is_none() {
@@ -324,7 +324,7 @@ fn param(name: &str, value: &Value) -> Result<Value, ApiError> {
         Value::Null => {
             return Err(ApiError::invalid(
                 &format!("select.{name}"),
-                "null chooses no jobs; give a value, or leave this out",
+                "expected a value instead of null; omit the field to match any value",
             ));
         }
         Value::Array(items) if LIST_FIELDS.contains(&name) => {

@@ -31,7 +31,7 @@ pub struct BulkCursor {
 
 impl BulkCursor {
     pub fn parse(request: &BulkRequest, verb: &Command) -> Result<Self, ApiError> {
-        let invalid = || ApiError::invalid("after", "give `next` of the piece before");
+        let invalid = || ApiError::invalid("after", "expected the `next` value of the previous response");
         let id = |text: &str| text.parse().map(JobId).map_err(|_| invalid());
         let text = request.after.as_deref().unwrap_or("0");
         let is_delete = matches!(verb, Command::Delete { .. });

@@ -51,7 +51,7 @@ pub struct ListParams {
 pub async fn list(QueryParams(params): QueryParams<ListParams>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("wait_ms", "wait at most 60000 ms, then ask again"));
+        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
     let mut request = params.parse(&call.time_parser())?;
@@ -94,19 +94,19 @@ impl ListParams {
     fn parse(self, times: Times<'_>) -> Result<ListRequest, ApiError> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         if limit == 0 || limit > LIMIT_MAX {
-            return Err(ApiError::invalid("limit", "a page has 1 to 1000 jobs"));
+            return Err(ApiError::invalid("limit", "expected 1 to 1000 jobs per page"));
         }
         let fields = self.fields.as_deref().map(parse_fields).transpose()?.unwrap_or_else(Field::summary);
         Ok(ListRequest { listing: self.list_mode()?, limit, fields: fields.into(), selection: self.selector(times)? })
     }
 
     fn list_mode(&self) -> Result<ListMode, ApiError> {
-        let cursor = || ApiError::invalid("after", "give `next` of the page before");
+        let cursor = || ApiError::invalid("after", "expected the `next` value of the previous page");
         if let Some(ids) = self.ids.as_deref().map(parse_ids).transpose()? {
             self.reject_paging()?;
             return match ids.len() {
                 0..=IDS_MAX => Ok(ListMode::ExplicitIds(ids)),
-                _ => Err(ApiError::invalid("ids", "ask for at most 1000 ids at once")),
+                _ => Err(ApiError::invalid("ids", "expected at most 1000 IDs per request")),
             };
         }
         let after = self.after.as_deref();
@@ -116,7 +116,7 @@ impl ListParams {
                 Ok(ListMode::ByPriority { after })
             }
             (Some("priority"), Some(_)) => {
-                Err(ApiError::invalid("similar", "what is alike is shown in the order of ids"))
+                Err(ApiError::invalid("similar", "cannot be combined with `order=priority`"))
             }
             (order @ (None | Some("id" | "newest")), similar) => {
                 let after = after.map(str::parse).transpose().map_err(|_| cursor())?.map(JobId);
@@ -126,7 +126,7 @@ impl ListParams {
                 };
                 Ok(similar.map_or(ListMode::ById(start), |each| ListMode::Similar { each: each.max(1), start }))
             }
-            (Some(_), _) => Err(ApiError::invalid("order", "order by id, newest or priority")),
+            (Some(_), _) => Err(ApiError::invalid("order", "expected id, newest or priority")),
         }
     }
 
@@ -136,9 +136,10 @@ impl ListParams {
         let is_ordered = self.order.as_deref().is_some_and(|order| order != "id");
         let beside = [("after", self.after.is_some()), ("order", is_ordered), ("similar", self.similar.is_some())];
         match beside.into_iter().find(|(_, is_given)| *is_given) {
-            Some((name, _)) => {
-                Err(ApiError::invalid(name, "jobs named by ids come in one page and in that order; leave it out"))
-            }
+            Some((name, _)) => Err(ApiError::invalid(
+                name,
+                "cannot be combined with `ids`, which returns one page in the requested order",
+            )),
             None => Ok(()),
         }
     }

@@ -91,7 +91,9 @@ pub fn parse_fields(names: &str) -> Result<Vec<Field>, ApiError> {
         }
     }
     match fields.is_empty() {
-        true => Err(ApiError::invalid("fields", "name at least one, or leave this out for the usual ones")),
+        true => {
+            Err(ApiError::invalid("fields", "expected at least one field; omit the parameter for the default fields"))
+        }
         false => Ok(fields),
     }
 }

@@ -54,7 +54,7 @@ pub async fn wait(
 ) -> Result<JsonResponse, ApiError> {
     let timeout_ms = params.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
     if timeout_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("timeout_ms", "wait at most 60000 ms, then ask again"));
+        return Err(ApiError::invalid("timeout_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     let fields = params.fields.as_deref().map(parse_fields).transpose()?;

@@ -122,7 +122,7 @@ fn parse_position(text: &str) -> Result<EventPosition, ApiError> {
         Some((index, number)) => index.parse().ok().zip(number.parse().ok()),
         None => text.parse().ok().map(|index| (index, u32::MAX)),
     };
-    parsed.ok_or_else(|| ApiError::invalid("from", "give the id of an event: INDEX.N"))
+    parsed.ok_or_else(|| ApiError::invalid("from", "expected an event ID in the form INDEX.N"))
 }
 
 impl EventStream {

@@ -39,7 +39,7 @@ impl FailuresParams {
         let read = |name: &str, text: Option<&str>| {
             let Some(text) = text else { return Ok(0..u64::MAX) };
             let exact = text.parse::<u64>().ok().map(|at| at..at);
-            let forms = "write yesterday, 06:10, 2h, 2026-12-24, or milliseconds since 1970";
+            let forms = "expected a time such as yesterday, 06:10, 2h or 2026-12-24, or milliseconds since 1970";
             exact.or_else(|| times(text, false)).ok_or_else(|| ApiError::invalid(name, forms))
         };
         Ok(read("since", self.since.as_deref())?.start..read("until", self.until.as_deref())?.end)

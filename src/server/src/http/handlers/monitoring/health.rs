@@ -29,7 +29,7 @@ pub async fn health_report(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         call.context.if_not_leader != FollowerPolicy::Reject && call.context.consistency != Consistency::Local;
     let unasked = match call.http.other_leader() {
         Some(leader) if may_ask => Some(query_leader(&call, &leader).await?),
-        Some(leader) => Some(reachability_unknown(&leader, "was not asked")),
+        Some(leader) => Some(reachability_unknown(&leader, "was not queried")),
         None => None,
     };
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
@@ -50,10 +50,9 @@ async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthPr
             Ok(reachability_unknown(leader, "runs an older version"))
         }
         // A client of the admin socket is an administrator only on this node.
-        Ok(Ok(answer)) if answer.status() == StatusCode::UNAUTHORIZED => Ok(reachability_unknown(
-            leader,
-            "tells it only to those who show a token; ask at its own socket, or with one",
-        )),
-        _ => Ok(reachability_unknown(leader, "does not answer this node")),
+        Ok(Ok(answer)) if answer.status() == StatusCode::UNAUTHORIZED => {
+            Ok(reachability_unknown(leader, "requires a token; pass a token, or use the leader's admin socket"))
+        }
+        _ => Ok(reachability_unknown(leader, "does not respond to this node")),
     }
 }

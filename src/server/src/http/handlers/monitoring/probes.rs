@@ -25,7 +25,7 @@ use crate::{
 /// A node on which a read would wait longer than this is not ready.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_SETTINGS: &str =
-    "the settings have yet to arrive: the cluster was formed a moment ago, or a snapshot is on its way here";
+    "this node has no cluster settings yet: the cluster was just formed, or the node is receiving a snapshot";
 const UNCONFIRMED: &str = "cannot serve reads: the leader did not confirm its leadership in time; check that a majority of \
                            the members are up, and that this node can reach the leader's peer port";
 
@@ -72,7 +72,7 @@ async fn read_problem(http: &HttpState) -> Option<String> {
     let error = http.node.view(Consistency::Linearizable, 0, Instant::now() + READ_TIMEOUT).await.err()?;
     Some(match error {
         ReadError::Behind { wanted, applied } => {
-            format!("this node is catching up: it has entry {applied}, and a read would have to wait for {wanted}")
+            format!("this node is catching up: it has applied entry {applied}, but reads require entry {wanted}")
         }
         ReadError::NoLeader | ReadError::NoResponse => UNCONFIRMED.to_owned(),
         ReadError::Busy | ReadError::Stopped => format!("cannot serve reads: {error}"),

@@ -41,7 +41,7 @@ pub async fn history(
         Some("day") => HistoryRange::Day,
         Some("week") => HistoryRange::Week,
         Some("year") => HistoryRange::Year,
-        Some(_) => return Err(ApiError::invalid("range", "the range is hour, day, week or year")),
+        Some(_) => return Err(ApiError::invalid("range", "expected hour, day, week or year")),
     };
     if call.http.history.has_gaps(range) {
         let others = query_other_members::<HistoryResponse>(&call).await;

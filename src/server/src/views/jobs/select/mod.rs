@@ -125,7 +125,10 @@ impl SelectorParams {
             statuses = if statuses.is_empty() || statuses.contains(&Status::Queued) {
                 BTreeSet::from([Status::Queued])
             } else {
-                return Err(Refusal::invalid("unclaimed", "only queued jobs are unclaimed; leave status out"));
+                return Err(Refusal::invalid(
+                    "unclaimed",
+                    "cannot be combined with a status other than queued; omit `status`",
+                ));
             };
         }
         Ok(JobSelector {
@@ -167,13 +170,13 @@ fn parse_words(text: &str) -> Result<Words, Refusal> {
 fn parse_statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
     let parse = |name: &str| {
         let known: Vec<_> = Status::ALL.iter().map(|status| status.name()).collect();
-        let message = format!("`{name}` is no status; there are {}, and failed", known.join(", "));
+        let message = format!("unknown status '{name}': expected one of {}, failed", known.join(", "));
         Some(statuses_meant(name)).filter(|meant| !meant.is_empty()).ok_or_else(|| Refusal::invalid("status", message))
     };
     let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
     let statuses: BTreeSet<_> = names.map(parse).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
     if statuses.is_empty() {
-        return Err(Refusal::invalid("status", "name at least one, or leave this out for all"));
+        return Err(Refusal::invalid("status", "expected at least one status; omit it to match every status"));
     }
     Ok(statuses)
 }
@@ -181,7 +184,7 @@ fn parse_statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
 /// Parses `17,18`.
 pub fn parse_ids(text: &str) -> Result<Vec<JobId>, Refusal> {
     let parse =
-        |id: &str| id.parse().map(JobId).map_err(|_| Refusal::invalid("ids", "ids are whole numbers with commas"));
+        |id: &str| id.parse().map(JobId).map_err(|_| Refusal::invalid("ids", "expected job IDs separated by commas"));
     text.split(',').map(str::trim).filter(|id| !id.is_empty()).map(parse).collect()
 }
 
