@@ -71,7 +71,7 @@ else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-__version__ = "0.10.1"
+__version__ = "0.11.0"
 
 __all__ = [
     "Aborted",
