@@ -60,6 +60,7 @@ impl From<Refusal> for ErrorBody {
 
 fn details(refusal: &Refusal) -> Value {
     match refusal {
+        Refusal::WorkerAlive { held, wait_ms, .. } => json!({ "held": held, "wait_ms": wait_ms }),
         Refusal::Invalid { field, .. } => json!({ "field": field }),
         Refusal::NotFound { id } | Refusal::Changed { id } => json!({ "id": id }),
         Refusal::NoSchedule { name }

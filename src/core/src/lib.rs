@@ -19,10 +19,10 @@
 //! - A *job* has *ops* that run in order. The job's status is derived from the op statuses.
 //! - A *live* job has not finished. Live jobs are in memory, except for the `Spec`, which is a row. A finished
 //!   job exists only as rows.
-//! - A job's *hold* explains why its next op is queued but cannot run: delayed, blocked or buried. Other obstacles,
-//!   such as a pause or a full limit group, are computed on request instead of stored (`WaitReason`).
+//! - A job's *wait state* stores its start time, suspension and excluded workers. Other obstacles, such as a pause or a
+//!   full limit group, are computed on request instead of stored (`WaitReason`).
 //! - A *lease* grants one op to one holder. The lease is part of the op's status.
-//! - Jobs that a claim cannot distinguish have the same *shape*. Claims compare shapes, not jobs.
+//! - Jobs that a claim cannot distinguish form a *class*. Claims compare classes, not jobs ([`scheduler`]).
 //!
 //! P1 to P12 refer to the guarantees in docs/guarantees.md.
 //!
@@ -44,9 +44,11 @@
 //!
 //! ```text
 //!   apply/     start here: applies a log entry and produces a response for each request
-//!   commands/  the rules of each command, one file per command: submit, claim, cancel, pause ...
+//!   commands/  the rules of each command, one file per command: submit, claim, cancel, pause ...;
+//!              `legacy/` has the rules of earlier feature levels
 //!   step/      the context of one entry: job transitions, their consequences, and authorization
 //!   query/     read-only queries: wait reasons, queue positions, worker demand
+//!   scheduler/ which job a claim receives, and which workers can run a job
 //!   state/     in-memory tables, their indexes, loading, and invariants
 //!   rows/      the stored format: keys, rows, and pending writes
 //! ```
@@ -79,6 +81,7 @@ mod apply;
 mod commands;
 pub mod query;
 pub mod rows;
+pub mod scheduler;
 pub mod state;
 mod step;
 #[doc(hidden)]
@@ -86,7 +89,7 @@ pub mod testing;
 
 pub use commands::{
     admin::restore::RestorePoint,
-    legacy_batch_limit::{is_large_batch, rewrite_large_batch},
+    legacy::batch_limit::{is_large_batch, rewrite_large_batch},
 };
 pub use rows::live;
 pub use state::{State, access::AccessState, invariants, schedules::Schedules};

@@ -206,8 +206,9 @@ impl NodeCore {
         }
         let level = self.replica.summary().feature_level;
         if level < self.replica.knows {
+            request.command.downgrade(level.rules());
             request.command.refuse_newer(level);
-            if level < FeatureLevel(6) && is_large_batch(&mut request.command) {
+            if !level.rules().bounded_job_texts && is_large_batch(&mut request.command) {
                 let reading = self.replica.read();
                 rewrite_large_batch(&mut request.command, reading.state(), &reading);
             }
@@ -221,11 +222,13 @@ impl NodeCore {
     /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
     pub async fn propose_or_forward(
         &self,
-        request: CommandRequest,
+        mut request: CommandRequest,
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
         match self.propose(request.clone(), deadline).await {
             Err(ProposeError::NotLeader { leader: Some(leader) }) => {
+                // The leader may run an older version.
+                request.command.downgrade(self.replica.summary().feature_level.rules());
                 // Check the size locally, because the leader could only report a generic failure.
                 let (request, _) = handle::encode(request).await?;
                 let within = deadline.saturating_duration_since(Instant::now());

@@ -58,12 +58,37 @@ pub enum CommandResponse {
         results: Vec<Result<JobBrief, Refusal>>,
         next: Option<JobId>,
     },
+    /// Whether the evicted worker was registered, and the jobs whose leases expired.
+    Evicted {
+        removed: bool,
+        jobs: Vec<JobId>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submitted {
     pub id: JobId,
-    pub existed: bool,
+    pub outcome: SubmitOutcome,
+}
+
+/// What a submission did. The first two variants have the bytes of the flag that feature levels before 11 store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SubmitOutcome {
+    Created,
+    /// Another job has the unique key.
+    Existing,
+    /// The job with the unique key had failed and was retried.
+    Retried,
+    /// The job with the unique key took the new spec and start time.
+    Replaced,
+}
+
+impl Submitted {
+    /// Returns whether the job existed before the submission.
+    pub fn existed(&self) -> bool {
+        self.outcome != SubmitOutcome::Created
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,7 +211,7 @@ const CHILD_REJECTION_BYTES_MAX: usize = 500;
 
 /// Converts the submission results of child jobs into the form stored in the parent's result.
 pub fn to_child_results(results: Vec<Result<Submitted, Refusal>>, level: FeatureLevel) -> Vec<ChildResult> {
-    let most = if level >= FeatureLevel(6) { CHILD_REJECTION_BYTES_MAX } else { usize::MAX };
+    let most = if level.rules().bounded_job_texts { CHILD_REJECTION_BYTES_MAX } else { usize::MAX };
     let told = |refusal: Refusal| (refusal.code().into(), limits::truncate_text(&refusal.to_string(), most).into());
     results.into_iter().map(|result| result.map(|submitted| submitted.id).map_err(told)).collect()
 }

@@ -45,7 +45,7 @@ pub fn reject_cycles(jobs: &[BatchItem], links: &mut BatchDependencies, level: F
     if has_no_internal_dependencies(links) {
         return;
     }
-    let rounds = if level >= FeatureLevel(6) { ROUNDS_MAX } else { usize::MAX };
+    let rounds = if level.rules().bounded_job_texts { ROUNDS_MAX } else { usize::MAX };
     for _ in 0..rounds {
         let circles = find_cycles(links, &unsortable_jobs(links));
         if circles.is_empty() {
@@ -72,7 +72,7 @@ fn reject_each(jobs: &[BatchItem], links: &mut BatchDependencies, circles: Vec<V
 /// Builds the error for a cycle, for example `these wait for each other: @a waits for @b waits for @a`.
 fn cycle_error(jobs: &[BatchItem], circle: &[usize], level: FeatureLevel) -> Refusal {
     // Before feature level 6, the message lists every job in the cycle.
-    let is_short = level >= FeatureLevel(6);
+    let is_short = level.rules().bounded_job_texts;
     let more = if is_short { circle.len().saturating_sub(LISTED_JOBS_MAX) } else { 0 };
     let named = if more > 0 { LISTED_JOBS_MAX } else { circle.len() + 1 };
     let labels = circle.iter().chain(circle.first()).take(named).map(|at| label(jobs, *at));

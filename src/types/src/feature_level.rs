@@ -1,85 +1,11 @@
 //! Feature levels determine the log entry at which new rules take effect.
 //!
 //! Members that run different versions must produce the same response to the same entry. If a new version responds or
-//! writes differently for an entry that an older version can decode, the new behavior is gated by a level, and
-//! `State::apply` uses it only while that level is active. The leader raises the level with a dedicated entry once
-//! every member supports the next level.
+//! writes differently for an entry that an older version can decode, the new behavior gets a field in [`Rules`], and
+//! `State::apply` uses the behavior only while that rule is active. The leader raises the level with a dedicated entry
+//! once every member supports the next level. Level 1 is the behavior of the first release.
 //!
-//! | Level | Change |
-//! |---|---|
-//! | 1 | The behavior of the first release. |
-//! | 2 | Child jobs can be deferred while the queue is not accepting jobs. |
-//! | 2 | A job with `run_at` waits for a tick even if it is already due, so a wrong clock cannot release the job. |
-//! | 2 | A schedule records processed occurrences and continues after the clock moves backward (`TakenSpan`). |
-//! | 2 | A submission that references an evicted environment is rejected entirely and can be retried. |
-//! | 2 | A checkpoint's JSON can be as large as the base64 encoding of 256 KiB. |
-//! | 3 | Limit checks treat deferred jobs as live, so later submissions cannot run ahead of them. |
-//! | 3 | Failure hooks ([`crate::notice`]). |
-//! | 4 | Tokens ([`crate::access`]). |
-//! | 4 | A finish can delete its job. A release or bury can change the priority. |
-//! | 4 | A pause can expire automatically. |
-//! | 4 | A claim by ID can take delayed and buried jobs, and jobs in paused queues. |
-//! | 4 | A job with `needs_override` 2 retains its resource requests even after running out of memory or time. |
-//! | 4 | A submission can skip jobs whose unique key has succeeded. |
-//! | 4 | A job can depend on a group. Only members submitted at this level or later are considered. |
-//! | 4 | Each job counts its releases, buries and kicks. |
-//! | 4 | The pool runs commands that specify a user (`KIND_EXEC_AS`). |
-//! | 5 | Requiring tokens also specifies whether pools can run commands as the node's own user (`AuthMode`). |
-//! | 5 | Child jobs belong to the parent's submitter and are authorized as that user. |
-//! | 5 | Other users' tokens cannot read or change a worker's registration and leases. |
-//! | 5 | A gateway token can change the jobs of the user that the request specifies. |
-//! | 6 | Archiving a job outside the token's scope does not reveal the job's status. |
-//! | 6 | Per-job rejections are short: they list ten jobs of a cycle and three queues of a token. |
-//! | 6 | Children inherit 1 KiB of the parent's reasons. The parent stores 500 bytes of each child's rejection. |
-//! | 6 | Deferred jobs wait while the queue is not accepting any jobs. |
-//! | 6 | Work that panics on all members is skipped ([`crate::command::panic_record`]). |
-//! | 6 | Actions that affect all queues require a token with access to all queues. |
-//! | 6 | A job that a token cannot see is reported as nonexistent, including by commands and for dependencies. |
-//! | 6 | Observe mode records whose token holds a lease or registered a worker. |
-//! | 6 | A token's permissions can be edited ([`crate::command::TokenEdit`]). |
-//! | 7 | Nodes complete the unique keys that are derived from a command. |
-//! | 7 | A job's failure hook is authorized as the job's submitter. |
-//! | 7 | A rejected kick, edit or claim by ID does not mention jobs that the token cannot see. |
-//! | 7 | Jobs that are kicked together run in dependency order. Archived jobs can be kicked. |
-//! | 7 | Manually buried jobs are distinct from failed jobs and run only when kicked explicitly (`Hold`). |
-//! | 7 | A job that a machine could not start is offered to other workers. |
-//! | 7 | After a failure, a job requests no more memory than a worker has, until the job is edited. |
-//! | 7 | Feasibility considers workers per queue, including recently departed workers. Unschedulable jobs recover. |
-//! | 7 | Deferred jobs are submitted up to the available capacity. |
-//! | 7 | A day-long run resets the loss count. Small runs do not lower the resource requests of large jobs. |
-//! | 7 | A timed pause does not shorten a longer pause. A failed job's unique key does not block a schedule. |
-//! | 7 | Exit code 128 is retried like any other exit code. |
-//! | 7 | Capacity is reserved for a job that lower-priority jobs would starve. |
-//! | 7 | A delayed job finishes as soon as it can never run. A priority change also applies to running ops. |
-//! | 7 | A job that depends on a failure runs once its dependency is buried. |
-//! | 7 | When a job is skipped because its key has succeeded, the successful job joins the skipped job's groups. |
-//! | 8 | Editing a job clears its excluded workers. |
-//! | 8 | The totals count a failed job as failed even if the job is later canceled. |
-//! | 8 | Capacity is also reserved alongside jobs that run for up to 12 hours, instead of only one hour. |
-//! | 8 | The pool can prefetch jobs. Losing a prefetched job is not counted. |
-//! | 8 | Deferred jobs that form a dependency cycle are rejected. |
-//! | 8 | Failures reported with the name of another user's worker are not attributed to that worker. |
-//! | 8 | A worker that lists only queues outside its token's scope does not serve any queue. |
-//! | 8 | Deferred jobs are authorized as their user at submission. |
-//! | 8 | An attempt records whose token held the lease, because its output can arrive later. |
-//! | 8 | Limit groups that jobs create implicitly can be evicted, and a kick recreates them. |
-//! | 8 | Resource groups without live jobs can be evicted. |
-//! | 8 | A token cannot define work that runs as a user with access to more queues than the token. |
-//! | 8 | Resubmitting a list does not kick a lost job that must not run twice. |
-//! | 8 | Learned usage is not rounded up beyond the largest worker ([`crate::needs`]). |
-//! | 8 | A worker can declare that it does not run commands. |
-//! | 9 | Single-use idempotency names have a separate limit. |
-//! | 9 | Resubmitting a list skips a job that must not run twice, even if the loss finished the job. |
-//! | 9 | A finished job that never ran retains its start time when kicked. |
-//! | 9 | A failed job can be put on hold. |
-//! | 9 | An edit that repeats a job's resource requests resets the increases caused by failures. |
-//! | 10 | Resubmitting a list updates, replaces and submits its jobs in one step. |
-//! | 10 | A replaced job cannot be kicked. |
-//! | 10 | A pool is marked unhealthy even if no worker takes its jobs. |
-//! | 10 | A program that never had a process has not run. A full disk can be attributed to the machine. |
-//! | 10 | Raised resource requests are ignored if no worker of the queue can satisfy them. |
-//! | 10 | A dependency of a deferred job is deleted only after it finishes, and its final status still applies. |
-//! | 10 | An edit can declare that it sets the resource requests, regardless of its other changes. |
+//! The table in this file is the only code that knows which level enables which rule.
 
 use serde::{Deserialize, Serialize};
 
@@ -87,11 +13,226 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct FeatureLevel(pub u32);
 
+macro_rules! rules {
+    ($($level:literal => { $($(#[$doc:meta])* $rule:ident,)+ })+) => {
+        /// The rules that are active at one feature level.
+        #[derive(Debug, PartialEq, Eq)]
+        pub struct Rules {
+            $($($(#[$doc])* pub $rule: bool,)+)+
+        }
+
+        impl Rules {
+            const fn at(level: u32) -> Self {
+                Self { $($($rule: level >= $level,)+)+ }
+            }
+        }
+
+        /// The rules of each level, starting with level 1.
+        static RULES: &[Rules] = &[Rules::at(1), $(Rules::at($level)),+];
+    };
+}
+
+rules! {
+    2 => {
+        /// Child jobs can be deferred while the queue is not accepting jobs.
+        deferred_children,
+        /// A job with `run_at` waits for a tick even if it is due, so a wrong clock cannot release the job.
+        run_at_waits_for_tick,
+        /// A schedule records processed occurrences and continues after the clock moves backward.
+        schedule_spans,
+        /// A submission that references an evicted environment is rejected entirely and can be retried.
+        missing_environment_rejects_request,
+        /// A checkpoint's JSON can be as large as the base64 encoding of 256 KiB.
+        large_checkpoints,
+    }
+    3 => {
+        /// Deferred jobs count toward the live job limit, so later submissions cannot overtake them.
+        deferred_children_count_as_live,
+        /// Failure hooks ([`crate::notice`]).
+        failure_hooks,
+        /// The pool runs commands whose output is stored in files.
+        pool_runs_exec_to_files,
+    }
+    4 => {
+        /// Tokens ([`crate::access`]).
+        tokens,
+        /// A finish can delete its job. A release or bury can change the priority.
+        lease_modifiers,
+        /// A pause can expire automatically.
+        timed_pauses,
+        /// A claim by ID can take delayed and buried jobs, and jobs in paused queues.
+        claim_any_state,
+        /// A job with `needs_override` 2 retains its requests after running out of memory or time.
+        own_needs_are_never_raised,
+        /// A submission can skip jobs whose unique key has succeeded.
+        submit_once,
+        /// A job can depend on a group. Only members submitted under this rule are considered.
+        group_dependencies,
+        /// Each job counts its releases, buries and kicks.
+        job_counts,
+        /// The pool runs commands that specify a user.
+        pool_runs_exec_as,
+    }
+    5 => {
+        /// Requiring tokens also specifies whether pools can run commands as the node's own user.
+        command_isolation,
+        /// Child jobs belong to the parent's submitter and are authorized as that user.
+        children_belong_to_submitter,
+        /// Other users' tokens cannot read or change a worker's registration and leases.
+        private_workers,
+        /// A gateway token can change the jobs of the user that the request specifies.
+        gateway_acts_as_user,
+    }
+    6 => {
+        /// A job that a token cannot see is reported as nonexistent, also as a dependency.
+        invisible_jobs_do_not_exist,
+        /// Rejections and inherited reasons, which repeat for each job of a request, are truncated.
+        bounded_job_texts,
+        /// Deferred jobs wait while the queue is not accepting any jobs.
+        deferred_children_wait_at_zero_capacity,
+        /// Work that panics on all members is skipped ([`crate::command::panic_record`]).
+        panic_isolation,
+        /// Actions that affect all queues require a token with access to all queues.
+        cluster_actions_need_all_queues,
+        /// Observe mode records whose token holds a lease or registered a worker.
+        observe_mode_records_owners,
+        /// A token's permissions can be edited.
+        token_edits,
+    }
+    7 => {
+        /// Nodes complete the unique keys that are derived from a command.
+        nodes_complete_unique_keys,
+        /// A job's failure hook is authorized as the job's submitter.
+        failure_hooks_run_as_submitter,
+        /// A rejected kick, edit or claim by ID does not mention jobs that the token cannot see.
+        rejections_hide_invisible_jobs,
+        /// Jobs that are kicked together run in dependency order. Archived jobs can be kicked.
+        retry_in_dependency_order,
+        /// A job that a user buried is on hold, which is distinct from having failed.
+        holds,
+        /// A job that a machine could not start is offered to other workers.
+        start_failures_try_other_workers,
+        /// After a failure, a job requests no more than a worker has, until the job is edited.
+        raised_needs_have_ceiling,
+        /// Feasibility considers workers per queue, including departed workers. Unschedulable jobs recover.
+        workers_declare_queues,
+        /// Deferred jobs are submitted up to the available capacity.
+        deferred_children_submit_in_parts,
+        /// A day-long run resets the loss count.
+        long_runs_reset_losses,
+        /// Small runs do not lower the resource requests of large jobs.
+        learning_tracks_requests,
+        /// A timed pause does not shorten a longer pause.
+        longer_pause_wins,
+        /// A failed job's unique key does not block a schedule.
+        schedules_ignore_failed_jobs,
+        /// Exit code 128 is retried like any other exit code.
+        exit_128_is_retried,
+        /// Capacity is reserved for a job that lower-priority jobs would starve.
+        reservations,
+        /// A delayed job finishes as soon as a dependency rules out that the job ever runs.
+        delayed_jobs_fail_early,
+        /// A priority change also applies to running ops.
+        priority_applies_to_running_ops,
+        /// A job that depends on a failure runs once its dependency is buried.
+        burial_meets_failure_dependencies,
+        /// When a job is skipped because its key has succeeded, the successful job joins its groups.
+        skipped_jobs_merge_groups,
+    }
+    8 => {
+        /// Editing a job clears its excluded workers.
+        edit_clears_exclusions,
+        /// The totals count a failed job as failed even if the job is later canceled.
+        canceled_failures_stay_counted,
+        /// Capacity is also reserved alongside jobs that run for up to 12 hours, instead of one hour.
+        long_reservations,
+        /// The pool can prefetch jobs. Losing a prefetched job is not counted.
+        prefetch,
+        /// Deferred jobs that form a dependency cycle are rejected.
+        deferred_cycles_are_rejected,
+        /// Failures reported under the name of another user's worker are not attributed to that worker.
+        foreign_workers_are_not_blamed,
+        /// A worker can declare that it runs no commands, or list only queues outside its scope.
+        workers_can_serve_no_queue,
+        /// Deferred jobs are authorized as their user at submission.
+        deferred_children_are_reauthorized,
+        /// An attempt records whose token held the lease, because its output can arrive later.
+        attempts_record_holder,
+        /// Implicit limit groups and resource groups without live jobs can be evicted.
+        unused_groups_are_evicted,
+        /// A token cannot define work that runs as a user with access to more queues than the token.
+        authors_must_cover_scope,
+        /// Resubmitting a list does not kick a lost job that must not run twice.
+        resubmission_skips_lost_jobs,
+        /// Learned usage is not rounded up beyond the largest worker ([`crate::needs`]).
+        learned_needs_have_ceiling,
+    }
+    9 => {
+        /// Single-use idempotency names have a separate limit.
+        single_use_keys,
+        /// Resubmitting a list skips a job that must not run twice, even if the loss finished the job.
+        resubmission_skips_finished_lost_jobs,
+        /// A finished job that never ran retains its start time when kicked.
+        revival_keeps_start_time,
+        /// A failed job can be put on hold.
+        failed_jobs_can_be_held,
+        /// An edit that repeats a job's resource requests resets the increases caused by failures.
+        repeated_needs_reset_floors,
+    }
+    10 => {
+        /// Resubmitting a list updates, replaces and submits its jobs in one step. A replaced job cannot be kicked.
+        list_replacement,
+        /// A pool is marked unhealthy even if no worker takes its jobs, and is then not throttled.
+        lone_pool_can_be_unhealthy,
+        /// A program that never had a process has not run. A full disk can be attributed to the machine.
+        machine_faults_are_inferred,
+        /// Raised resource requests are ignored if no worker of the queue can satisfy them.
+        unreachable_floors_lapse,
+        /// A dependency of a deferred job is deleted only after it finishes, and its status still applies.
+        deferred_dependencies_are_protected,
+        /// An edit can declare that it sets the resource requests, regardless of its other changes.
+        explicit_needs_edits,
+    }
+    11 => {
+        /// One function decides which workers can run a job, and claims search an index instead of all classes.
+        unified_placement,
+        /// A worker that lacks what a job needs stays excluded, and no worker is throttled.
+        lasting_exclusions,
+        /// Workers report typed facts about an attempt ([`crate::command::AttemptFacts`]).
+        attempt_facts,
+        /// A hold preserves a job's start time, and a replaced job stores its successor.
+        independent_wait_facts,
+        /// Only the number of live jobs bounds job classes and implicit limit groups.
+        unbounded_classes,
+        /// Run times are learned in steps that grow with the value.
+        proportional_time_steps,
+        /// A submission specifies what happens if its unique key is taken ([`crate::spec::OnConflict`]).
+        conflict_policies,
+        /// A worker registers typed capabilities, and can be paused or evicted.
+        worker_controls,
+        /// Jobs request named resources ([`crate::resources`]).
+        named_resources,
+        /// Limit groups can have a rate and can be delayed ([`crate::rate`]).
+        rate_limits,
+        /// Jobs have a tenant, and tenants take turns in fair queues.
+        tenants,
+        /// Groups count their finished jobs, have an outcome, and can limit their failures.
+        group_outcomes,
+        /// Redefining a schedule with the same timing does not postpone its next occurrence.
+        redefinition_keeps_timing,
+    }
+}
+
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
+
+    /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
+    pub fn rules(self) -> &'static Rules {
+        &RULES[(self.0 as usize).clamp(1, RULES.len()) - 1]
+    }
 }
 
 impl Default for FeatureLevel {
@@ -103,5 +244,18 @@ impl Default for FeatureLevel {
 impl std::fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_table_lists_every_level_in_order() {
+        assert_eq!(RULES.len(), FeatureLevel::NEWEST.0 as usize);
+        for level in 1..=FeatureLevel::NEWEST.0 {
+            assert_eq!(*FeatureLevel(level).rules(), Rules::at(level));
+        }
     }
 }

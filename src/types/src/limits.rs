@@ -21,6 +21,15 @@ pub const NAME_BYTES_MAX: usize = 200;
 pub const GROUPS_MAX: usize = 100;
 /// A claim checks each limit group of each shape.
 pub const LIMITS_PER_JOB_MAX: usize = 16;
+/// A claim checks each named resource of a job.
+pub const RESOURCES_PER_JOB_MAX: usize = 16;
+/// Every claim carries the worker's named resources and devices into the log.
+pub const RESOURCES_PER_WORKER_MAX: usize = 100;
+pub const DEVICES_MAX: usize = 256;
+/// The amount of a named resource. In thousandths, every JSON parser still represents this number exactly.
+pub const RESOURCE_AMOUNT_MAX: u64 = 1_000_000_000_000;
+/// A monthly quota is the longest useful rate.
+pub const RATE_PERIOD_DAYS_MAX: u64 = 31;
 /// `meta` is for labels and small values. Data belongs in `args`.
 pub const META_BYTES_MAX: usize = 16 << 10;
 /// Comments, reasons and error messages are meant for humans.
@@ -55,12 +64,15 @@ pub const START_FAILURES_MAX: u32 = 5;
 pub const CLAIM_MAX: u32 = 1_000;
 /// Each of these objects takes memory, and lists include all of them.
 pub const QUEUES_MAX: usize = 10_000;
-pub const LIMIT_GROUPS_MAX: usize = 10_000;
-pub const SHAPES_MAX: usize = 10_000;
 pub const RESOURCE_GROUPS_MAX: usize = 10_000;
 pub const WORKERS_MAX: usize = 10_000;
 pub const SCHEDULES_MAX: usize = 10_000;
 pub const TOKENS_MAX: usize = 10_000;
+/// The number of limit groups that operators define, and of unused implicit groups that are retained. Implicit groups
+/// with live jobs are not limited.
+pub const LIMIT_GROUPS_MAX: usize = 10_000;
+/// A group is idle this long before the next submission restarts its counts, so a nightly batch can reuse its name.
+pub const GROUP_IDLE_MS: u64 = 6 * 3_600_000;
 /// Each pattern is compared with the queue of every job that the token's requests reference.
 pub const TOKEN_QUEUES_MAX: usize = 100;
 /// More frequent work belongs in a loop inside a worker.
@@ -71,6 +83,8 @@ pub const ENVIRONMENTS_MAX: usize = 1_000;
 pub const ENVIRONMENT_BYTES_MAX: usize = 256 << 10;
 /// Workers send heartbeats more often than this.
 pub const WORKER_TTL_MS_MAX: u64 = 86_400_000;
+/// A worker that renewed a lease this recently is presumed alive, even if the worker is not registered.
+pub const WORKER_SILENCE_MS: u64 = 70_000;
 pub const POOL_SIZE_MAX: u32 = 10_000;
 pub const POOL_TIMEOUT_MS_MIN: u64 = 100;
 pub const POOL_TIMEOUT_MS_MAX: u64 = 3_600_000;

@@ -16,7 +16,10 @@ use crate::{
 };
 
 const RAM_STEP_MB: u64 = 100;
-const TIME_STEP_S: u64 = 1800;
+/// The step of run times before feature level 11.
+const FIXED_TIME_STEP_S: u64 = 1800;
+/// Run times are rounded up to one of this many steps per doubling: 1, 2, ..., 8, 10, 12, 14, 16, 20, ... seconds.
+const TIME_STEPS_PER_DOUBLING: u64 = 4;
 /// 400 GiB or 85 days. Larger values are clamped.
 const STEPS_MAX: u64 = 4096;
 /// The number of runs at which the recommendation switches from the maximum to the 95th percentile.
@@ -36,6 +39,10 @@ pub struct LearnedUsage {
     /// other fields.
     #[serde(skip)]
     pub asked: Option<Needs>,
+    /// Whether the buckets of `time` are seconds in proportional steps instead of multiples of a fixed step. Stored
+    /// separately from the other fields.
+    #[serde(skip)]
+    pub has_proportional_time: bool,
 }
 
 /// The number of runs per bucket. Usage is rounded up to the next bucket.
@@ -44,9 +51,12 @@ struct Histogram(BTreeMap<u32, u64>);
 
 impl Histogram {
     fn add(&mut self, amount: u64, step: u64) {
-        let steps = amount.div_ceil(step).clamp(1, STEPS_MAX);
-        let runs = self.0.entry(steps as u32).or_default();
-        *runs = runs.saturating_add(1);
+        self.add_runs(amount.div_ceil(step).clamp(1, STEPS_MAX), 1);
+    }
+
+    fn add_runs(&mut self, bucket: u64, more: u64) {
+        let runs = self.0.entry(u32::try_from(bucket).unwrap_or(u32::MAX)).or_default();
+        *runs = runs.saturating_add(more);
     }
 
     fn runs(&self) -> u64 {
@@ -74,10 +84,37 @@ impl LearnedUsage {
             self.ram.add(peak_ram_mb, RAM_STEP_MB);
             self.ram_mb = self.ram.recommended(RAM_STEP_MB);
         }
-        if let Some(wall_ms) = report.wall_ms {
-            self.time.add(wall_ms.div_ceil(1000), TIME_STEP_S);
-            self.time_s = self.time.recommended(TIME_STEP_S);
+        match report.wall_ms.map(|wall_ms| wall_ms.div_ceil(1000)) {
+            Some(time_s) if self.has_proportional_time => {
+                self.time.add_runs(round_up_time_s(time_s), 1);
+                self.time_s = self.time.recommended(1);
+            }
+            Some(time_s) => {
+                self.time.add(time_s, FIXED_TIME_STEP_S);
+                self.time_s = self.time.recommended(FIXED_TIME_STEP_S);
+            }
+            None => {}
         }
+    }
+
+    /// Converts run times that were learned in fixed steps. If the recommendation is the first step, the history says
+    /// nothing about the actual run time and is dropped.
+    pub fn use_proportional_time(&mut self) {
+        if std::mem::replace(&mut self.has_proportional_time, true) {
+            return;
+        }
+        let fixed = std::mem::take(&mut self.time);
+        if self.time_s > Some(FIXED_TIME_STEP_S) {
+            for (steps, runs) in fixed.0 {
+                self.time.add_runs(round_up_time_s(u64::from(steps) * FIXED_TIME_STEP_S), runs);
+            }
+        }
+        self.time_s = self.time.recommended(1);
+    }
+
+    /// Returns the width of the bucket that ends at this run time.
+    fn time_step_s(&self, time_s: u64) -> u64 {
+        if self.has_proportional_time { proportional_step_s(time_s) } else { FIXED_TIME_STEP_S }
     }
 
     /// Records the requests of a job whose run is about to be added. Requires feature level 7.
@@ -101,6 +138,15 @@ impl LearnedUsage {
     }
 }
 
+fn proportional_step_s(time_s: u64) -> u64 {
+    (time_s.next_power_of_two() / 2 / TIME_STEPS_PER_DOUBLING).max(1)
+}
+
+fn round_up_time_s(time_s: u64) -> u64 {
+    let time_s = time_s.clamp(1, STEPS_MAX * FIXED_TIME_STEP_S);
+    time_s.next_multiple_of(proportional_step_s(time_s))
+}
+
 /// Selects one resource of a worker. `None` means unreported or unlimited.
 pub type ResourceSelector = fn(&Free) -> Option<u64>;
 
@@ -121,7 +167,8 @@ pub fn effective(
         if all_have_less(has, amount) && !all_have_less(has, below + 1) { below } else { amount }
     };
     let ram_mb = learned.and_then(LearnedUsage::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
-    let time_s = learned.and_then(LearnedUsage::time_s).map(|s| rounded(s, TIME_STEP_S, |free| free.time_s));
+    let time_s =
+        learned.and_then(|learned| learned.time_s.map(|s| rounded(s, learned.time_step_s(s), |free| free.time_s)));
     let asked = learned.and_then(|learned| learned.asked);
     // Runs of small jobs do not predict the usage of a job that requests more than any of them.
     let tells = |own: u64, asked: Option<u64>| asked.is_none_or(|asked| own <= asked);

@@ -95,6 +95,12 @@ pub enum Refusal {
     NoToken {
         id: Box<str>,
     },
+    /// The worker to evict holds jobs and is presumed alive for another `wait_ms`. Requires feature level 11.
+    WorkerAlive {
+        worker: Box<str>,
+        held: u64,
+        wait_ms: u64,
+    },
 }
 
 impl Refusal {
@@ -143,6 +149,7 @@ impl Refusal {
             Refusal::Conflict { .. }
             | Refusal::Changed { .. }
             | Refusal::InUse { .. }
+            | Refusal::WorkerAlive { .. }
             | Refusal::NotClaimable { .. } => "conflict",
             Refusal::StaleLease { .. } => "stale_lease",
             Refusal::NotClaimed { .. } => "not_claimed",
@@ -203,6 +210,13 @@ impl std::fmt::Display for Refusal {
                 write!(f, "submissions are closed (drained by {by}); wait for undrain")
             }
             Refusal::Denied(denial) => denial.fmt(f),
+            Refusal::WorkerAlive { worker, wait_ms, .. } => {
+                let wait_s = wait_ms.div_ceil(1000);
+                write!(
+                    f,
+                    "cannot evict worker {worker}: it holds jobs and may be alive; retry in {wait_s} s, or use force"
+                )
+            }
             Refusal::NoToken { id } => write!(f, "there is no token {id}"),
             Refusal::NoSchedule { name } => write!(f, "there is no schedule {name}"),
             Refusal::NoResourceGroup { name } => write!(f, "there is no resource group {name}"),

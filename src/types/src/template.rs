@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::EntryClocks,
     ids::{Index, JobId, OptionalWallMs},
-    job::{Hold, Job, JobExtras, JobShape, Needs, Op, RunPolicy, Spec, StartTime},
+    job::{Job, JobExtras, JobShape, Needs, NotBefore, Op, RunPolicy, Spec, StartTime, WaitState},
 };
 
 /// The entry that submitted a job, which is stored with the job's spec.
@@ -37,7 +37,7 @@ impl SubmittedAt {
             id,
             shape: Arc::clone(&template.shape),
             policy: Arc::clone(&template.policy),
-            hold: self.hold(spec.when),
+            wait: WaitState::until(self.not_before(spec.when)),
             ops: ops.collect(),
             received_at: wall,
             started_at: OptionalWallMs::NONE,
@@ -50,12 +50,13 @@ impl SubmittedAt {
         }
     }
 
-    fn hold(self, when: StartTime) -> Hold {
+    /// Returns the earliest start time of a job that is submitted in this entry, if that time is in the future.
+    pub fn not_before(self, when: StartTime) -> Option<NotBefore> {
         let EntryClocks { cluster, wall } = self.clocks;
         match when {
-            StartTime::Delay(delay_ms) if delay_ms > 0 => Hold::Delayed(cluster.after(delay_ms)),
-            StartTime::RunAt(at) if at > wall => Hold::RunAt(at),
-            StartTime::Now | StartTime::Delay(_) | StartTime::RunAt(_) => Hold::None,
+            StartTime::Delay(delay_ms) if delay_ms > 0 => Some(NotBefore::Cluster(cluster.after(delay_ms))),
+            StartTime::RunAt(at) if at > wall => Some(NotBefore::Wall(at)),
+            StartTime::Now | StartTime::Delay(_) | StartTime::RunAt(_) => None,
         }
     }
 }
@@ -85,6 +86,8 @@ impl JobTemplate {
         self.shape.queue == spec.queue
             && self.limits == spec.limits
             && self.needs == spec.needs
+            && self.shape.resources == spec.resources
+            && self.shape.tenant == spec.tenant
             && *self.policy == spec.policy
     }
 }
@@ -98,5 +101,7 @@ fn shape(spec: &Spec) -> JobShape {
         resource_group: spec.policy.resource_group.clone(),
         ram_floor_mb: 0,
         time_floor_s: 0,
+        resources: spec.resources.clone(),
+        tenant: spec.tenant.clone(),
     }
 }

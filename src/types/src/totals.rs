@@ -26,10 +26,18 @@ impl Ends {
     }
 
     pub fn count(&mut self, status: Status) {
+        *self.of(status) += 1;
+    }
+
+    pub fn uncount(&mut self, status: Status) {
+        *self.of(status) -= 1;
+    }
+
+    fn of(&mut self, status: Status) -> &mut u64 {
         match status {
-            Status::Success => self.success += 1,
-            Status::Error => self.error += 1,
-            Status::Canceled => self.canceled += 1,
+            Status::Success => &mut self.success,
+            Status::Error => &mut self.error,
+            Status::Canceled => &mut self.canceled,
             Status::Queued
             | Status::Delayed
             | Status::Blocked

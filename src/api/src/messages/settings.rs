@@ -134,9 +134,10 @@ impl WorkerRequest {
         let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
         let info = Json(info.into());
-        let none = || (level >= FeatureLevel(8) && self.excludes_commands()).then(|| vec![NO_QUEUE.into()]);
+        let none =
+            || (level.rules().workers_can_serve_no_queue && self.excludes_commands()).then(|| vec![NO_QUEUE.into()]);
         match self.command_queues().or_else(none) {
-            Some(queues) if level >= FeatureLevel(7) => {
+            Some(queues) if level.rules().workers_declare_queues => {
                 Ok(WorkerChange::Serving { id, info, ttl_ms, resources, queues })
             }
             _ => Ok(WorkerChange::Put { id, info, ttl_ms, resources }),

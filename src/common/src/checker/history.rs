@@ -194,7 +194,7 @@ impl JobModel {
         if let (Operation::Bury(level), JobPhase::Buried(cause @ (BuryCause::Failed | BuryCause::Either))) =
             (call.ask, self.phase)
         {
-            let is_new = level >= FeatureLevel(9);
+            let is_new = level.rules().failed_jobs_can_be_held;
             let cause = match call.outcome {
                 Some(CallOutcome::Same) if !is_new => cause,
                 Some(CallOutcome::Same) if cause == BuryCause::Either => BuryCause::PutAside,
@@ -227,7 +227,7 @@ impl JobModel {
             (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
             (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
             (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),
-            (Operation::Bury(level), Waiting) if level >= FeatureLevel(7) => to(Buried(BuryCause::PutAside)),
+            (Operation::Bury(level), Waiting) if level.rules().holds => to(Buried(BuryCause::PutAside)),
             (Operation::Bury(_), Waiting) => to(Buried(BuryCause::Either)),
             (Operation::Bury(_), Buried(_)) => same(CallOutcome::Same),
             (Operation::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, CallOutcome::Done)),

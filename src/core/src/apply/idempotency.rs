@@ -1,9 +1,6 @@
 //! Stores responses by idempotency key and returns them when a request is retried.
 
-use raftq_types::{
-    applied::CommandResponse, command::IdempotencyKey, feature_level::FeatureLevel, ids::ClusterMs, limits,
-    refusal::Refusal,
-};
+use raftq_types::{applied::CommandResponse, command::IdempotencyKey, ids::ClusterMs, limits, refusal::Refusal};
 
 use crate::{
     rows::{Row, RowKey, SingleUseKey, StoredResponse},
@@ -61,7 +58,7 @@ fn find_single_use(step: &ApplyContext, key: &IdempotencyKey) -> Option<(KeyLoca
 /// Returns the location for a new name, if the name can be stored as a single-use name.
 fn free_single_use_location(step: &ApplyContext, key: &IdempotencyKey) -> Option<KeyLocation> {
     let singles = &step.state.single_keys;
-    let may_be = step.state.level >= FeatureLevel(9) && key.number == 0 && singles.has_capacity();
+    let may_be = step.state.rules().single_use_keys && key.number == 0 && singles.has_capacity();
     let is_free = may_be && singles.find(&step.principal, &key.name).is_none();
     is_free.then(|| KeyLocation::new(&step.principal, &key.name, step.now()))?
 }

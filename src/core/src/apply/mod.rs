@@ -5,14 +5,15 @@ mod idempotency;
 use raftq_types::{
     applied::{ApplyResult, CommandResponse},
     command::{
-        Command, CommandRequest, QueueEntry,
+        Command, CommandRequest, LimitChange, QueueEntry,
         panic_record::{self, ApplyUnits},
     },
     ids::Index,
+    job::OnConflict,
 };
 
 use crate::{
-    commands::{self, submit::OnConflict},
+    commands,
     rows::RowReader,
     state::State,
     step::{ApplyContext, authorize, wake},
@@ -77,7 +78,7 @@ fn apply_idempotently(step: &mut ApplyContext, request: &CommandRequest) -> Comm
 fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
     let answer = match command {
         Command::Tick { hold_wall } => commands::lease::expire::tick(step, *hold_wall),
-        Command::Submit { jobs, atomic } => commands::submit::submit(step, jobs, *atomic, OnConflict::RerunSucceeded),
+        Command::Submit { jobs, atomic } => commands::submit::submit(step, jobs, *atomic, OnConflict::Keep),
         Command::SubmitOnce { jobs, atomic } => {
             commands::submit::submit(step, jobs, *atomic, OnConflict::SkipSucceeded)
         }
@@ -97,7 +98,12 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Pause { queue, paused } => commands::admin::pause::pause(step, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(step, queue.as_ref(), *for_ms),
         Command::Pool(change) => commands::admin::pool::update_pool(step, change),
-        Command::Limit { name, max } => commands::admin::limit::set_limit(step, name, *max),
+        Command::Limit { name, max } => {
+            commands::admin::limit::change_limit(step, name, &LimitChange { max: Some(*max), ..LimitChange::default() })
+        }
+        Command::EditLimit { name, change } => commands::admin::limit::change_limit(step, name, change),
+        Command::Fair { queue, fair } => commands::admin::fair::set_fair(step, queue, *fair),
+        Command::PauseWorker { id, paused } => commands::evict::pause_worker(step, id, *paused),
         Command::Policy(change) => commands::admin::settings::update_settings(step, change),
         Command::Worker(change) => commands::worker::change_worker(step, change),
         Command::Environment { digest, value } => {
@@ -128,6 +134,7 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
     };
     wake::dependents(step);
     let state = &mut *step.state;
+    state.finish_request();
     state.ended_index.refresh(&state.changes, step.rows);
     answer
 }

@@ -3,12 +3,12 @@
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
-    feature_level::FeatureLevel,
     ids::JobId,
     refusal::Refusal,
 };
 
 use crate::{
+    commands::legacy,
     rows::RowKey,
     step::{
         ApplyContext,
@@ -22,8 +22,8 @@ pub fn archive(step: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
 }
 
 fn archive_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
-    if step.state.level < FeatureLevel(6)
-        && let Some(answer) = legacy_unauthorized_result(step, id)
+    if !step.state.rules().invisible_jobs_do_not_exist
+        && let Some(answer) = legacy::archive::unauthorized_result(step, id)
     {
         return answer;
     }
@@ -35,15 +35,6 @@ fn archive_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> 
         FoundJob::Ended(_) => move_to_archive(step, named),
     }
     Ok(step.brief(id, true))
-}
-
-/// Returns the result for a live or already archived job without checking the token's scope, as required before feature
-/// level 6.
-fn legacy_unauthorized_result(step: &ApplyContext, id: JobId) -> Option<Result<JobBrief, Refusal>> {
-    if let Some(job) = step.live_job(id) {
-        return Some(Err(Refusal::NotFinal { status: job.status() }));
-    }
-    step.finished_job(id).filter(|job| job.archived).map(|job| Ok(brief(&job, false)))
 }
 
 /// Moves a finished job to the archive.

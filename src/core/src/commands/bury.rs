@@ -4,9 +4,8 @@
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::FinishReport,
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{Hold, LeaseEnd, OpStatus, Status},
+    job::{LeaseEnd, OpStatus, Status, Suspension},
     refusal::Refusal,
 };
 
@@ -29,15 +28,15 @@ fn bury_one(step: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<
     let job = found.require_waiting()?;
     // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
     // be kicked along with all other failed jobs.
-    let would_run = job.hold == Hold::Unserved || (job.hold == Hold::Buried && step.state.level >= FeatureLevel(9));
+    let would_run = job.is_unschedulable() || (job.awaits_retry() && step.state.rules().failed_jobs_can_be_held);
     if job.status() == Status::Buried && !would_run {
         return Ok(step.brief(id, false));
     }
-    let hold = if step.state.level >= FeatureLevel(7) { Hold::Aside } else { Hold::Buried };
+    let suspension = if step.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
     let who = step.principal.clone();
     step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
-        job.hold = hold;
+        attempt::suspend(job, writer, suspension);
     });
     Ok(step.brief(id, true))
 }
@@ -55,7 +54,7 @@ pub fn bury_leased(step: &mut ApplyContext, named: AuthorizedJob, reason: Option
         if canceling || lease.cancel_after {
             job.cancel_rest(writer.clocks.wall);
         } else {
-            job.hold = Hold::Buried;
+            job.wait.suspend(Suspension::Failed);
         }
     });
 }

@@ -4,9 +4,8 @@
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},
     command::CancelHow,
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{CancelSignal, Hold, LeaseEnd, OpStatus, Status},
+    job::{CancelSignal, Job, LeaseEnd, OpStatus, Status},
     refusal::Refusal,
 };
 
@@ -43,14 +42,14 @@ pub fn cancel_one(
 
 fn cancel_waiting(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
     let who = step.principal.clone();
-    let had_failed = step.live_job(named.id()).is_some_and(|job| job.hold == Hold::Buried);
+    let had_failed = step.live_job(named.id()).is_some_and(Job::awaits_retry);
     let queue = step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.cancel_rest(writer.clocks.wall);
         job.shape.queue.clone()
     });
     // Discarding a failed job does not remove the failure from the totals.
-    if had_failed && step.state.level >= FeatureLevel(8) {
+    if had_failed && step.state.rules().canceled_failures_stay_counted {
         step.state.counters.ends.had_failed();
         step.state.totals.reclassify_as_failed(&queue);
     }

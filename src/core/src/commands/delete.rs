@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},
     ids::JobId,
-    job::{Hold, Job, Status},
+    job::{Job, Status},
     refusal::Refusal,
 };
 
@@ -98,6 +98,7 @@ fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Bo
     deferred_children::record_deletion(step, &job);
     if let Some((spec, _)) = step.spec(id) {
         for group in &spec.groups {
+            step.uncount_finished(group, &job);
             step.state.changes.delete(RowKey::Group(group.clone(), id));
         }
         if let Some(digest) = spec.environment {
@@ -111,11 +112,12 @@ fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Bo
 fn remove_live(step: &mut ApplyContext, job: &Job) {
     step.state.indexes.remove(job);
     step.state.dependencies.remove(job.id);
+    step.state.dependencies.groups.uncount(job);
     step.state.dependencies.groups.leave(job.id);
     step.state.shared.release(job);
     step.state.live_rows.remove(&mut step.state.changes, job.id);
     // The capacity that was reserved for this job is now available to other jobs.
-    if matches!(job.hold, Hold::Next(_)) {
+    if job.reservation().is_some() {
         step.wake_all();
     }
 }

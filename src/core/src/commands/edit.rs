@@ -6,9 +6,8 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::JobEdit,
-    feature_level::FeatureLevel,
     ids::{Index, JobId},
-    job::{Hold, Job, JobShape, OpSpec, OpStatus, Spec, Status},
+    job::{Job, JobShape, OpSpec, OpStatus, Spec, Status},
     refusal::Refusal,
     template::SubmittedAt,
 };
@@ -53,14 +52,20 @@ pub fn edit_one(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: 
     }
     let job = found.require_waiting()?;
     let Some(spec) = spec else { return Ok(step.brief(id, false)) };
+    check_spec(step, job, spec)?;
     let (old, submitted_at) = step.spec(id).expect("a live job has a spec");
+    replace(step, named, (&old, submitted_at), spec, says_needs);
+    Ok(step.brief(id, true))
+}
+
+/// Checks that a waiting job can take this spec.
+pub fn check_spec(step: &ApplyContext, job: &Job, spec: &Spec) -> Result<(), Refusal> {
+    let (old, _) = step.spec(job.id).expect("a live job has a spec");
     step.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
     if !runs_same_work(&old, spec) {
         step.check_author(old.submitted_by.as_deref())?;
     }
-    check(step, job, &old, spec)?;
-    replace(step, named, (&old, submitted_at), spec, says_needs);
-    Ok(step.brief(id, true))
+    check(step, job, &old, spec)
 }
 
 /// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
@@ -71,7 +76,7 @@ fn runs_same_work(old: &Spec, new: &Spec) -> bool {
 }
 
 fn check(step: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
-    new.check()?;
+    new.check_under(step.state.rules())?;
     environment::check(step, new)?;
     if !attempt::spec_fits_size_limit(job, new.bytes()) {
         return Err(attempt::too_large());
@@ -116,11 +121,14 @@ fn replace(
     for group in new.groups.difference(&old.groups) {
         step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
-    step.state.dependencies.groups.leave(id);
+    step.restart_idle_groups(new.groups.difference(&old.groups));
+    step.leave_groups(id);
     step.join_groups(id, &new.groups);
     let mut spec = new.clone();
     let stored = Arc::make_mut(&mut spec);
     (stored.submitted_by, stored.parent) = (old.submitted_by.clone(), old.parent);
+    (stored.on_conflict, stored.unique_until_start) = (None, false);
+    stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
     let changes = &mut step.state.changes;
     spec.environment.inspect(|digest| step.state.environments.add_use(changes, *digest));
     old.environment.inspect(|digest| step.state.environments.remove_use(changes, *digest));
@@ -130,9 +138,9 @@ fn replace(
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
     // An edit that changes nothing is treated as restating the needs.
-    let asks_anew = asks_anew || says_needs || (*old == **new && step.state.level >= FeatureLevel(9));
-    let forgets_failures = asks_anew && step.state.level >= FeatureLevel(7);
-    let may_go_anywhere = step.state.level >= FeatureLevel(8);
+    let asks_anew = asks_anew || says_needs || (*old == **new && step.state.rules().repeated_needs_reset_floors);
+    let forgets_failures = asks_anew && step.state.rules().raised_needs_have_ceiling;
+    let may_go_anywhere = step.state.rules().edit_clears_exclusions;
     step.reshape(named, |job, writer| {
         let written = before.ops.into_iter().zip(draft.ops);
         for (op, (old, new)) in job.ops.iter_mut().zip(written).filter(|(op, _)| op.status == OpStatus::Queued) {
@@ -152,13 +160,13 @@ fn replace(
             job.extras_mut().unique = unique;
         }
         // The start failures may have been caused by a mistake in the old spec, so all workers are eligible again.
-        if may_go_anywhere && matches!(job.hold, Hold::Elsewhere(_)) {
-            job.hold = Hold::None;
+        if may_go_anywhere && !job.excluded_workers().is_empty() {
+            job.wait.clear_exclusions();
             let at = job.current();
             job.ops[at].runs.iter_mut().for_each(|runs| runs.start_failures = 0);
         }
     });
-    if step.live_job(id).is_some_and(|job| job.hold == Hold::Unserved) {
+    if step.live_job(id).is_some_and(Job::is_unschedulable) {
         unschedulable::request_recheck(step);
     }
 }

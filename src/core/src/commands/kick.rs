@@ -1,5 +1,5 @@
-//! The `kick` command, which requeues a buried, delayed, failed or canceled job. The job becomes ready immediately,
-//! unless it finished before its scheduled time.
+//! The `kick` command, which requeues a buried, delayed, failed or canceled job. A delayed job becomes ready
+//! immediately. Any other job keeps a start time that is still in the future.
 //!
 //! A kicked job waits again for any dependencies that are live. Jobs in one request are kicked in dependency order, so
 //! they run in that order regardless of how the request lists them.
@@ -12,15 +12,17 @@ use std::{
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::panic_record,
-    feature_level::FeatureLevel,
     ids::{JobId, OptionalWallMs},
-    job::{Dependency, Hold, Job, OpStatus, StartTime, Status, dependency},
+    job::{Dependency, Job, NotBefore, OpStatus, StartTime, Status, WaitState, dependency},
     limits,
     refusal::Refusal,
 };
 
 use crate::{
-    commands::submit::{cardinality, depend},
+    commands::{
+        legacy,
+        submit::{cardinality, depend},
+    },
     query::{deferred_children, resubmitted_list},
     rows::{Row, RowKey},
     step::{
@@ -31,7 +33,7 @@ use crate::{
 };
 
 pub fn kick(step: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
-    if step.state.level < FeatureLevel(7) {
+    if !step.state.rules().retry_in_dependency_order {
         return super::apply_to_each(step, ids, None, kick_one);
     }
     if let Err(refusal) = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX) {
@@ -72,11 +74,11 @@ fn dependency_ids(step: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<It
 }
 
 fn kick_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
-    let is_together = step.state.level >= FeatureLevel(7);
+    let is_together = step.state.rules().retry_in_dependency_order;
     let found = step.find_authorized(id)?;
     let named = found.authorized();
     let job = match found {
-        FoundJob::Live(job) if matches!(job.status(), Status::Buried | Status::Delayed) => {
+        FoundJob::Live(job) if is_held_back(step, job) => {
             kick_live(step, named)?;
             return Ok(step.brief(id, true));
         }
@@ -89,33 +91,46 @@ fn kick_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     check_revival(step, &job)?;
     let deps = match is_together {
         true => satisfiable_deps(step, &job)?,
-        false => legacy_refreshed_deps(step, &job),
+        false => legacy::kick::refreshed_deps(step, &job),
     };
-    if step.state.level >= FeatureLevel(8) {
+    if step.state.rules().unused_groups_are_evicted {
         cardinality::recreate_limit_groups(step, &job)?;
     }
-    let hold = original_hold(step, &job);
+    let not_before = original_start_time(step, &job);
     step.revive(job, deps, |job| {
         reset(job);
-        job.hold = hold;
+        job.wait = WaitState::until(not_before);
     });
     counts::update(step, id, |counts| counts.kicks += 1);
     Ok(step.brief(id, true))
 }
 
-/// Returns the hold for a revived job. Since feature level 9, a job that was never leased waits for its original start
-/// time again: a job that was scheduled for tomorrow must not run today.
-fn original_hold(step: &ApplyContext, job: &Job) -> Hold {
-    if step.state.level < FeatureLevel(9) || job.had_leases() {
-        return Hold::None;
+/// Returns whether a kick changes a live job. A ready job can still be held back by its excluded workers.
+fn is_held_back(step: &ApplyContext, job: &Job) -> bool {
+    match job.status() {
+        Status::Buried | Status::Delayed => true,
+        Status::Queued => step.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
+        _ => false,
+    }
+}
+
+/// Returns the start time of a revived job. A job that was scheduled for tomorrow and never leased must not run today.
+fn original_start_time(step: &ApplyContext, job: &Job) -> Option<NotBefore> {
+    if !step.state.rules().revival_keeps_start_time || job.had_leases() {
+        return None;
     }
     let (spec, submitted_at) = step.spec(job.id).expect("each job has a spec");
-    match spec.when {
-        StartTime::Delay(ms) if submitted_at.clocks.cluster.after(ms) > step.now() => {
-            Hold::Delayed(submitted_at.clocks.cluster.after(ms))
-        }
-        StartTime::RunAt(at) if at > step.wall() => Hold::RunAt(at),
-        StartTime::Now | StartTime::Delay(_) | StartTime::RunAt(_) => Hold::None,
+    let not_before = match spec.when {
+        StartTime::RunAt(at) => Some(NotBefore::Wall(at)),
+        when => submitted_at.not_before(when),
+    };
+    not_before.filter(|time| is_future(step, *time))
+}
+
+fn is_future(step: &ApplyContext, time: NotBefore) -> bool {
+    match time {
+        NotBefore::Cluster(at) => at > step.now(),
+        NotBefore::Wall(at) => at > step.wall(),
     }
 }
 
@@ -123,18 +138,22 @@ fn kick_live(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusa
     let id = named.id();
     let job = step.live_job(id).expect("the caller has found it");
     check_key(step, job)?;
-    if step.state.level >= FeatureLevel(7) && job.extras().waits {
+    let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(step, *time));
+    if step.state.rules().retry_in_dependency_order && job.extras().waits {
         let deps = satisfiable_deps(step, job)?;
         step.replace_dependencies(id, deps);
     }
-    step.change(named, |job, _| reset(job));
+    step.change(named, |job, _| {
+        reset(job);
+        job.wait = WaitState::until(not_before);
+    });
     counts::update(step, id, |counts| counts.kicks += 1);
     Ok(())
 }
 
-/// Kicks a buried job if it can run. The caller must have authorized the request.
-pub fn kick_buried(step: &mut ApplyContext, id: JobId) {
-    kick_live(step, AuthorizedJob::system(id)).ok();
+/// Kicks a buried job and returns whether the job can run. The caller must have authorized the request.
+pub fn kick_buried(step: &mut ApplyContext, id: JobId) -> bool {
+    kick_live(step, AuthorizedJob::system(id)).is_ok()
 }
 
 /// Returns the refreshed dependencies, or an error if a failed dependency would immediately terminate the job again.
@@ -156,7 +175,7 @@ fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let look = |dep: &Dependency| {
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
-            Some(position) => depend::group_outcome(step, &groups[&position], job.id),
+            Some(position) => depend::group_outcome(step, &groups[&position], job.id, dep.accept),
             None if step.live_job(dep.on).is_some() => depend::known_outcome(step, dep.on, dep.accept),
             None => {
                 let accepted = dep.outcome.filter(|outcome| dep.accepts(*outcome));
@@ -169,7 +188,7 @@ fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
 }
 
 /// Returns a job's stored dependencies and the names of the groups among them.
-fn stored_deps(step: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
+pub(super) fn stored_deps(step: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
     let Some(Row::Dependencies(deps)) = step.read(&RowKey::Dependencies(job.id)) else {
         return (Box::default(), BTreeMap::new());
     };
@@ -180,29 +199,6 @@ fn stored_deps(step: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u
         _ => BTreeMap::new(),
     };
     (deps, groups)
-}
-
-/// Refreshes dependencies before feature level 7, where an accepted outcome is retained even if the dependency is
-/// running again.
-fn legacy_refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
-    let (deps, groups) = stored_deps(step, job);
-    let look = |dep: &Dependency| match dep.group_position() {
-        Some(position) if dep.is_pending() => {
-            Some(Dependency { outcome: depend::group_outcome(step, &groups[&position], job.id), ..*dep })
-        }
-        Some(_) => Some(*dep),
-        None => refreshed(step, *dep),
-    };
-    deps.iter().filter_map(look).collect()
-}
-
-fn refreshed(step: &ApplyContext, dep: Dependency) -> Option<Dependency> {
-    if dep.outcome.is_some_and(|outcome| dep.accepts(outcome)) || step.live_job(dep.on).is_some() {
-        let outcome = dep.outcome.filter(|outcome| dep.accepts(*outcome));
-        return Some(Dependency { outcome, ..dep });
-    }
-    let outcome = depend::outcome(step, dep.on)?;
-    Some(Dependency { outcome: Some(outcome), ..dep })
 }
 
 /// Checks that no other job has acquired this job's unique key.
@@ -220,8 +216,10 @@ fn check_key(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
 
 fn check_revival(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     step.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
-    if step.state.level >= FeatureLevel(10)
-        && let Some(reason) = resubmitted_list::stored_replacement_reason(job, |key| step.read(key))
+    // The successor has taken over the work, so a kick would run the work twice.
+    let replaced = job.extras().replaced_by.map(|new| resubmitted_list::replacement_reason(new).into());
+    if step.state.rules().list_replacement
+        && let Some(reason) = replaced.or_else(|| legacy::kick::replacement_reason(step, job))
     {
         let message = format!("{reason}; kick or rerun that one instead");
         return Err(Refusal::Conflict { message: message.into() });
@@ -240,7 +238,6 @@ fn check_revival(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
 
 /// Requeues all unsuccessful ops and restores their retries. Successful ops are unchanged.
 fn reset(job: &mut Job) {
-    job.hold = Hold::None;
     job.ended_at = OptionalWallMs::NONE;
     for op in job.ops.iter_mut().filter(|op| op.status != OpStatus::Success) {
         op.status = OpStatus::Queued;

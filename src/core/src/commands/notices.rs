@@ -5,7 +5,6 @@ use std::sync::Arc;
 use raftq_types::{
     applied::CommandResponse,
     command::{Notification, PolicyChange},
-    feature_level::FeatureLevel,
     job::Spec,
     limits,
     refusal::Refusal,
@@ -60,7 +59,7 @@ fn try_submit(step: &mut ApplyContext, job: &Arc<Spec>) -> bool {
         Arc::make_mut(&mut job).environment = None;
     }
     // A job's failure command is authorized as the job's submitter. The cluster-wide command has no submitter.
-    let submitter = job.submitted_by.clone().filter(|_| step.state.level >= FeatureLevel(7));
+    let submitter = job.submitted_by.clone().filter(|_| step.state.rules().failure_hooks_run_as_submitter);
     let submit = |step: &mut ApplyContext| submit::submit_batch(step, &[Ok(job)], false).remove(0);
     let result = step.with_permissions_of(submitter.as_deref(), submit);
     !matches!(result, Err(Refusal::QueueFull { .. } | Refusal::Busy { .. }))

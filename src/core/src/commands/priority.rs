@@ -39,7 +39,7 @@ pub fn set_one(step: &mut ApplyContext, id: JobId, priority: Priority) -> Result
 fn would_change(op: &Op, priority: Priority, level: FeatureLevel) -> bool {
     let is_open = match op.status {
         OpStatus::Queued | OpStatus::Reserved(_) => true,
-        OpStatus::Running(_) => level >= FeatureLevel(7),
+        OpStatus::Running(_) => level.rules().priority_applies_to_running_ops,
         OpStatus::Canceling(..) | OpStatus::Success | OpStatus::Error | OpStatus::Canceled => false,
     };
     is_open && op.priority != priority

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{CommandResponse, Effect, ScheduleEvent, Submitted},
+    applied::{CommandResponse, Effect, ScheduleEvent, SubmitOutcome, Submitted},
     command::{
         Definition, DueSlot, ScheduleAdvance, ScheduleChange,
         panic_record::{self, BackgroundTask},
     },
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{Hold, Reason, Spec, StartTime, Status},
+    job::{Reason, Spec, StartTime, Status},
     limits,
     refusal::Refusal,
     schedule::{NextSlot, Overlap, Schedule, SlotOutcome, Taken, Timing},
@@ -54,7 +53,8 @@ pub fn change_schedule(step: &mut ApplyContext, change: &ScheduleChange) -> Comm
     changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
 
-/// Creates or replaces a schedule. A replaced schedule retains its history, and its next slot is recalculated.
+/// Creates or replaces a schedule. A replaced schedule retains its history. Applications define their schedules at
+/// every start, so the next slot is recalculated only if the timing has changed.
 fn put(step: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
     let old = step.state.schedules.all().get(name).cloned();
     check(step, name, definition)?;
@@ -70,17 +70,21 @@ fn put(step: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_abs
     let old = old.unwrap_or_else(|| new_schedule(step, definition));
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
-    let takes_over = step.state.level >= FeatureLevel(8) && !step.covers_scope_of(Some(&old.created_by));
+    let takes_over = step.state.rules().authors_must_cover_scope && !step.covers_scope_of(Some(&old.created_by));
+    let keeps_timing = step.state.rules().redefinition_keeps_timing && old.timing == definition.timing;
+    let keeps_slot = keeps_timing && definition.paused.is_none_or(|paused| paused == old.paused);
     let schedule = Schedule {
         created_by: if takes_over { (&*step.principal).into() } else { old.created_by },
         timing: definition.timing.clone(),
         missed: definition.missed,
         overlap: definition.overlap,
         paused: definition.paused.unwrap_or(old.paused),
-        defined_at: step.wall(),
+        defined_at: if keeps_timing { old.defined_at } else { step.wall() },
+        next: if keeps_slot { old.next } else { NextSlot::Unplanned },
+        version: step.index,
         ..old
     };
-    store(step, name, Schedule { version: step.index, next: NextSlot::Unplanned, ..schedule });
+    store(step, name, schedule);
     emit_event(step, name, ScheduleEvent::Defined);
     Ok(())
 }
@@ -129,7 +133,7 @@ fn check(step: &ApplyContext, name: &str, definition: &Definition) -> Result<(),
 }
 
 fn check_spec(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
-    spec.check()?;
+    spec.check_under(step.state.rules())?;
     if let StartTime::RunAt(_) = spec.when {
         return Err(Refusal::invalid("run_at_ms", "the schedule says when its jobs run; leave this out"));
     }
@@ -223,7 +227,7 @@ fn advance(step: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal>
         record_outcome(&mut moved, &outcome);
         let taken = Taken { slot: slot.at, at: step.wall(), outcome };
         emit_event(step, &to.name, ScheduleEvent::Taken(Box::new(taken.clone())));
-        if step.state.level >= FeatureLevel(2) {
+        if step.state.rules().schedule_spans {
             moved.remember(to.from, slot.at);
         }
         moved.last = Some(taken);
@@ -235,7 +239,7 @@ fn advance(step: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal>
 /// Rejects a slot that is not due or was already processed, regardless of the leader's clock or calendar. A valid slot
 /// can precede the last processed slot if a clock ran ahead and was then corrected.
 fn check_slot(step: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Result<(), Refusal> {
-    let is_new = if step.state.level >= FeatureLevel(2) {
+    let is_new = if step.state.rules().schedule_spans {
         moved.span_with(slot.at).is_none()
     } else {
         moved.last.as_ref().is_none_or(|last| last.slot < slot.at)
@@ -259,8 +263,8 @@ fn fire_slot(step: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &Du
         return SlotOutcome::Overlapped(job);
     }
     match submit(step, name, schedule, &format!("schedule {name}, slot {}", slot.text)) {
-        Ok(Submitted { id, existed: false }) => SlotOutcome::Submitted(id),
-        Ok(Submitted { id, existed: true }) => SlotOutcome::Existed(id),
+        Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
+        Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
         Err(refusal) => SlotOutcome::Refused(refusal),
     }
 }
@@ -268,7 +272,7 @@ fn fire_slot(step: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &Du
 /// Returns whether a job is still in progress. A failed job is not, because one failure must not stop a schedule. A job
 /// that waits for a larger worker is.
 fn is_in_progress(step: &ApplyContext, job: JobId) -> bool {
-    step.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.hold == Hold::Unserved)
+    step.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable())
 }
 
 /// Submits a job immediately, even if the schedule is paused or its last job is still running.

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    command::{Free, NO_QUEUE, WorkerChange},
-    feature_level::FeatureLevel,
+    command::{NO_QUEUE, WorkerCapabilities, WorkerChange, WorkerRegistration},
     ids::ClusterMs,
     job::Json,
     limits,
@@ -16,61 +15,62 @@ use raftq_types::{
 };
 
 use crate::{
+    commands::evict,
     rows::{RowKey, WorkerDetails, WorkerRecord},
-    state::workers::{self, WorkerOffer},
+    state::workers,
     step::{ApplyContext, unschedulable},
 };
 
 pub fn change_worker(step: &mut ApplyContext, change: &WorkerChange) -> CommandResponse {
-    let put = match change {
-        WorkerChange::Put { id, info, ttl_ms, resources } => put_remote(step, id, info, *ttl_ms, (*resources, &[])),
-        WorkerChange::Serving { id, info, ttl_ms, resources, queues } => {
-            put_remote(step, id, info, *ttl_ms, (*resources, queues))
-        }
-        WorkerChange::Pool { id, info, resources } => put(step, id, info, ClusterMs::NEVER, (Some(*resources), &[])),
-        WorkerChange::Remove { id } => check_owner(step, id).and_then(|()| match remove(step, id) {
-            true => {
-                step.wake_for_workers();
-                Ok(())
-            }
-            false => Err(Refusal::NoWorker { name: (&**id).into() }),
-        }),
+    let old_form = |id: &Arc<str>, info: &Json, ttl_ms, resources, queues: &[Arc<str>]| WorkerRegistration {
+        id: id.clone(),
+        info: info.clone(),
+        ttl_ms,
+        resources,
+        queues: queues.to_vec(),
+        capabilities: WorkerCapabilities::default(),
     };
-    put.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
+    let changed = match change {
+        WorkerChange::Register(registration) => register(step, registration),
+        WorkerChange::Put { id, info, ttl_ms, resources } => {
+            register(step, &old_form(id, info, Some(*ttl_ms), *resources, &[]))
+        }
+        WorkerChange::Serving { id, info, ttl_ms, resources, queues } => {
+            register(step, &old_form(id, info, Some(*ttl_ms), *resources, queues))
+        }
+        WorkerChange::Pool { id, info, resources } => register(step, &old_form(id, info, None, Some(*resources), &[])),
+        WorkerChange::Remove { id } => deregister(step, id),
+        WorkerChange::Evict { id, force } => {
+            return evict::evict(step, id, *force).unwrap_or_else(CommandResponse::Refused);
+        }
+    };
+    changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
 
-/// A worker's resources, and the queues whose commands the worker runs.
-type WorkerCapabilities<'a> = (Option<Free>, &'a [Arc<str>]);
-
-fn put_remote(
-    step: &mut ApplyContext,
-    id: &Arc<str>,
-    info: &Json,
-    ttl_ms: u64,
-    offered: WorkerCapabilities,
-) -> Result<(), Refusal> {
-    limits::check_range("ttl_ms", ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
-    limits::check_count("metadata.queues", offered.1.len(), limits::CLAIM_MAX as usize)?;
-    check_not_pool(step, id)?;
-    check_owner(step, id)?;
-    let expires = step.now().after(ttl_ms);
-    put(step, id, info, expires, offered)
-}
-
-fn put(
-    step: &mut ApplyContext,
-    id: &Arc<str>,
-    info: &Json,
-    expires: ClusterMs,
-    (resources, queues): WorkerCapabilities,
-) -> Result<(), Refusal> {
+fn register(step: &mut ApplyContext, registration: &WorkerRegistration) -> Result<(), Refusal> {
+    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities } = registration;
+    if let Some(ttl_ms) = ttl_ms {
+        limits::check_range("ttl_ms", *ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
+        limits::check_count("metadata.queues", queues.len(), limits::CLAIM_MAX as usize)?;
+        check_not_pool(step, id)?;
+        check_owner(step, id)?;
+    }
     check(step, id, &info.0)?;
-    let trouble = step.state.workers.all().get(id).and_then(|known| known.more.trouble.clone());
-    let more = WorkerDetails { queues: queues_in_scope(step, queues), trouble };
-    let worker = WorkerRecord { info: info.clone(), expires, seen_at: step.wall(), resources, more };
-    let before = step.state.workers.all().get(id).map(WorkerOffer::from_worker);
-    let has_changed = before.as_ref() != Some(&WorkerOffer::from_worker(&worker));
-    let owner = step.token_user().filter(|_| step.state.level >= FeatureLevel(5));
+    capabilities.named_resources.check()?;
+    let known = step.state.workers.all().get(id);
+    let has_restarted = known.map_or(0, |known| known.capabilities.instance) != capabilities.instance;
+    let trouble = known.filter(|_| !has_restarted).and_then(|known| known.more.trouble.clone());
+    let worker = WorkerRecord {
+        info: info.clone(),
+        expires: ttl_ms.map_or(ClusterMs::NEVER, |ttl_ms| step.now().after(ttl_ms)),
+        seen_at: step.wall(),
+        resources: *resources,
+        more: WorkerDetails { queues: queues_in_scope(step, queues), trouble },
+        capabilities: capabilities.clone(),
+    };
+    let before = known.map(WorkerRecord::offer);
+    let has_changed = before.as_ref() != Some(&worker.offer());
+    let owner = step.token_user().filter(|_| step.state.rules().private_workers);
     let owner: Option<Box<str>> = owner.map(|user| (&**user).into());
     step.state.changes.put(RowKey::Worker(id.clone()), workers::worker_row(&worker, owner.clone()));
     step.state.workers.put(id.clone(), worker, owner);
@@ -80,6 +80,18 @@ fn put(
         unschedulable::request_recheck(step);
         step.wake_for_workers();
     }
+    if has_restarted && step.state.indexes.has_exclusions() {
+        step.wake_all();
+    }
+    Ok(())
+}
+
+fn deregister(step: &mut ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
+    check_owner(step, id)?;
+    if !remove(step, id) {
+        return Err(Refusal::NoWorker { name: (&**id).into() });
+    }
+    step.wake_for_workers();
     Ok(())
 }
 
@@ -88,7 +100,7 @@ fn put(
 fn queues_in_scope(step: &ApplyContext, queues: &[Arc<str>]) -> Vec<Arc<str>> {
     let mut reached: Vec<Arc<str>> = queues.iter().filter(|queue| step.has_queue_access(queue)).cloned().collect();
     // An empty list would mean that the worker serves all queues. Since feature level 8, a placeholder prevents this.
-    if reached.is_empty() && !queues.is_empty() && step.state.level >= FeatureLevel(8) {
+    if reached.is_empty() && !queues.is_empty() && step.state.rules().workers_can_serve_no_queue {
         reached.push(NO_QUEUE.into());
     }
     reached
@@ -106,7 +118,7 @@ fn check_not_pool(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
 }
 
 /// Rejects changes to a registration that another user's token created.
-fn check_owner(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
+pub(super) fn check_owner(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
     let Some(owner) = step.state.workers.owner(id) else { return Ok(()) };
     step.check_owner(owner, || Refusal::Conflict {
         message: format!("{id} is the worker of another user; give yours another name").into(),
@@ -125,8 +137,8 @@ fn check(step: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusal> 
 }
 
 /// Removes a worker's registration. Returns whether the worker was registered.
-fn remove(step: &mut ApplyContext, id: &Arc<str>) -> bool {
-    let Some(offer) = step.state.workers.all().get(id).map(WorkerOffer::from_worker) else { return false };
+pub(super) fn remove(step: &mut ApplyContext, id: &Arc<str>) -> bool {
+    let Some(offer) = step.state.workers.all().get(id).map(WorkerRecord::offer) else { return false };
     step.state.workers.remove(id);
     step.state.changes.delete(RowKey::Worker(id.clone()));
     step.emit(Effect::SettingsChanged);

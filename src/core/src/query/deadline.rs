@@ -11,7 +11,12 @@ impl State {
             // Suspended tasks remain due, so use a fixed interval instead of ticking continuously.
             return NextDeadline { cluster: Some(self.counters.position.clocks.cluster.after(1_000)), wall: None };
         }
-        if self.dependencies.has_pending_wakeups() || self.looks.due || deferred_children::is_due(self) {
+        if self.dependencies.has_pending_wakeups()
+            || self.looks.due
+            || deferred_children::is_due(self)
+            || !self.halting.is_empty()
+            || self.is_upgrading()
+        {
             return NextDeadline { cluster: Some(ClusterMs(0)), wall: None };
         }
         let due = self.indexes.first_due().map(|(at, _)| at);
@@ -19,12 +24,18 @@ impl State {
             self.keys.next_deadline(),
             self.single_keys.next_deadline(),
             self.workers.next_deadline(),
-            self.looks.next_deadline().filter(|_| self.settings.bury_impossible),
+            self.looks.next_deadline().filter(|_| self.settings.bury_impossible || self.rules().unified_placement),
+            self.limits.first_deadline().map(|(at, _)| *at),
             self.paused.next_deadline(),
         ];
         let cluster = others.into_iter().chain([due]).flatten().min();
         let run_at = self.indexes.first_run_at().map(|(at, _)| at);
         let wall = [run_at, self.ended_index.next_deadline(&self.settings)].into_iter().flatten().min();
         NextDeadline { cluster, wall }
+    }
+
+    /// Returns whether ticks still have to examine jobs that finished before feature level 11.
+    fn is_upgrading(&self) -> bool {
+        self.rules().group_outcomes && self.upgrade.map_or(self.counters.ended > 0, |progress| progress.next.is_some())
     }
 }

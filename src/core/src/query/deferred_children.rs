@@ -1,12 +1,12 @@
 //! Decides when the queue can accept deferred child jobs.
 
-use raftq_types::{feature_level::FeatureLevel, ids::JobId};
+use raftq_types::ids::JobId;
 
 use crate::state::State;
 
 /// Returns how much of the live job limit is reserved for deferred jobs.
 pub fn reserved_capacity(state: &State) -> u64 {
-    if state.level >= FeatureLevel(3) { state.kept_jobs.total() } else { 0 }
+    if state.rules().deferred_children_count_as_live { state.kept_jobs.total() } else { 0 }
 }
 
 /// The minimum number of jobs to submit together, unless fewer are deferred or the live job limit is small.
@@ -17,13 +17,13 @@ const PART_MIN: u64 = 256;
 pub fn next_parent(state: &State) -> Option<(JobId, u32)> {
     let (parent, count) = state.kept_jobs.first().filter(|_| !state.drain.drained)?;
     let max = state.settings.live_jobs_max;
-    if state.level >= FeatureLevel(7) {
+    if state.rules().deferred_children_submit_in_parts {
         // Wait until a sizable part fits, because each partial submission rewrites the rest of the list.
         let least = count.min(PART_MIN).min((max / 10).max(1));
         return (state.live.len() as u64 + least <= max).then_some(parent);
     }
     // Before feature level 6, a limit of 0 causes the jobs to be rejected and lost.
-    let least = u64::from(state.level >= FeatureLevel(6));
+    let least = u64::from(state.rules().deferred_children_wait_at_zero_capacity);
     (state.live.len() as u64 + count.min(max.max(least)) <= max).then_some(parent)
 }
 

@@ -1,6 +1,6 @@
 //! Computes the worker capacity that queued jobs need, for programs that start workers.
 //!
-//! Demand is computed from the ready shapes, so it costs as much as a claim from the same queues, regardless of the
+//! Demand is computed from the ready shapes, so its cost does not depend on the
 //! number of jobs. Needs are rounded up, so that a few worker sizes cover all jobs.
 
 use std::{
@@ -14,7 +14,7 @@ use raftq_types::{
     job::{JobShape, Needs},
 };
 
-use crate::state::{State, indexes::ShapeKey};
+use crate::state::{State, indexes::JobClass};
 
 const CORE_MILLI: u32 = 1000;
 const RAM_STEP_MB: u64 = 1024;
@@ -22,7 +22,7 @@ const DISK_STEP_MB: u64 = 1024;
 const TIME_STEP_S: u64 = 1800;
 
 /// The first job of a shape, the shape, and how many jobs it has.
-type ReadyShape<'a> = ((Priority, JobId), &'a ShapeKey, u64);
+type ReadyShape<'a> = ((Priority, JobId), &'a JobClass, u64);
 
 /// The remaining slots of each limit group. Each runnable job uses a slot in all of its groups.
 #[derive(Default)]
@@ -38,16 +38,16 @@ impl State {
         let mut room = LimitSlots::default();
         let mut demands: Vec<Demand> = Vec::new();
         let mut places = BTreeMap::new();
-        for (_, (_, shape, _), waiting) in ready {
+        for ((_, head), JobClass { shape, .. }, waiting) in ready {
             let jobs = room.take(self, shape, waiting);
             if jobs == 0 {
                 continue;
             }
-            let exact = self.needs(shape);
+            let exact = self.needs(&self.live[&head]);
             let needs = rounded(exact);
-            let place = *places.entry((&shape.queue, &shape.limits, needs)).or_insert_with(|| {
+            let place = *places.entry((&shape.queue, &shape.limits, needs, &shape.resources)).or_insert_with(|| {
                 let (queue, limits) = (shape.queue.clone(), shape.limits.clone());
-                demands.push(Demand { queue, limits, needs, jobs: 0, work_s: 0 });
+                demands.push(Demand { queue, limits, needs, resources: shape.resources.clone(), jobs: 0, work_s: 0 });
                 demands.len() - 1
             });
             demands[place].jobs += jobs;
@@ -71,7 +71,7 @@ impl State {
         };
         let open = names.into_iter().filter(|name| !self.is_paused(name));
         let ready = open.flat_map(|name| self.indexes.ready(name));
-        let wanted = ready.filter(|((kind, ..), _)| kinds.is_none_or(|kinds| kinds.contains(kind)));
+        let wanted = ready.filter(|(JobClass { kind, .. }, _)| kinds.is_none_or(|kinds| kinds.contains(kind)));
         wanted.filter_map(|(key, jobs)| Some((jobs.first()?, key, jobs.len() as u64))).collect()
     }
 }
@@ -92,12 +92,12 @@ impl<'a> LimitSlots<'a> {
     }
 }
 
-/// Estimates a job's run time. Learned times have a granularity of half an hour, so the job's declared time takes
+/// Estimates a job's run time. Older learned times have a granularity of half an hour, so the job's declared time takes
 /// precedence for short jobs.
 fn estimated_duration_s(shape: &JobShape, needs: &Needs) -> u64 {
     match (shape.needs.time_s, needs.time_s) {
         (_, 0) => TIME_STEP_S,
-        (own_s @ 1..TIME_STEP_S, ..=TIME_STEP_S) => own_s,
+        (own_s @ 1..TIME_STEP_S, TIME_STEP_S) => own_s,
         (_, learned_s) => learned_s,
     }
 }

@@ -6,13 +6,12 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap, binary_heap::PeekMut},
-    fmt,
     sync::Arc,
 };
 
 use raftq_types::{
     ids::{ClusterMs, JobId, Priority, WallMs},
-    job::{Dependency, Hold, Job, JobShape, Status},
+    job::{Dependency, Job, NotBefore, Status},
     needs::LearnedUsage,
     notice::PendingNotices,
     settings::PolicySource,
@@ -20,75 +19,10 @@ use raftq_types::{
 };
 
 use crate::{
-    query::offers,
-    rows::{Counters, WorkerRecord},
-    state::{
-        State, access::AccessState, indexes::QueueIndex, pauses, schedules::Schedules, totals::TotalsByQueue,
-        workers::WorkerOffer,
-    },
+    rows::{Counters, StartFailureStreak, WorkerRecord},
+    scheduler::legacy,
+    state::{State, access::AccessState, indexes::QueueIndex, pauses, schedules::Schedules, totals::TotalsByQueue},
 };
-
-/// A reason why a live job is waiting (`held_by` in the API).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WaitReason {
-    Worker(Box<str>),
-    /// The job is delayed until [`State::ready_at`].
-    Delay,
-    RunAt,
-    Job(JobId),
-    Group(Arc<str>),
-    Buried,
-    /// A user put the job on hold.
-    Held,
-    /// The job was buried because no worker satisfied its needs.
-    Unschedulable,
-    /// This worker failed to start the job.
-    StartFailed(Box<str>),
-    QueuePaused,
-    AllPaused,
-    Limit {
-        name: Arc<str>,
-        max: u32,
-    },
-    /// The next slot in this limit group is reserved for another job.
-    LimitSlotReserved(Arc<str>),
-    /// This worker is reserving capacity for the job.
-    WorkerReserved(Box<str>),
-    PoolInactive,
-    /// The pool does not run this job. A suitable worker may still exist, because workers do not have to register.
-    NoWorker,
-    NoFittingWorker,
-}
-
-impl fmt::Display for WaitReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            WaitReason::Worker(worker) => write!(f, "held by worker {worker}"),
-            WaitReason::Delay => f.write_str("its delay or back-off is not over"),
-            WaitReason::RunAt => f.write_str("its time has not come"),
-            WaitReason::Job(id) => write!(f, "waits for job {id}"),
-            WaitReason::Group(name) => write!(f, "waits for earlier jobs of group {name}"),
-            WaitReason::Buried => f.write_str("buried; kick it to run it again"),
-            WaitReason::Held => f.write_str("put aside until it is kicked by its id"),
-            WaitReason::Unschedulable => f.write_str("buried until a worker has what it needs"),
-            WaitReason::StartFailed(worker) => write!(f, "{worker} could not start it, so it waits for another worker"),
-            WaitReason::QueuePaused => f.write_str("its queue is paused"),
-            WaitReason::AllPaused => f.write_str("all queues are paused"),
-            WaitReason::Limit { name, max } => write!(f, "limit group {name} is full ({max})"),
-            WaitReason::LimitSlotReserved(name) => {
-                write!(f, "the next place in limit group {name} is kept for a job that has waited longer")
-            }
-            WaitReason::WorkerReserved(worker) => {
-                write!(f, "{worker} takes no other job until it has room for this one")
-            }
-            WaitReason::PoolInactive => f.write_str("the pool is inactive or of size 0"),
-            WaitReason::NoWorker => {
-                f.write_str("the pool takes no jobs of its queue and kind, and no worker is known that may")
-            }
-            WaitReason::NoFittingWorker => f.write_str("no known worker has what it needs"),
-        }
-    }
-}
 
 /// How many buried jobs to examine, and how many to report, for the groups that a job depends on.
 const BURIED_EXAMINED_MAX: usize = 10_000;
@@ -198,13 +132,6 @@ impl State {
         self.indexes.queue_index(queue).map_or(0, |queue_index| queue_index.count(Status::Queued))
     }
 
-    /// Returns whether this worker is throttled, or is excluded from some ready jobs of the queue
-    /// ([`crate::commands::placement::start_failure`]).
-    pub fn is_worker_restricted(&self, worker: &str, queue: &str) -> bool {
-        let rests = self.workers.failure_streak(worker).is_some_and(|trouble| trouble.rests_until > ClusterMs(0));
-        rests || self.indexes.ready(queue).any(|((.., unable), _)| unable.contains(worker))
-    }
-
     /// Live jobs of each status, over all queues.
     pub fn status_counts(&self) -> [usize; Status::ALL.len()] {
         let mut counts = [0; Status::ALL.len()];
@@ -242,12 +169,11 @@ impl State {
     }
 
     /// Returns the groups that currently block this job.
-    fn awaited_groups(&self, job: &Job) -> impl Iterator<Item = WaitReason> {
+    pub(super) fn awaited_groups(&self, job: &Job) -> impl Iterator<Item = Arc<str>> {
         let current = job.current() as u32;
         let open = self.dependencies.for_job(job.id).iter().filter(move |dep| dep.op == current && dep.is_pending());
-        let group = move |dep: &Dependency| {
-            self.dependencies.groups.awaited_group(job.id, dep.group_position()?).cloned().map(WaitReason::Group)
-        };
+        let group =
+            move |dep: &Dependency| self.dependencies.groups.awaited_group(job.id, dep.group_position()?).cloned();
         open.filter_map(group)
     }
 
@@ -255,10 +181,7 @@ impl State {
     /// buried.
     pub fn buried_in_awaited_groups(&self, id: JobId) -> Vec<JobId> {
         let Some(job) = self.job(id).filter(|job| job.status() == Status::Blocked) else { return Vec::new() };
-        let groups = self
-            .awaited_groups(job)
-            .filter_map(|held| if let WaitReason::Group(name) = held { Some(name) } else { None });
-        let groups: Vec<Arc<str>> = groups.collect();
+        let groups: Vec<Arc<str>> = self.awaited_groups(job).collect();
         if groups.is_empty() {
             return Vec::new();
         }
@@ -278,50 +201,22 @@ impl State {
         self.dependencies.dependents_of(id).next()
     }
 
+    /// Returns the live jobs that still wait for this job by ID.
+    pub fn dependents(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        self.dependencies.dependents_of(id)
+    }
+
     /// Returns whether a live job depends on this job.
     pub fn has_dependents(&self, id: JobId) -> bool {
         self.dependencies.dependents_of(id).next().is_some()
     }
 
-    /// Returns the reasons why a live job is waiting.
-    pub fn wait_reasons(&self, id: JobId) -> Vec<WaitReason> {
-        let Some(job) = self.job(id) else { return Vec::new() };
-        if let Some(lease) = job.lease() {
-            return vec![WaitReason::Worker(lease.holder.worker.clone())];
-        }
-        match &job.hold {
-            Hold::None => self.obstacles(job),
-            Hold::Elsewhere(elsewhere) => {
-                let unable = elsewhere.unable.iter().cloned().map(WaitReason::StartFailed);
-                unable.chain(self.obstacles(job)).collect()
-            }
-            Hold::Next(next) => {
-                next.worker.clone().map(WaitReason::WorkerReserved).into_iter().chain(self.obstacles(job)).collect()
-            }
-            Hold::Delayed(_) => vec![WaitReason::Delay],
-            Hold::RunAt(_) => vec![WaitReason::RunAt],
-            Hold::Blocked => {
-                self.blocked_by(id).into_iter().map(WaitReason::Job).chain(self.awaited_groups(job)).collect()
-            }
-            Hold::Buried => vec![WaitReason::Buried],
-            Hold::Aside => vec![WaitReason::Held],
-            Hold::Unserved => vec![WaitReason::Unschedulable],
-        }
-    }
-
     /// Returns when a delayed job will be queued, relative to the last entry's wall clock. Delays use the cluster
     /// clock, so this time slips while there is no leader.
     pub fn ready_at(&self, id: JobId) -> Option<WallMs> {
-        match self.job(id)?.hold {
-            Hold::Delayed(until) => Some(self.to_wall_time(until)),
-            Hold::RunAt(at) => Some(at),
-            Hold::None
-            | Hold::Elsewhere(_)
-            | Hold::Next(_)
-            | Hold::Blocked
-            | Hold::Buried
-            | Hold::Aside
-            | Hold::Unserved => None,
+        match self.job(id)?.wait.not_before? {
+            NotBefore::Cluster(until) => Some(self.to_wall_time(until)),
+            NotBefore::Wall(at) => Some(at),
         }
     }
 
@@ -332,63 +227,6 @@ impl State {
         let now = self.position().clocks;
         let silent_ms = (now.cluster.0 + lease.length_ms).saturating_sub(lease.deadline?.0);
         Some(WallMs(now.wall.0.saturating_sub(silent_ms)))
-    }
-
-    fn obstacles(&self, job: &Job) -> Vec<WaitReason> {
-        let mut obstacles = Vec::new();
-        if self.is_paused_all() {
-            obstacles.push(WaitReason::AllPaused);
-        } else if self.is_paused(&job.shape.queue) {
-            obstacles.push(WaitReason::QueuePaused);
-        }
-        for name in job.limits().iter().filter(|name| self.is_limit_full(name, job.id)) {
-            let (name, max) = (name.clone(), self.limits[name]);
-            obstacles.push(if self.free_limit_slots(&name) == Some(0) {
-                WaitReason::Limit { name, max }
-            } else {
-                WaitReason::LimitSlotReserved(name)
-            });
-        }
-        obstacles.extend(self.worker_wait_reason(job));
-        obstacles
-    }
-
-    /// Returns the shape's first limit group that has no slot for this job.
-    pub fn first_full_limit<'a>(&self, shape: &'a JobShape, id: JobId) -> Option<&'a Arc<str>> {
-        shape.limits.iter().find(|limit| self.is_limit_full(limit, id))
-    }
-
-    /// Returns how many more jobs of a limit group can run, or `None` if the group has no limit.
-    pub(super) fn free_limit_slots(&self, limit: &str) -> Option<u32> {
-        Some(self.limits.get(limit)?.saturating_sub(self.indexes.running(limit)))
-    }
-
-    /// Returns whether a limit group has no slot for this job. A slot that is reserved for another job is unavailable,
-    /// unless that job's queue is paused.
-    pub fn is_limit_full(&self, limit: &str, id: JobId) -> bool {
-        let Some(places) = self.free_limit_slots(limit) else { return false };
-        let others = self.indexes.reserved_for(limit).filter(|other| *other != id);
-        let kept = others.filter(|other| !self.is_paused(&self.live[other].shape.queue)).count();
-        kept as u64 >= u64::from(places)
-    }
-
-    fn worker_wait_reason(&self, job: &Job) -> Option<WaitReason> {
-        let is_for_pool = offers::pool_accepts(self, &job.current_op().kind, &job.shape);
-        let pool_works = self.pool.active && self.pool.size > 0;
-        let pool_is_known = self.workers.offers().any(|offer| offer.is_pool);
-        let needs = self.needs(&job.shape);
-        let fits = |offer: &WorkerOffer| offer.resources.is_none_or(|free| free.fits(&needs));
-        let by_pool = is_for_pool && pool_works;
-        let offers = || offers::for_shape(self, &job.current_op().kind, &job.shape, by_pool);
-        if by_pool && !pool_is_known || offers().any(fits) {
-            return None;
-        }
-        let is_anybody_known = offers().next().is_some();
-        Some(match is_for_pool && !pool_works {
-            true => WaitReason::PoolInactive,
-            false if is_anybody_known => WaitReason::NoFittingWorker,
-            false => WaitReason::NoWorker,
-        })
     }
 
     /// Jobs that a worker holds.
@@ -423,11 +261,6 @@ impl State {
         self.ended_index.finished_count()
     }
 
-    /// Returns whether this queue is paused, either individually or by a global pause.
-    pub fn is_paused(&self, queue: &str) -> bool {
-        !self.paused.all().is_empty() && (self.paused.contains(pauses::ALL_QUEUES_KEY) || self.paused.contains(queue))
-    }
-
     /// Whether all queues are paused together.
     pub fn is_paused_all(&self) -> bool {
         self.paused.contains(pauses::ALL_QUEUES_KEY)
@@ -445,19 +278,27 @@ impl State {
     }
 
     /// Converts a future cluster time to wall-clock time, assuming that the cluster has a leader until then.
-    fn to_wall_time(&self, at: ClusterMs) -> WallMs {
+    pub(super) fn to_wall_time(&self, at: ClusterMs) -> WallMs {
         let now = self.position().clocks;
         WallMs(now.wall.0.saturating_add(at.0.saturating_sub(now.cluster.0)))
     }
 
-    /// Limit groups that exist or are in use: the limit, and how many jobs run.
-    pub fn limits(&self) -> BTreeMap<&Arc<str>, (Option<u32>, u32)> {
-        let in_use = self.indexes.limits_in_use().map(|(name, running)| (name, (None, running)));
-        let mut limits: BTreeMap<_, _> = in_use.collect();
-        for (name, max) in &self.limits {
-            limits.entry(name).or_default().0 = Some(*max);
-        }
-        limits
+    pub fn is_fair(&self, queue: &str) -> bool {
+        self.turns.is_fair(queue)
+    }
+
+    pub fn fair_queues(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.turns.fair_queues().iter()
+    }
+
+    pub fn paused_workers(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.paused_workers.iter()
+    }
+
+    /// Returns the start failures that make a worker unhealthy.
+    pub fn unhealthy<'a>(&self, worker: &'a WorkerRecord) -> Option<&'a StartFailureStreak> {
+        let min = if self.rules().lasting_exclusions { 1 } else { legacy::UNHEALTHY_STREAK_MIN };
+        worker.more.trouble.as_deref().filter(|streak| streak.jobs >= min)
     }
 
     pub fn workers(&self) -> &BTreeMap<Arc<str>, WorkerRecord> {

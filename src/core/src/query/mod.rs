@@ -3,9 +3,11 @@
 mod deadline;
 pub mod deferred_children;
 pub(crate) mod demand;
+pub mod groups;
 pub mod jobs;
-pub mod offers;
+pub mod limits;
 pub mod once;
 mod pool_view;
 mod queue_position;
 pub mod resubmitted_list;
+pub mod wait_reasons;

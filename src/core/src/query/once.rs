@@ -14,7 +14,7 @@ use crate::rows::{RowChanges, RowKey, RowReader};
 /// Returns the job with the spec's unique key that succeeded, or that may have succeeded and must not run twice.
 pub fn find_completed(changes: &RowChanges, rows: &dyn RowReader, level: FeatureLevel, spec: &Spec) -> Option<JobId> {
     let unique = spec.unique.as_ref()?;
-    let minds_losses = !spec.policy.rerun_on_loss && level >= FeatureLevel(9);
+    let minds_losses = !spec.policy.rerun_on_loss && level.rules().resubmission_skips_finished_lost_jobs;
     find_succeeded(changes, rows, unique).or_else(|| minds_losses.then(|| find_in_doubt(changes, rows, unique))?)
 }
 

@@ -1,15 +1,15 @@
 //! Computes a ready job's position in its queue, and the needs that no worker can satisfy. `raftq why` shows both.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use raftq_types::{
-    command::Free,
-    ids::JobId,
+    ids::{JobId, Priority},
     job::{Job, Needs, Status},
     needs::ResourceSelector,
+    resources::format_milli,
 };
 
-use crate::{query::offers, state::State};
+use crate::{rows::WorkerOffer, scheduler::placement::Availability, state::State};
 
 /// The number of jobs ahead of a job. Counting stops at [`AHEAD_MAX`], because an exact position is not useful in a
 /// very long queue.
@@ -36,7 +36,7 @@ impl fmt::Display for QueuePosition {
 }
 
 /// A need that no known worker can meet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortfall {
     need: ResourceKind,
     asked: u64,
@@ -44,12 +44,13 @@ pub struct Shortfall {
     most: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum ResourceKind {
     CoresMilli,
     RamMb,
     DiskMb,
     TimeS,
+    Named(Arc<str>),
 }
 
 impl fmt::Display for Shortfall {
@@ -57,7 +58,7 @@ impl fmt::Display for Shortfall {
         let Self { need, asked, most } = self;
         match need {
             ResourceKind::CoresMilli => {
-                write!(f, "it needs {} cores; the largest worker has {}", cores(*asked), cores(*most))
+                write!(f, "it needs {} cores; the largest worker has {}", format_milli(*asked), format_milli(*most))
             }
             ResourceKind::RamMb => {
                 write!(f, "it needs {} of memory; the largest worker has {}", size(*asked), size(*most))
@@ -65,15 +66,13 @@ impl fmt::Display for Shortfall {
             ResourceKind::DiskMb => {
                 write!(f, "it needs {} of disk; the largest worker has {}", size(*asked), size(*most))
             }
+            ResourceKind::Named(name) if *most == 0 => write!(f, "it needs {name}, which no worker has"),
+            ResourceKind::Named(name) => {
+                write!(f, "it needs {name}={}; the largest worker has {}", format_milli(*asked), format_milli(*most))
+            }
             ResourceKind::TimeS => write!(f, "it needs {asked} s of time; the worker that stays longest has {most} s"),
         }
     }
-}
-
-/// Formats millicores as cores, for example `64` or `1.5`.
-fn cores(milli: u64) -> String {
-    let (whole, part) = (milli / 1000, milli % 1000);
-    if part == 0 { whole.to_string() } else { format!("{whole}.{part:03}").trim_end_matches('0').to_owned() }
 }
 
 /// Formats megabytes, for example `900 GB`, `1.5 GB` or `500 MB`.
@@ -90,15 +89,21 @@ impl State {
     /// run are not counted.
     pub fn queue_position(&self, job: &Job) -> QueuePosition {
         let mut count = 0;
-        for (looked, ((kind, shape, _), jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
+        for (looked, (_, jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
             if looked == SHAPES_MAX {
                 return QueuePosition { count, is_cut: true };
             }
-            let is_at_a_limit = shape.limits.iter().any(|name| self.free_limit_slots(name) == Some(0));
-            if is_at_a_limit || offers::is_unschedulable(self, kind, shape) {
+            let head = &self.live[&jobs.first().expect("a class has a job").1];
+            if head.limits().iter().any(|name| self.is_limit_closed(name)) || self.is_too_large(head) {
                 continue;
             }
-            let before = jobs.iter().take_while(|other| *other < (job.priority(), job.id));
+            // Another tenant of a fair queue runs only one job of the same priority before this tenant's next turn.
+            let takes_turns = self.is_fair(&job.shape.queue) && head.shape.tenant != job.shape.tenant;
+            let is_ahead = |other: &(Priority, JobId)| match takes_turns {
+                true => other.0 < job.priority() || (other.1 == head.id && self.rank(head) < self.rank(job)),
+                false => *other < (job.priority(), job.id),
+            };
+            let before = jobs.iter().take_while(is_ahead);
             count += before.take(AHEAD_MAX + 1 - count).count();
             if count > AHEAD_MAX {
                 return QueuePosition { count: AHEAD_MAX, is_cut: true };
@@ -110,7 +115,7 @@ impl State {
     /// Returns the pool's size if the pool would run this job but has no free slot.
     pub fn full_pool_size(&self, job: &Job) -> Option<u32> {
         let is_full = self.pool_running() >= self.pool.size as usize;
-        let takes_it = self.pool.active && offers::pool_accepts(self, &job.current_op().kind, &job.shape);
+        let takes_it = self.pool.active && self.pool_accepts(&job.current_op().kind, &job.shape);
         (is_full && takes_it).then_some(self.pool.size)
     }
 
@@ -119,19 +124,19 @@ impl State {
     pub fn shortfalls(&self, id: JobId) -> Vec<Shortfall> {
         let waits = |job: &&Job| matches!(job.status(), Status::Queued | Status::Buried);
         let Some(job) = self.job(id).filter(waits) else { return Vec::new() };
-        let by_pool = self.pool.active && offers::pool_accepts(self, &job.current_op().kind, &job.shape);
-        let free: Option<Vec<&Free>> = offers::for_shape(self, &job.current_op().kind, &job.shape, by_pool)
-            .map(|offer| offer.resources.as_ref())
-            .collect();
-        // A worker that does not report its resources is assumed to fit.
-        let Some(free) = free.filter(|free| !free.is_empty()) else { return Vec::new() };
-        let needs = self.needs(&job.shape);
-        let short = NEEDS.into_iter().filter_map(|(need, asked, has)| {
-            let most: Option<Vec<u64>> = free.iter().map(|free| has(free)).collect();
-            let (asked, most) = (asked(&needs), most?.into_iter().max()?);
-            (asked > most).then_some(Shortfall { need, asked, most })
+        let present = self.placements(job).filter(|placement| placement.availability <= Availability::Paused);
+        let offers: Vec<&WorkerOffer> = present.map(|placement| placement.offer).collect();
+        let needs = self.needs(job);
+        let standard = NEEDS.into_iter().filter_map(|(need, asked, has)| {
+            // A worker that does not report a resource is assumed to fit.
+            let amounts: Option<Vec<u64>> = offers.iter().map(|offer| has(offer.resources.as_ref()?)).collect();
+            Some(Shortfall { need, asked: asked(&needs), most: amounts?.into_iter().max()? })
         });
-        short.collect()
+        let named = job.shape.resources.iter().filter_map(|(name, asked)| {
+            let most = offers.iter().map(|offer| offer.named_resources.largest_request(name)).max()?;
+            Some(Shortfall { need: ResourceKind::Named(name.clone()), asked: *asked, most })
+        });
+        standard.chain(named).filter(|shortfall| shortfall.asked > shortfall.most).collect()
     }
 }
 

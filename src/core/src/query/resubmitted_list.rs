@@ -15,28 +15,17 @@ use std::{
 use raftq_types::{
     command::BatchItem,
     ids::JobId,
-    job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec, Status},
+    job::{FinalStatuses, Job, JobRef, OpStatus, Spec},
 };
 
-use crate::{
-    rows::{Row, RowKey},
-    state::State,
-};
+use crate::state::State;
 
 /// The prefix of a replaced job's cancellation reason.
-const REPLACED_PREFIX: &str = "its list was given again, and job ";
+pub(crate) const REPLACED_PREFIX: &str = "its list was given again, and job ";
 
 /// Returns the cancellation reason for a job that `new` replaces. Used since feature level 10.
 pub fn replacement_reason(new: JobId) -> String {
     format!("{REPLACED_PREFIX}{new} takes its place")
-}
-
-/// Returns the cancellation reason if the job was replaced. The new job has taken over the work, so a kick would run
-/// the work twice.
-pub fn stored_replacement_reason(job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Option<Box<str>> {
-    let slot = job.reason_slots().last().filter(|_| job.status() == Status::Canceled)?;
-    let Row::Reason(reason) = read(&RowKey::Reason(job.id, slot))? else { return None };
-    reason.text.starts_with(REPLACED_PREFIX).then_some(reason.text)
 }
 
 /// The outcome that a line would have if no job were replaced.
@@ -51,15 +40,21 @@ pub enum LineOutcome {
 /// Returns whether a resubmission can change the job. A job that is leased, is on hold or has an unknown outcome is
 /// left unchanged.
 fn is_updatable(job: &Job) -> bool {
-    job.lease().is_none() && job.hold != Hold::Aside && !job.is_in_doubt()
+    job.lease().is_none() && !job.is_on_hold() && !job.is_in_doubt()
 }
 
 /// Merges the new spec with the parts of the old spec that cannot change. Returns `None` if the job is left unchanged.
 pub fn updated_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
-    if !is_updatable(job) || new.ops.len() != old.ops.len() {
+    merged_spec(job, old, new).filter(|spec| is_updatable(job) && spec != old)
+}
+
+/// Like [`updated_spec`], regardless of the job's state. Returns `None` only if the number of ops differs.
+pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
+    if new.ops.len() != old.ops.len() {
         return None;
     }
-    let mut spec = new.clone();
+    let tenant = new.tenant.clone().or_else(|| old.tenant.clone());
+    let mut spec = Spec { tenant, on_conflict: None, unique_until_start: false, ..new.clone() };
     for ((new, old), op) in spec.ops.iter_mut().zip(&old.ops).zip(&job.ops) {
         match op.status {
             OpStatus::Queued => new.depends.clone_from(&old.depends),
@@ -69,7 +64,7 @@ pub fn updated_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     // The submission adds the new groups separately.
     (spec.groups, spec.reasons, spec.batch_name) = (old.groups.clone(), old.reasons.clone(), old.batch_name.clone());
     (spec.when, spec.submitted_by, spec.parent) = (old.when, old.submitted_by.clone(), old.parent);
-    (spec != *old).then_some(spec)
+    Some(spec)
 }
 
 /// Returns the jobs to replace, among the jobs that the request `may_change`. A job that depends on a rejected line is
@@ -145,7 +140,7 @@ fn tracks_external_ids(state: &State, job: &Job, awaited: &BTreeSet<JobId>) -> b
 }
 
 fn has_failed(state: &State, id: JobId) -> bool {
-    state.job(id).is_some_and(|job| job.hold == Hold::Buried)
+    state.job(id).is_some_and(Job::awaits_retry)
 }
 
 /// Returns whether the job waits for a failed job that its line no longer depends on. A group is represented by its

@@ -100,6 +100,16 @@ macro_rules! row_keys {
             /// A single-use idempotency name, ordered by time of use ([`crate::state::single_use_keys`]). Requires
             /// feature level 9.
             SingleKey(step: u32, fingerprint: u32) = INDEX 10 Independent;
+            /// A queue whose tenants take turns. Requires feature level 11, as do the following kinds.
+            Fair(queue: Arc<str>) = SETTINGS 22 Independent;
+            /// The next turn of a tenant in a fair queue.
+            Turn(queue: Arc<str>, tenant: Arc<str>) = SETTINGS 23 Independent;
+            PausedWorker(name: Arc<str>) = SETTINGS 24 Independent;
+            /// The finished jobs of a group's current batch.
+            GroupTotals(group: Arc<str>) = INDEX 11 Independent;
+            /// A group that is being put on hold, and the last member that was examined.
+            Halting(group: Arc<str>) = SETTINGS 25 Independent;
+            Upgrade = SETTINGS 26 Independent;
         }
     };
 }

@@ -12,7 +12,9 @@ pub mod first_grant;
 mod keys;
 pub mod live;
 mod overlay;
+mod scheduling;
 pub mod submitted_only;
+mod workers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,9 +24,9 @@ use std::{
 use raftq_types::{
     access::{AuthMode, Token},
     applied::{CommandResponse, EntryPosition},
-    command::{Free, panic_record::PanicRecord},
+    command::{WorkerCapabilities, panic_record::PanicRecord},
     grants::SpanGrants,
-    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
+    ids::{ClusterMs, Index, JobId, LeaseId},
     job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
     needs::LearnedUsage,
     notice::FailureNotice,
@@ -36,6 +38,8 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 
 pub use keys::RowKey;
+pub use scheduling::{GroupTotals, LimitGroup, Turn, UpgradeProgress};
+pub use workers::{DepartedWorker, EXPOSES_THE_NODE, StartFailureStreak, WorkerDetails, WorkerOffer, WorkerRecord};
 
 /// Reads all rows of a kind: `load!(rows, first_key, key_pattern, row_pattern => action, ...)`. Panics if a row matches
 /// no pattern, which is a broken invariant.
@@ -117,6 +121,20 @@ pub enum Row {
     LimitOfJobs(u32),
     /// Requires feature level 9.
     SingleKey(Box<SingleUseKey>),
+    /// Like [`Row::Limit`], for a group with a rate or a delay. Requires feature level 11, as do the following
+    /// variants.
+    LimitGroup(Box<LimitGroup>),
+    Turn(Turn),
+    /// Like [`Row::WorkerAndMore`], with the worker's capabilities.
+    CapableWorker(Box<WorkerRecord>, Option<Box<str>>, WorkerDetails, Box<WorkerCapabilities>),
+    /// Like [`Row::Looks`], if a departed worker has named resources.
+    DepartedOffers(bool, Vec<(WorkerOffer, ClusterMs)>),
+    /// Like [`Row::LearnedOf`], with run times in proportional steps.
+    LearnedProportionally(Box<LearnedUsage>, Option<Needs>),
+    GroupTotals(Box<GroupTotals>),
+    /// Like [`Row::Mark`], for a group member that the totals of this batch include.
+    CountedIn(Index),
+    Upgrade(UpgradeProgress),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.
@@ -158,63 +176,6 @@ impl Row {
 /// Returns whether the first leader has applied the initial settings. The last row that they write is never deleted.
 pub fn has_initial_settings(rows: &dyn RowReader) -> bool {
     rows.get(&RowKey::Policy).is_some()
-}
-
-/// A field in a pool's worker info, which indicates that commands can read the node's files.
-pub const EXPOSES_THE_NODE: &str = "exposes_the_node";
-
-/// The number of consecutive start failures at which a worker is considered unhealthy.
-pub const UNHEALTHY_STREAK_MIN: u32 = 3;
-
-/// A worker in the registry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerRecord {
-    /// The worker's self-reported kind, host, version, slots and metadata.
-    pub info: Json,
-    pub expires: ClusterMs,
-    pub seen_at: WallMs,
-    pub resources: Option<Free>,
-    /// Stored in a separate row variant ([`Row::WorkerAndMore`]).
-    #[serde(skip)]
-    pub more: WorkerDetails,
-}
-
-/// Worker details that require feature level 7.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerDetails {
-    /// The queues from which the worker runs commands, if reported.
-    pub queues: Vec<Arc<str>>,
-    pub trouble: Option<Box<StartFailureStreak>>,
-}
-
-/// A streak of jobs that a worker failed to start and passed to other workers
-/// ([`crate::commands::placement::start_failure`]).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StartFailureStreak {
-    pub jobs: u32,
-    /// The last job in the streak. `reason` and `error` describe its failure.
-    pub job: JobId,
-    pub reason: Box<str>,
-    pub error: Option<Box<str>>,
-    pub since: WallMs,
-    /// The worker cannot claim jobs until this time. 0 means no cooldown.
-    pub rests_until: ClusterMs,
-}
-
-impl WorkerRecord {
-    /// Returns whether this is the machine of a member's pool. A pool does not send heartbeats and never expires.
-    pub fn is_pool(&self) -> bool {
-        self.expires == ClusterMs::NEVER
-    }
-
-    /// Returns the failure streak if it is long enough to report.
-    pub fn reportable_streak(&self) -> Option<&StartFailureStreak> {
-        self.more.trouble.as_deref().filter(|trouble| trouble.jobs >= UNHEALTHY_STREAK_MIN)
-    }
-
-    pub fn cooldown_until(&self) -> Option<ClusterMs> {
-        self.more.trouble.as_ref().map(|trouble| trouble.rests_until).filter(|until| *until > ClusterMs(0))
-    }
 }
 
 /// The state of an idempotency name.
@@ -288,6 +249,3 @@ pub trait RowReader {
     /// rows of that job.
     fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool);
 }
-
-/// A departed worker's resources and queues, and the time until which they are still considered.
-pub type DepartedWorker = (Option<Free>, Vec<Arc<str>>, ClusterMs);

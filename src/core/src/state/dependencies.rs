@@ -15,7 +15,7 @@ use std::{
 
 use raftq_types::{
     ids::JobId,
-    job::{Dependency, Job, Spec, Status, dependency::group_dependencies},
+    job::{Dependency, FinalStatuses, Job, Spec, Status, dependency::group_dependencies},
     template::SubmittedAt,
 };
 
@@ -54,18 +54,25 @@ impl DependencyIndex {
         waits.groups = GroupIndex::load(rows);
         let jobs: Vec<JobId> = waits.deps.keys().copied().collect();
         jobs.into_iter().for_each(|id| waits.await_groups(id, || rows.get(&RowKey::Spec(id)).and_then(Row::into_spec)));
+        live.values().for_each(|job| waits.groups.count(job));
+        // Failure callbacks were already checked when the last request completed.
+        while waits.groups.pop_changed_with_callbacks().is_some() {}
         waits
     }
 
     /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
     pub fn await_groups(&mut self, id: JobId, spec: impl FnOnce() -> Option<(Arc<Spec>, SubmittedAt)>) {
-        let open: BTreeSet<u32> =
-            self.for_job(id).iter().filter(|dep| dep.is_pending()).filter_map(Dependency::group_position).collect();
+        let pending = self.for_job(id).iter().filter(|dep| dep.is_pending());
+        let open: BTreeMap<u32, FinalStatuses> =
+            pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))).collect();
         if open.is_empty() {
             return;
         }
         let (spec, _) = spec().expect("a live job has a spec");
-        for (position, group) in group_dependencies(&spec).filter(|(position, _)| open.contains(position)) {
+        for (position, group) in group_dependencies(&spec).filter(|(position, _)| open.contains_key(position)) {
+            if open[&position].wants_failure() {
+                self.groups.add_failure_callback(id, group.clone());
+            }
             self.groups.add_waiter(id, position, group);
         }
     }
@@ -139,9 +146,7 @@ impl DependencyIndex {
     /// Delivers the outcome of the first job on the work list to one dependent, and returns that dependent.
     pub fn resolve_next(&mut self, changes: &mut RowChanges) -> Option<JobId> {
         loop {
-            let Some((id, status)) = self.waking.first_key_value().map(|(id, status)| (*id, *status)) else {
-                return self.resolve_next_group(changes);
-            };
+            let (id, status) = self.waking.first_key_value().map(|(id, status)| (*id, *status))?;
             let is_buried = status == Status::Buried;
             let Some(dependent) =
                 dependents_in(if is_buried { &self.for_failure } else { &self.dependents }, id).next()
@@ -165,18 +170,22 @@ impl DependencyIndex {
             return Some(dependent);
         }
     }
-}
 
-impl DependencyIndex {
-    /// Satisfies the group dependencies of the next job whose group has finished, and returns that job.
-    fn resolve_next_group(&mut self, changes: &mut RowChanges) -> Option<JobId> {
-        let (id, met) = self.groups.pop_ready()?;
+    /// Delivers the outcome of a group to one of its waiters.
+    pub fn resolve_group(&mut self, changes: &mut RowChanges, group: &Arc<str>, id: JobId, outcome: Status) {
+        let positions = self.groups.stop_waiting(id, group);
         let deps = self.deps.get_mut(&id).expect("a job that waits for a group has dependencies");
-        for dep in deps.iter_mut().filter(|dep| dep.group_position().is_some_and(|position| met.contains(&position))) {
-            dep.outcome = Some(Status::Success);
+        for dep in deps.iter_mut().filter(|dep| dep.group_position().is_some_and(|at| positions.contains(&at))) {
+            dep.outcome = Some(dep.accept.group_outcome(|| outcome));
         }
         changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
-        Some(id)
+    }
+
+    /// Tells the failure callbacks of a group that the group has failed, and returns them.
+    pub fn resolve_group_failure(&mut self, changes: &mut RowChanges, group: &Arc<str>) -> Vec<JobId> {
+        let callbacks: Vec<JobId> = self.groups.failure_callbacks_of(group).collect();
+        callbacks.iter().for_each(|id| self.resolve_group(changes, group, *id, Status::Error));
+        callbacks
     }
 }
 

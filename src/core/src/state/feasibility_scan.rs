@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 
 use raftq_types::ids::ClusterMs;
 
-use crate::{
-    rows::{Row, RowChanges, RowKey, RowReader},
-    state::workers::WorkerOffer,
-};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, WorkerOffer};
 
 /// The maximum number of distinct departed offers.
 const DEPARTED_MAX: usize = 1_000;
@@ -26,9 +23,11 @@ impl FeasibilityScan {
         match rows.get(&RowKey::LookAgain) {
             None => Self::default(),
             Some(Row::Looks(due, gone)) => {
-                let offer = |(resources, queues, until)| (WorkerOffer { is_pool: false, resources, queues }, until);
+                let offer =
+                    |(resources, queues, until)| (WorkerOffer { resources, queues, ..WorkerOffer::default() }, until);
                 Self { due, gone: gone.into_iter().map(offer).collect() }
             }
+            Some(Row::DepartedOffers(due, gone)) => Self { due, gone: gone.into_iter().collect() },
             Some(_) => Self { due: true, gone: BTreeMap::new() },
         }
     }
@@ -38,6 +37,9 @@ impl FeasibilityScan {
         let row = match (self.due, self.gone.is_empty()) {
             (false, true) => return changes.delete(RowKey::LookAgain),
             (true, true) => Row::Mark,
+            (due, false) if self.gone.keys().any(|offer| !offer.named_resources.is_empty()) => {
+                Row::DepartedOffers(due, self.gone.clone().into_iter().collect())
+            }
             (due, false) => Row::Looks(due, self.gone.iter().map(gone_row).collect()),
         };
         changes.put(RowKey::LookAgain, row);

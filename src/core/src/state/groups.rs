@@ -12,12 +12,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
 };
 
-use raftq_types::{id_bitmap, ids::JobId};
+use raftq_types::{id_bitmap, ids::JobId, job::Job};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
+use crate::{
+    rows::{Row, RowChanges, RowKey, RowReader, load},
+    state::group_counts::GroupCounts,
+};
 
 type GroupNames = BTreeSet<Arc<str>>;
 
@@ -36,13 +40,20 @@ pub struct GroupIndex {
     waits: BTreeMap<(JobId, u32), Arc<str>>,
     /// Groups whose first waiter is no longer blocked by any member.
     ready: GroupNames,
+    /// The live members by group and queue.
+    counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, GroupCounts>>,
+    /// The subset of `waiters` that waits for the group to fail.
+    failure_callbacks: BTreeSet<(Arc<str>, JobId)>,
+    /// Groups with failure callbacks whose counts have changed during the current request.
+    changed_with_callbacks: GroupNames,
 }
 
-/// Ignores `changed`, which only tracks pending writes.
+/// Ignores the fields that only track pending work.
 impl PartialEq for GroupIndex {
     fn eq(&self, other: &Self) -> bool {
         (&self.members, &self.of_span) == (&other.members, &other.of_span)
             && (&self.waiters, &self.waits, &self.ready) == (&other.waiters, &other.waits, &other.ready)
+            && (&self.counts, &self.failure_callbacks) == (&other.counts, &other.failure_callbacks)
     }
 }
 
@@ -85,14 +96,82 @@ impl GroupIndex {
     /// Removes a job from all its groups, because the job finished, was deleted or is changing groups.
     pub fn leave(&mut self, id: JobId) {
         let (span, bit) = id_bitmap::span_and_bit(id);
-        let Some(groups) = self.of_span.get(&span) else { return };
-        let own = groups.iter().filter(|(_, bits)| **bits & bit != 0);
-        let own: Vec<_> = own.map(|(group, _)| (group.clone(), span)).collect();
+        let own: Vec<_> = self.groups_of(id).map(|group| (group.clone(), span)).collect();
         for place in own {
             self.clear(&place, bit);
             self.update_ready(&place.0);
             self.changed.insert(place);
         }
+    }
+
+    /// Returns the groups of a live job.
+    pub fn groups_of(&self, id: JobId) -> impl Iterator<Item = &Arc<str>> {
+        let (span, bit) = id_bitmap::span_and_bit(id);
+        self.of_span.get(&span).into_iter().flatten().filter(move |(_, bits)| **bits & bit != 0).map(|(group, _)| group)
+    }
+
+    /// Adds a live job to the counts of its groups. Like the job indexes, the counts exclude a job while it changes.
+    pub fn count(&mut self, job: &Job) {
+        self.update_counts(job, |count| *count += 1);
+    }
+
+    pub fn uncount(&mut self, job: &Job) {
+        self.update_counts(job, |count| *count -= 1);
+    }
+
+    fn update_counts(&mut self, job: &Job, update: impl Fn(&mut u64)) {
+        for group in self.groups_of(job.id).cloned().collect::<Vec<_>>() {
+            let queues = self.counts.entry(group.clone()).or_default();
+            let counts = queues.entry(job.shape.queue.clone()).or_default();
+            update(counts.of(job));
+            if counts.total() == 0 {
+                queues.remove(&job.shape.queue);
+            }
+            if queues.is_empty() {
+                self.counts.remove(&group);
+            }
+            if self.failure_callbacks_of(&group).next().is_some() {
+                self.changed_with_callbacks.insert(group);
+            }
+        }
+    }
+
+    /// Returns the counts of the group's live members, by queue.
+    pub fn live_counts(&self, group: &str) -> impl Iterator<Item = (&Arc<str>, &GroupCounts)> {
+        self.counts.get(group).into_iter().flatten()
+    }
+
+    /// Returns whether the group has live members.
+    pub fn is_active(&self, group: &str) -> bool {
+        self.counts.contains_key(group)
+    }
+
+    pub fn active_after(&self, after: &str) -> impl Iterator<Item = &Arc<str>> + use<'_> {
+        self.counts.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).map(|(group, _)| group)
+    }
+
+    /// Records that a waiter also accepts the group's failure before all members have finished.
+    pub fn add_failure_callback(&mut self, id: JobId, group: Arc<str>) {
+        self.changed_with_callbacks.insert(group.clone());
+        self.failure_callbacks.insert((group, id));
+    }
+
+    pub fn failure_callbacks_of(&self, group: &Arc<str>) -> impl Iterator<Item = JobId> + use<'_> {
+        self.failure_callbacks.range((group.clone(), JobId(0))..=(group.clone(), JobId(u64::MAX))).map(|(_, id)| *id)
+    }
+
+    pub fn pop_changed_with_callbacks(&mut self) -> Option<Arc<str>> {
+        self.changed_with_callbacks.pop_first()
+    }
+
+    /// Returns the waiters of a group that wait for the member with this ID.
+    pub fn waiters_after(&self, group: &Arc<str>, id: JobId) -> impl Iterator<Item = JobId> + use<'_> {
+        let later = (group.clone(), JobId(id.0 + 1))..=(group.clone(), JobId(u64::MAX));
+        self.waiters.range(later).map(|(_, waiter)| *waiter)
+    }
+
+    pub fn is_awaited_by(&self, group: &Arc<str>, id: JobId) -> bool {
+        self.waiters.contains(&(group.clone(), id))
     }
 
     fn clear(&mut self, place: &(Arc<str>, u64), bit: u64) {
@@ -148,26 +227,24 @@ impl GroupIndex {
     /// Removes a job from the waiters of all groups.
     pub fn remove_waiter(&mut self, id: JobId) {
         let groups: GroupNames = self.awaited_by(id).cloned().collect();
-        groups.iter().for_each(|group| self.stop_waiting(id, group));
+        groups.iter().for_each(|group| drop(self.stop_waiting(id, group)));
     }
 
-    fn stop_waiting(&mut self, id: JobId, group: &Arc<str>) {
+    /// Removes a job from the waiters of one group. Returns the positions of its dependencies on that group.
+    pub fn stop_waiting(&mut self, id: JobId, group: &Arc<str>) -> Vec<u32> {
         let of_job = self.waits.range((id, 0)..=(id, u32::MAX)).filter(|(_, of)| *of == group);
-        let places: Vec<(JobId, u32)> = of_job.map(|(place, _)| *place).collect();
-        places.iter().for_each(|place| drop(self.waits.remove(place)));
+        let positions: Vec<u32> = of_job.map(|((_, position), _)| *position).collect();
+        positions.iter().for_each(|position| drop(self.waits.remove(&(id, *position))));
         self.waiters.remove(&(group.clone(), id));
+        self.failure_callbacks.remove(&(group.clone(), id));
         self.update_ready(group);
+        positions
     }
 
-    /// Removes the next waiter whose group has finished. Returns the job and the positions of the satisfied
-    /// dependencies.
-    pub fn pop_ready(&mut self) -> Option<(JobId, Vec<u32>)> {
-        let group = self.ready.first()?.clone();
-        let id = self.first_waiter(&group).expect("a group is ready for somebody");
-        let of_job = self.waits.range((id, 0)..=(id, u32::MAX));
-        let met = of_job.filter(|(_, of)| **of == group).map(|((_, position), _)| *position).collect();
-        self.stop_waiting(id, &group);
-        Some((id, met))
+    /// Returns the next group that no longer blocks its first waiter, and that waiter.
+    pub fn first_ready(&self) -> Option<(Arc<str>, JobId)> {
+        let group = self.ready.first()?;
+        Some((group.clone(), self.first_waiter(group).expect("a ready group has a waiter")))
     }
 
     pub fn has_ready(&self) -> bool {

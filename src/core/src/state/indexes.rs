@@ -3,8 +3,7 @@
 //! The indexes are a function of the live jobs, and [`crate::state::invariants`] recomputes them for comparison.
 //! A job is removed before each change and reinserted afterward, so no change can miss an index.
 //!
-//! Claims examine shapes, not jobs. Ready jobs with the same queue, kind, limits, resource requests and resource group
-//! share a set that is ordered by priority, and a claim compares the first jobs of these sets.
+//! Ready jobs are grouped into classes, which [`crate::state::ready`] orders for claims.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +13,21 @@ use std::{
 use raftq_types::{
     id_bitmap::{JobIdSet, PriorityJobSet},
     ids::{ClusterMs, JobId, Priority, WallMs},
-    job::{CapacityReservation, ExcludedWorkers, Hold, Job, JobShape, LeaseOwner, Status},
+    job::{CapacityReservation, ExcludedWorkers, Job, JobShape, LeaseOwner, NotBefore, Status},
 };
 
-/// A job's kind, shape and excluded workers. A worker that can claim one ready job with this key can claim all of them.
-pub type ShapeKey = (Arc<str>, Arc<JobShape>, ExcludedWorkers);
+/// Jobs that no claim can distinguish. A worker that can claim one ready job of a class can claim all of them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobClass {
+    pub kind: Arc<str>,
+    pub shape: Arc<JobShape>,
+    pub excluded: ExcludedWorkers,
+}
 
-fn shape_key(job: &Job) -> ShapeKey {
-    (job.current_op().kind.clone(), job.shape.clone(), job.unable().clone())
+impl JobClass {
+    pub fn of(job: &Job) -> Self {
+        Self { kind: job.current_op().kind.clone(), shape: job.shape.clone(), excluded: job.excluded_workers().clone() }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,14 +46,20 @@ pub struct JobIndexes {
     /// Workers that reserve capacity for a job.
     rooms: BTreeSet<(Box<str>, JobId)>,
     /// Buried jobs that are requeued once a worker has the resources that they request.
-    unserved: BTreeMap<ShapeKey, PriorityJobSet>,
+    unserved: BTreeMap<JobClass, PriorityJobSet>,
+    /// The number of live jobs that exclude a worker.
+    with_exclusions: usize,
+    /// The classes whose first job has changed, and the limit groups whose free slots may have changed, since the last
+    /// call of [`Self::take_changed`].
+    changed_classes: BTreeSet<JobClass>,
+    changed_limits: BTreeSet<Arc<str>>,
 }
 
 /// One queue's live jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueIndex {
     by_status: BTreeMap<Status, JobIdSet>,
-    ready: BTreeMap<ShapeKey, PriorityJobSet>,
+    ready: BTreeMap<JobClass, PriorityJobSet>,
     /// The number of buried jobs that have not failed.
     aside: usize,
 }
@@ -78,9 +90,10 @@ impl JobIndexes {
         let status = job.status();
         let queue_index = entry(&mut self.queues, &job.shape.queue);
         queue_index.by_status.entry(status).or_default().insert(job.id);
+        self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
         queue_index.aside += usize::from(is_on_hold(job));
         match status {
-            Status::Queued => queue_index.insert_ready(job, &mut self.limits),
+            Status::Queued => self.changed_classes.extend(queue_index.insert_ready(job, &mut self.limits)),
             Status::Reserved | Status::Running | Status::Canceling => self.insert_held(job),
             Status::Delayed | Status::Blocked | Status::Buried => {}
             Status::Success | Status::Error | Status::Canceled => panic!("job {} is final and not live", job.id),
@@ -88,20 +101,20 @@ impl JobIndexes {
         if let Some(due) = job.due() {
             self.due.insert((due, job.id));
         }
-        if let (Status::Delayed, Hold::RunAt(at)) = (status, &job.hold) {
+        if let (Status::Delayed, Some(NotBefore::Wall(at))) = (status, &job.wait.not_before) {
             self.run_at.insert((*at, job.id));
         }
         if let Some(unique) = &job.extras().unique {
             self.unique.insert((unique.clone(), job.id));
         }
-        if let Hold::Next(next) = &job.hold {
+        if let Some(next) = job.reservation() {
             self.rooms.extend(next.worker.clone().map(|worker| (worker, job.id)));
             for limit in job.limits() {
                 entry(&mut self.limits, limit).kept_for.insert(job.id);
             }
         }
-        if job.hold == Hold::Unserved {
-            self.unserved.entry(shape_key(job)).or_default().insert(job.priority(), job.id);
+        if job.is_unschedulable() {
+            self.unserved.entry(JobClass::of(job)).or_default().insert(job.priority(), job.id);
         }
     }
 
@@ -109,9 +122,10 @@ impl JobIndexes {
         let status = job.status();
         let queue_index = self.queues.get_mut(&job.shape.queue).expect("the queue of a live job has an index");
         queue_index.remove(job, status);
+        self.with_exclusions -= usize::from(!job.excluded_workers().is_empty());
         let queue_is_empty = queue_index.by_status.is_empty();
         match status {
-            Status::Queued => queue_index.remove_ready(job, &mut self.limits),
+            Status::Queued => self.changed_classes.extend(queue_index.remove_ready(job, &mut self.limits)),
             Status::Reserved | Status::Running | Status::Canceling => self.remove_held(job),
             Status::Delayed | Status::Blocked | Status::Buried => {}
             Status::Success | Status::Error | Status::Canceled => panic!("job {} is final and not live", job.id),
@@ -122,16 +136,16 @@ impl JobIndexes {
         if let Some(due) = job.due() {
             self.due.remove(&(due, job.id));
         }
-        if let (Status::Delayed, Hold::RunAt(at)) = (status, &job.hold) {
+        if let (Status::Delayed, Some(NotBefore::Wall(at))) = (status, &job.wait.not_before) {
             self.run_at.remove(&(*at, job.id));
         }
         if let Some(unique) = &job.extras().unique {
             self.unique.remove(&(unique.clone(), job.id));
         }
-        if let Hold::Next(next) = &job.hold {
+        if let Some(next) = job.reservation() {
             self.remove_reservation(job, next);
         }
-        if job.hold == Hold::Unserved {
+        if job.is_unschedulable() {
             self.remove_unschedulable(job);
         }
     }
@@ -150,7 +164,7 @@ impl JobIndexes {
     }
 
     fn remove_unschedulable(&mut self, job: &Job) {
-        let key = shape_key(job);
+        let key = JobClass::of(job);
         let jobs = self.unserved.get_mut(&key).expect("a job without a worker is in the set of its shape");
         jobs.remove(job.priority(), job.id);
         if jobs.is_empty() {
@@ -166,6 +180,7 @@ impl JobIndexes {
         }
         for limit in job.limits() {
             entry(&mut self.limits, limit).held.insert(job.priority(), job.id);
+            self.mark_limit_changed(limit);
         }
     }
 
@@ -180,6 +195,7 @@ impl JobIndexes {
             self.pool.remove(&job.id);
         }
         for limit in job.limits() {
+            self.mark_limit_changed(limit);
             let used = self.limits.get_mut(limit).expect("the limits of a held job count it");
             used.held.remove(job.priority(), job.id);
             if used.is_empty() {
@@ -188,19 +204,37 @@ impl JobIndexes {
         }
     }
 
-    /// The queue's ready shapes.
-    pub fn ready(&self, queue: &str) -> impl Iterator<Item = (&ShapeKey, &PriorityJobSet)> {
+    pub fn mark_limit_changed(&mut self, limit: &Arc<str>) {
+        self.changed_limits.insert(limit.clone());
+    }
+
+    /// Returns the classes and limit groups that the ready index must update.
+    pub fn take_changed(&mut self) -> (BTreeSet<JobClass>, BTreeSet<Arc<str>>) {
+        (std::mem::take(&mut self.changed_classes), std::mem::take(&mut self.changed_limits))
+    }
+
+    pub fn has_exclusions(&self) -> bool {
+        self.with_exclusions > 0
+    }
+
+    /// Returns the ready jobs in the class of this job.
+    pub fn class_of(&self, job: &Job) -> Option<&PriorityJobSet> {
+        self.queues.get(&job.shape.queue)?.ready.get(&JobClass::of(job))
+    }
+
+    /// The queue's ready classes.
+    pub fn ready(&self, queue: &str) -> impl Iterator<Item = (&JobClass, &PriorityJobSet)> {
         self.queues.get(queue).into_iter().flat_map(|queue_index| &queue_index.ready)
     }
 
     /// Returns the highest-priority ready job with this key that satisfies `is_free`.
-    pub fn first_ready(&self, key: &ShapeKey, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
-        let ready = self.queues.get(&key.1.queue)?.ready.get(key)?;
+    pub fn first_ready(&self, key: &JobClass, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
+        let ready = self.queues.get(&key.shape.queue)?.ready.get(key)?;
         ready.first().filter(|(_, id)| is_free(*id)).or_else(|| ready.iter().find(|(_, id)| is_free(*id)))
     }
 
     /// Returns the unschedulable jobs by kind and shape.
-    pub fn unschedulable(&self) -> impl Iterator<Item = (&ShapeKey, &PriorityJobSet)> {
+    pub fn unschedulable(&self) -> impl Iterator<Item = (&JobClass, &PriorityJobSet)> {
         self.unserved.iter()
     }
 
@@ -231,8 +265,8 @@ impl JobIndexes {
     }
 
     /// Limit groups that live jobs use.
-    pub fn limits_in_use(&self) -> impl Iterator<Item = (&Arc<str>, u32)> {
-        self.limits.iter().map(|(name, used)| (name, used.running()))
+    pub fn limits_in_use(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.limits.keys()
     }
 
     /// Returns the queues whose ready jobs wait for a slot in `limit`.
@@ -282,7 +316,7 @@ impl JobIndexes {
         holders.take_while(move |worker| worker.starts_with(prefix))
     }
 
-    pub fn queues(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &QueueIndex)> {
+    pub fn queues(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &QueueIndex)> + Clone {
         self.queues.iter()
     }
 
@@ -294,7 +328,7 @@ impl JobIndexes {
 type LimitUsageMap = BTreeMap<Arc<str>, LimitUsage>;
 
 fn is_on_hold(job: &Job) -> bool {
-    matches!(job.hold, Hold::Aside | Hold::Unserved)
+    job.is_on_hold() || job.is_unschedulable()
 }
 
 impl QueueIndex {
@@ -312,25 +346,29 @@ impl QueueIndex {
         self.aside
     }
 
-    fn insert_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) {
-        let key = shape_key(job);
+    /// Returns the job's class if the job is now its first job.
+    fn insert_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) -> Option<JobClass> {
+        let key = JobClass::of(job);
         if let Some(ready) = self.ready.get_mut(&key) {
             ready.insert(job.priority(), job.id);
-            return;
+            return (ready.first() == Some((job.priority(), job.id))).then_some(key);
         }
-        self.ready.entry(key).or_default().insert(job.priority(), job.id);
+        self.ready.entry(key.clone()).or_default().insert(job.priority(), job.id);
         for limit in job.limits() {
             let used = entry(limits, limit);
             *entry(&mut used.waiting, &job.shape.queue) += 1;
         }
+        Some(key)
     }
 
-    fn remove_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) {
-        let key = shape_key(job);
+    /// Returns the job's class if the job was its first job.
+    fn remove_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) -> Option<JobClass> {
+        let key = JobClass::of(job);
         let ready = self.ready.get_mut(&key).expect("a queued job is in the set of its shape");
+        let was_first = ready.first() == Some((job.priority(), job.id));
         ready.remove(job.priority(), job.id);
         if !ready.is_empty() {
-            return;
+            return was_first.then_some(key);
         }
         self.ready.remove(&key);
         for limit in job.limits() {
@@ -344,6 +382,7 @@ impl QueueIndex {
                 limits.remove(limit);
             }
         }
+        Some(key)
     }
 
     pub fn count(&self, status: Status) -> usize {
@@ -360,7 +399,7 @@ impl QueueIndex {
         self.by_status.get(&status).into_iter().flat_map(move |ids| ids.iter_before(end))
     }
 
-    pub fn ready(&self) -> &BTreeMap<ShapeKey, PriorityJobSet> {
+    pub fn ready(&self) -> &BTreeMap<JobClass, PriorityJobSet> {
         &self.ready
     }
 }

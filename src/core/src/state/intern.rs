@@ -34,16 +34,17 @@ impl<T: ?Sized + Ord> Default for Interner<T> {
 }
 
 impl<T: ?Sized + Ord> Interner<T> {
-    /// Replaces `value` with the shared copy and increments its reference count.
-    pub fn intern(&mut self, value: &mut Arc<T>) {
+    /// Replaces `value` with the shared copy and increments its reference count. Returns whether the value is new.
+    pub fn intern(&mut self, value: &mut Arc<T>) -> bool {
         let Some(known) = self.known.get_mut(&**value) else {
             self.known.insert(Arc::clone(value), InternedValue { value: Arc::clone(value), uses: 1 });
-            return;
+            return true;
         };
         known.uses += 1;
         if !Arc::ptr_eq(&known.value, value) {
             *value = Arc::clone(&known.value);
         }
+        false
     }
 
     /// The shared copy of a value.
@@ -51,13 +52,11 @@ impl<T: ?Sized + Ord> Interner<T> {
         self.known.get(value).map(|known| &known.value)
     }
 
-    /// Decrements the reference count and drops the value when the count reaches zero.
-    pub fn release(&mut self, value: &Arc<T>) {
+    /// Decrements the reference count. Drops the value and returns `true` when the count reaches zero.
+    pub fn release(&mut self, value: &T) -> bool {
         let known = self.known.get_mut(value).expect("a released value was shared before");
         known.uses -= 1;
-        if known.uses == 0 {
-            self.known.remove(value);
-        }
+        known.uses == 0 && self.known.remove(value).is_some()
     }
 
     pub fn values(&self) -> impl Iterator<Item = &T> {

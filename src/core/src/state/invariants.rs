@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use raftq_types::{
     ids::JobId,
-    job::{Hold, Job, OpStatus, Status},
+    job::{Job, OpStatus, Status},
 };
 
 use crate::state::{InternedValues, State, dependencies::DependencyIndex, indexes::JobIndexes};
@@ -25,16 +25,11 @@ pub fn check(state: &State) {
         check_job(state, job);
         order.insert(job);
     }
+    order.take_changed();
     assert_eq!(order, state.indexes, "the order is that of the live jobs");
     check_shared(state);
     state.dependencies.check(&state.live);
-    for (name, max) in &state.limits {
-        let running = state.indexes.running(name);
-        // An operator can lower a limit below the number of running jobs, so `running` can exceed `max`.
-        assert!(running as usize <= state.live.len(), "limit {name} ({max}) counts more leases than jobs");
-    }
-    let are_known = state.brought_limits.iter().all(|name| state.limits.contains_key(name));
-    assert!(are_known, "limit groups that jobs bring along are among all of them");
+    state.check_ready_index();
 }
 
 fn check_job(state: &State, job: &Job) {
@@ -49,7 +44,7 @@ fn check_job(state: &State, job: &Job) {
     for lease in held.iter().filter_map(|op| op.lease()) {
         assert!(lease.id <= counters.last_lease, "job {id} has a lease that was never granted");
         assert!(lease.deadline.is_some() || lease.holder.leader_term.is_some(), "job {id} is held for ever");
-        assert_eq!(job.hold, Hold::None, "job {id} is held, and on hold");
+        assert!(job.wait.status() == Status::Queued && job.reservation().is_none(), "job {id} has a lease and waits");
     }
     let current = job.current();
     let successes_first = job.ops[..current].iter().all(|op| op.status == OpStatus::Success);
@@ -82,7 +77,7 @@ impl DependencyIndex {
 
 impl State {
     /// Returns whether two replicas are equal. Ignores pending writes and the feature level, which is not a row.
-    /// [`check`] verifies the interned values.
+    /// [`check`] verifies the interned values and the ready index.
     pub fn is_same(&self, other: &State) -> bool {
         // Destructure exhaustively so that no field is missed. Using `==` would require an always-equal wrapper type
         // for the level, which every command reads.
@@ -91,6 +86,7 @@ impl State {
             counters,
             live,
             indexes,
+            ready: _,
             shared: _,
             keys,
             single_keys,
@@ -100,7 +96,10 @@ impl State {
             settings,
             paused,
             limits,
-            brought_limits,
+            turns,
+            paused_workers,
+            halting,
+            upgrade,
             workers,
             looks,
             environments,
@@ -122,7 +121,8 @@ impl State {
             && (ended_index, totals, dependencies) == (&other.ended_index, &other.totals, &other.dependencies)
             && (drain, pool, settings) == (&other.drain, &other.pool, &other.settings)
             && (paused, learned) == (&other.paused, &other.learned)
-            && (limits, brought_limits) == (&other.limits, &other.brought_limits)
+            && (limits, turns, paused_workers) == (&other.limits, &other.turns, &other.paused_workers)
+            && (halting, upgrade) == (&other.halting, &other.upgrade)
             && (kept_jobs, failure_command, notices) == (&other.kept_jobs, &other.failure_command, &other.notices)
             && (workers, looks) == (&other.workers, &other.looks)
             && (access, faults) == (&other.access, &other.faults)

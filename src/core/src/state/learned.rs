@@ -16,13 +16,19 @@ pub fn load(rows: &dyn RowReader) -> BTreeMap<Arc<str>, LearnedUsage> {
             learned.asked = Some(asked);
             all.insert(group, *learned)
         },
+        RowKey::Learned(group), Row::LearnedProportionally(mut learned, asked) => {
+            (learned.asked, learned.has_proportional_time) = (asked, true);
+            all.insert(group, *learned)
+        },
     );
     all
 }
 
 pub fn learned_row(learned: &LearnedUsage) -> Row {
     let mut learned = Box::new(learned.clone());
+    let is_proportional = std::mem::take(&mut learned.has_proportional_time);
     match learned.asked.take() {
+        asked if is_proportional => Row::LearnedProportionally(learned, asked),
         Some(asked) => Row::LearnedOf(learned, asked),
         None => Row::Learned(learned),
     }

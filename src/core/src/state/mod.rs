@@ -10,17 +10,22 @@ pub mod dependencies;
 pub mod ended_index;
 pub(crate) mod environments;
 pub mod feasibility_scan;
+pub(crate) mod group_counts;
 pub(crate) mod groups;
 pub mod idempotency_keys;
 pub mod indexes;
 pub(crate) mod intern;
 pub mod invariants;
 pub mod learned;
+pub(crate) mod limit_groups;
 pub(crate) mod live_rows;
 pub mod pauses;
+pub mod ready;
 pub mod schedules;
+pub(crate) mod shapes;
 pub mod single_use_keys;
 pub mod totals;
+pub mod turns;
 pub mod workers;
 
 use std::{
@@ -31,23 +36,23 @@ use std::{
 use raftq_types::{
     applied::EntryPosition,
     command::panic_record::{ApplyUnits, PanicRecord},
-    feature_level::FeatureLevel,
+    feature_level::{FeatureLevel, Rules},
     ids::JobId,
-    job::{Job, JobShape, Needs, RunPolicy, Spec},
-    needs::{self, LearnedUsage},
+    job::{Job, RunPolicy, Spec},
+    needs::LearnedUsage,
     notice::{NoticeId, PendingNotices},
     settings::{ClusterPolicy, Drain, Pool},
     template::JobTemplate,
 };
 
-use self::workers::WorkerOffer;
 use crate::{
-    rows::{Counters, Row, RowChanges, RowKey, RowReader, live, load},
+    rows::{Counters, Row, RowChanges, RowKey, RowReader, UpgradeProgress, live, load},
     state::{
         access::AccessState, deferred_children::DeferredChildren, dependencies::DependencyIndex,
         ended_index::FinishedIndex, environments::EnvironmentTable, feasibility_scan::FeasibilityScan,
-        idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner, live_rows::LiveRows, pauses::Pauses,
-        schedules::Schedules, single_use_keys::SingleUseKeys, totals::TotalsByQueue, workers::WorkerRegistry,
+        idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner, limit_groups::LimitTable,
+        live_rows::LiveRows, pauses::Pauses, ready::ReadyIndex, schedules::Schedules, shapes::ShapeTable,
+        single_use_keys::SingleUseKeys, totals::TotalsByQueue, turns::TurnTable, workers::WorkerRegistry,
     },
 };
 
@@ -59,6 +64,7 @@ pub struct State {
     pub(crate) counters: Counters,
     pub(crate) live: BTreeMap<JobId, Box<Job>>,
     pub(crate) indexes: JobIndexes,
+    pub(crate) ready: ReadyIndex,
     pub(crate) shared: InternedValues,
     pub(crate) keys: IdempotencyKeys,
     pub(crate) single_keys: SingleUseKeys,
@@ -67,10 +73,13 @@ pub struct State {
     pub(crate) pool: Pool,
     pub(crate) settings: ClusterPolicy,
     pub(crate) paused: Pauses,
-    /// The limit groups that have a maximum.
-    pub(crate) limits: BTreeMap<Arc<str>, u32>,
-    /// The subset of `limits` that jobs created implicitly ([`crate::commands::admin::limit`]).
-    pub(crate) brought_limits: BTreeSet<Arc<str>>,
+    pub(crate) limits: LimitTable,
+    pub(crate) turns: TurnTable,
+    pub(crate) paused_workers: BTreeSet<Arc<str>>,
+    /// The groups that are being put on hold, each with the last member that was examined.
+    pub(crate) halting: BTreeMap<Arc<str>, JobId>,
+    /// `None` until the first entry at feature level 11.
+    pub(crate) upgrade: Option<UpgradeProgress>,
     pub(crate) workers: WorkerRegistry,
     /// The state of the scan for unschedulable jobs.
     pub(crate) looks: FeasibilityScan,
@@ -94,7 +103,7 @@ pub struct State {
 /// One copy of each value that many live jobs have in common.
 #[derive(Clone, Debug, Default)]
 pub struct InternedValues {
-    pub shapes: Interner<JobShape>,
+    pub shapes: ShapeTable,
     pub policies: Interner<RunPolicy>,
     pub words: Interner<str>,
 }
@@ -103,6 +112,10 @@ impl State {
     /// Returns the active feature level.
     pub fn level(&self) -> FeatureLevel {
         self.level
+    }
+
+    pub fn rules(&self) -> &'static Rules {
+        self.level.rules()
     }
 
     /// Sets the feature level, which applies starting with the next entry.
@@ -119,26 +132,13 @@ impl State {
         std::mem::take(&mut self.changes)
     }
 
-    /// Returns the effective resource requests for this shape, including its resource group's learned usage.
-    pub fn needs(&self, shape: &JobShape) -> Needs {
-        let learned = shape.resource_group.as_ref().and_then(|group| self.learned.get(group));
-        let serves = |offer: &&WorkerOffer| match offer.is_pool {
-            true => self.pool.queues.contains(&shape.queue),
-            false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
-        };
-        let has_less = |has: needs::ResourceSelector, amount: u64| {
-            move |offer: &WorkerOffer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
-        };
-        let all_have_less = |has: needs::ResourceSelector, amount: u64| {
-            let mut serving = self.workers.offers().filter(serves).peekable();
-            self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less(has, amount))
-        };
-        // A worker that has just departed might be restarting.
-        let is_out_of_reach = |has: needs::ResourceSelector, amount: u64| {
-            let mut gone = self.looks.departed().filter(serves);
-            self.level >= FeatureLevel(10) && all_have_less(has, amount) && gone.all(has_less(has, amount))
-        };
-        needs::effective(shape, learned, all_have_less, is_out_of_reach)
+    /// Returns whether this queue is paused, either individually or by a global pause.
+    pub fn is_paused(&self, queue: &str) -> bool {
+        !self.paused.all().is_empty() && (self.paused.contains(pauses::ALL_QUEUES_KEY) || self.paused.contains(queue))
+    }
+
+    pub fn is_worker_paused(&self, worker: &str) -> bool {
+        self.paused_workers.contains(worker)
     }
 
     /// Index, clocks and leader term of the last entry.
@@ -165,6 +165,7 @@ impl State {
         state.dependencies = DependencyIndex::load(rows, &state.live);
         state.kept_jobs = DeferredChildren::load(rows);
         state.access = AccessState::load(rows);
+        state.refresh_ready();
         state
     }
 
@@ -181,6 +182,7 @@ impl State {
                 | RowKey::Checkpoint(_)
                 | RowKey::Progress(_)
                 | RowKey::Group(..)
+                | RowKey::GroupTotals(_)
                 | RowKey::Unique(..)
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
@@ -204,14 +206,20 @@ impl State {
             self.faults = *faults;
         }
         self.paused = Pauses::load(rows);
+        self.limits = LimitTable::load(rows);
+        self.turns = TurnTable::load(rows);
+        if let Some(Row::Upgrade(progress)) = rows.get(&RowKey::Upgrade) {
+            self.upgrade = Some(progress);
+        }
         load!(
             rows,
-            RowKey::Limit("".into()),
-            RowKey::Limit(name), Row::Limit(max) => self.limits.insert(name, max),
-            RowKey::Limit(name), Row::LimitOfJobs(max) => {
-                self.brought_limits.insert(name.clone());
-                self.limits.insert(name, max)
-            },
+            RowKey::PausedWorker("".into()),
+            RowKey::PausedWorker(worker), Row::Mark => self.paused_workers.insert(worker),
+        );
+        load!(
+            rows,
+            RowKey::Halting("".into()),
+            RowKey::Halting(group), Row::Count(after) => self.halting.insert(group, JobId(after)),
         );
         self.learned = learned::load(rows);
         load!(
@@ -241,7 +249,7 @@ impl InternedValues {
     /// The template for jobs of this spec, with the copies that live jobs share.
     pub fn template(&self, spec: &Spec) -> JobTemplate {
         let mut template = JobTemplate::from_spec(spec);
-        if let Some(shape) = self.shapes.find(&template.shape) {
+        if let Some(shape) = self.shapes.all().find(&template.shape) {
             template.shape = Arc::clone(shape);
         }
         if let Some(policy) = self.policies.find(&template.policy) {

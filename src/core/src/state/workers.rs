@@ -5,14 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use raftq_types::{
-    command::{Free, NO_QUEUE},
-    feature_level::FeatureLevel,
-    ids::ClusterMs,
-    job::{JobShape, KIND_SLEEP, is_command},
-};
+use raftq_types::{command::WorkerCapabilities, ids::ClusterMs};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, StartFailureStreak, WorkerDetails, WorkerRecord, load};
+use crate::rows::{
+    Row, RowChanges, RowKey, RowReader, StartFailureStreak, WorkerDetails, WorkerOffer, WorkerRecord, load,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkerRegistry {
@@ -20,36 +17,10 @@ pub struct WorkerRegistry {
     by_expiry: BTreeSet<(ClusterMs, Arc<str>)>,
     /// The expiry times of the cooldowns of unhealthy workers.
     rests: BTreeSet<(ClusterMs, Arc<str>)>,
-    /// The number of workers per distinct offer. Most workers have the same resources.
-    offers: BTreeMap<WorkerOffer, u32>,
+    /// The workers with each distinct offer. Most workers have the same resources.
+    offers: BTreeMap<WorkerOffer, BTreeSet<Arc<str>>>,
     /// The user whose token registered each worker.
     owners: BTreeMap<Arc<str>, Box<str>>,
-}
-
-/// A worker's reported resources, and whether the worker is a pool. A pool claims only jobs from its queues.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WorkerOffer {
-    pub is_pool: bool,
-    pub resources: Option<Free>,
-    /// See [`WorkerDetails::queues`].
-    pub queues: Vec<Arc<str>>,
-}
-
-impl WorkerOffer {
-    pub fn from_worker(worker: &WorkerRecord) -> Self {
-        Self { is_pool: worker.is_pool(), resources: worker.resources, queues: worker.more.queues.clone() }
-    }
-
-    /// Returns whether the worker's declared queues let it claim jobs of this kind and shape. A worker that lists
-    /// queues runs commands. As of feature level 8, a worker that declines all commands can claim any other job.
-    pub fn accepts(&self, level: FeatureLevel, kind: &str, shape: &JobShape) -> bool {
-        match &self.queues[..] {
-            [] => true,
-            queues if is_command(kind) || kind == KIND_SLEEP => queues.contains(&shape.queue),
-            [only] => **only == *NO_QUEUE && level >= FeatureLevel(8),
-            _ => false,
-        }
-    }
 }
 
 impl WorkerRegistry {
@@ -61,6 +32,9 @@ impl WorkerRegistry {
             RowKey::Worker(id), Row::Worker(worker) => workers.put(id, *worker, None),
             RowKey::Worker(id), Row::WorkerOf(worker, user) => workers.put(id, *worker, Some(user)),
             RowKey::Worker(id), Row::WorkerAndMore(worker, user, more) => workers.put(id, WorkerRecord { more, ..*worker }, user),
+            RowKey::Worker(id), Row::CapableWorker(worker, user, more, capabilities) => {
+                workers.put(id, WorkerRecord { more, capabilities: *capabilities, ..*worker }, user);
+            },
         );
         workers
     }
@@ -74,7 +48,7 @@ impl WorkerRegistry {
             self.by_expiry.insert((worker.expires, id.clone()));
         }
         self.rests.extend(worker.cooldown_until().map(|until| (until, id.clone())));
-        *self.offers.entry(WorkerOffer::from_worker(&worker)).or_default() += 1;
+        self.offers.entry(worker.offer()).or_default().insert(id.clone());
         self.known.insert(id, worker);
     }
 
@@ -85,10 +59,10 @@ impl WorkerRegistry {
         if let Some(until) = worker.cooldown_until() {
             self.rests.remove(&(until, id.clone()));
         }
-        let offer = WorkerOffer::from_worker(&worker);
+        let offer = worker.offer();
         let offering = self.offers.get_mut(&offer).expect("every known worker is counted");
-        *offering -= 1;
-        if *offering == 0 {
+        offering.remove(id);
+        if offering.is_empty() {
             self.offers.remove(&offer);
         }
     }
@@ -100,6 +74,14 @@ impl WorkerRegistry {
     /// The distinct offers of all workers.
     pub fn offers(&self) -> impl Iterator<Item = &WorkerOffer> {
         self.offers.keys()
+    }
+
+    pub fn by_offer(&self) -> impl Iterator<Item = (&WorkerOffer, &BTreeSet<Arc<str>>)> {
+        self.offers.iter()
+    }
+
+    pub fn offer_of(&self, worker: &str) -> Option<&WorkerOffer> {
+        self.offers.get_key_value(&self.known.get(worker)?.offer()).map(|(offer, _)| offer)
     }
 
     /// The user whose token has registered this worker.
@@ -139,7 +121,11 @@ impl WorkerRegistry {
 pub fn worker_row(worker: &WorkerRecord, owner: Option<Box<str>>) -> Row {
     let mut worker = Box::new(worker.clone());
     let more = std::mem::take(&mut worker.more);
+    let capabilities = std::mem::take(&mut worker.capabilities);
     match owner {
+        _ if capabilities != WorkerCapabilities::default() => {
+            Row::CapableWorker(worker, owner, more, Box::new(capabilities))
+        }
         _ if more != WorkerDetails::default() => Row::WorkerAndMore(worker, owner, more),
         None => Row::Worker(worker),
         Some(owner) => Row::WorkerOf(worker, owner),

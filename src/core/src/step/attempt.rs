@@ -2,9 +2,8 @@
 
 use raftq_types::{
     command::FinishReport,
-    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
-    job::{Attempt, Hold, Job, LogLine, OnFailure, PRECEDING_OP, Reason},
+    job::{Attempt, Job, LogLine, NotBefore, OnFailure, PRECEDING_OP, Reason, Suspension, WaitState},
     limits,
     refusal::Refusal,
 };
@@ -42,6 +41,8 @@ pub fn record(job: &mut Job, writer: &mut JobRowWriter, reason: Option<&str>, re
         stdout: report.stdout.clone(),
         stderr: report.stderr.clone(),
         shell: report.shell.clone(),
+        signal: report.facts.signal,
+        process_started: report.facts.process_started.filter(|_| reason.is_some()),
     };
     writer.ran = Some(lease.id);
     put(job, writer, op, attempt);
@@ -85,7 +86,7 @@ fn fit_outputs(job: &mut Job, attempt: &mut Attempt) {
 /// holder.
 fn evict_attempt(job: &mut Job, writer: &mut JobRowWriter, key: &RowKey) {
     if let Some(Row::Attempt(old)) = writer.read(key) {
-        if writer.level >= FeatureLevel(8) {
+        if writer.rules.attempts_record_holder {
             writer.changes.delete(RowKey::WasHeldBy(job.id, old.lease.0));
         }
         let more = job.extras_mut();
@@ -175,9 +176,17 @@ pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, tex
 pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
     writer.give_up();
     match job.policy.on_failure.action() {
-        OnFailure::Bury => job.hold = Hold::Buried,
+        OnFailure::Bury => job.wait.suspend(Suspension::Failed),
         OnFailure::Error => fail(job, writer),
     }
+}
+
+/// Suspends a waiting job. Before feature level 11, a job stores only one fact, so this erases its start time.
+pub fn suspend(job: &mut Job, writer: &JobRowWriter, suspension: Suspension) {
+    if !writer.rules.independent_wait_facts {
+        job.wait = WaitState::default();
+    }
+    job.wait.suspend(suspension);
 }
 
 /// Fails the current op and all later ops.
@@ -198,18 +207,17 @@ pub fn record_loss(job: &mut Job, writer: &mut JobRowWriter) {
     let runs = job.current_op_mut().runs_mut();
     let ran_ms = runs.exec_at.time().map_or(0, |since| writer.clocks.wall.0.saturating_sub(since.0));
     // A job that crashes its workers does so sooner. The reset applies since feature level 7.
-    let begins_anew = writer.level >= FeatureLevel(7) && ran_ms >= LONG_RUN_MS;
+    let begins_anew = writer.rules.long_runs_reset_losses && ran_ms >= LONG_RUN_MS;
     runs.lost = if begins_anew { 1 } else { runs.lost.saturating_add(1) };
     if job.policy.rerun_on_loss && job.current_op().runs().lost <= limit {
-        job.hold = Hold::None;
         return;
     }
     give_up(job, writer);
 }
 
-/// Delays the job by `delay_ms`. A delay of 0 clears the hold.
+/// Delays the job by `delay_ms`. A delay of 0 makes the job ready.
 pub fn delay(job: &mut Job, now: ClusterMs, delay_ms: u64) {
-    job.hold = if delay_ms == 0 { Hold::None } else { Hold::Delayed(now.after(delay_ms)) };
+    job.wait.set_not_before((delay_ms > 0).then(|| NotBefore::Cluster(now.after(delay_ms))));
 }
 
 /// Returns the delay after `failures` consecutive failures, counting from 1. The delay starts at `backoff_base_ms` and

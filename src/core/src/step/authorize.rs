@@ -16,7 +16,6 @@ use raftq_types::{
     },
     applied::CommandResponse,
     command::Command,
-    feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Job,
     refusal::Refusal,
@@ -81,7 +80,7 @@ fn token_permissions(step: &ApplyContext, id: &str, command: &Command) -> Result
 /// Returns whether cluster-wide commands require access to all queues. Before feature level 6, only archiving by age
 /// does. Observe mode always reports according to the newer rule.
 fn enforces_cluster_scope(step: &ApplyContext, command: &Command) -> bool {
-    step.state.level >= FeatureLevel(6)
+    step.state.rules().cluster_actions_need_all_queues
         || step.state.access.mode == AuthMode::Observe
         || matches!(command, Command::Autoarchive(_))
 }
@@ -98,7 +97,7 @@ impl RequestPermissions {
             return Err(Refusal::NotFound { id });
         }
         match only_own && !self.is_own(step, id) {
-            true if step.state.level >= FeatureLevel(6) && !self.token.roles.allows(Role::Read) => {
+            true if step.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) => {
                 Err(Refusal::NotFound { id })
             }
             true => Err(Refusal::Denied(Denial::OtherSubmitter { id })),
@@ -108,7 +107,7 @@ impl RequestPermissions {
 
     fn is_own(&self, step: &ApplyContext, id: JobId) -> bool {
         // A gateway submits jobs as the user that it acts for.
-        let speaks = self.token.speaks_for_others && step.state.level >= FeatureLevel(5);
+        let speaks = self.token.speaks_for_others && step.state.rules().gateway_acts_as_user;
         let user = if speaks { &step.principal } else { &self.token.user };
         step.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
     }
@@ -141,7 +140,7 @@ impl RequestPermissions {
     /// Returns whether to record which user owns a lease or a worker. Since feature level 6, observe mode also records
     /// owners, because it could not report ownership denials otherwise.
     fn records_owners(&self, step: &ApplyContext) -> bool {
-        self.observed.is_none() || step.state.level >= FeatureLevel(6)
+        self.observed.is_none() || step.state.rules().observe_mode_records_owners
     }
 }
 
@@ -166,7 +165,9 @@ impl ApplyContext<'_> {
     /// because a dependent reveals the job's outcome.
     pub fn is_visible(&self, id: JobId) -> bool {
         let Ok(found) = self.find_authorized(id) else { return false };
-        let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(6)) else { return true };
+        let Some(rights) = self.rights.as_ref().filter(|_| self.state.rules().invisible_jobs_do_not_exist) else {
+            return true;
+        };
         let only_own = !rights.token.roles.allows(Role::Read);
         rights.enforce(rights.check_job_scope(self, found.job(), only_own)).is_ok()
     }
@@ -174,7 +175,8 @@ impl ApplyContext<'_> {
     /// Returns the ID to show in a response about another job. Since feature level 6, the ID is 0 if the job is not
     /// visible to the request's token.
     pub fn visible_id(&self, id: JobId) -> JobId {
-        let judges = |rights: &&RequestPermissions| rights.observed.is_none() && self.state.level >= FeatureLevel(6);
+        let judges =
+            |rights: &&RequestPermissions| rights.observed.is_none() && self.state.rules().invisible_jobs_do_not_exist;
         let Some(rights) = self.rights.as_ref().filter(judges) else { return id };
         let only_own = !rights.token.roles.allows(Role::Read);
         let sees = |job: &Job| rights.check_job_scope(self, job, only_own).is_ok();
@@ -184,7 +186,7 @@ impl ApplyContext<'_> {
 
     /// Returns whether an error can disclose the ID of a conflicting job. Before feature level 7, errors always do.
     pub fn can_disclose(&self, id: JobId) -> bool {
-        self.state.level < FeatureLevel(7) || self.visible_id(id) == id
+        !self.state.rules().rejections_hide_invisible_jobs || self.visible_id(id) == id
     }
 
     /// Returns whether a queue is in the token's scope. Use this to filter rather than to reject.
@@ -208,7 +210,9 @@ impl ApplyContext<'_> {
     /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
     /// user's queues, so the token must have access to those queues. Applies since feature level 8.
     pub fn check_author(&self, user: Option<&str>) -> Result<(), Refusal> {
-        let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(8)) else { return Ok(()) };
+        let Some(rights) = self.rights.as_ref().filter(|_| self.state.rules().authors_must_cover_scope) else {
+            return Ok(());
+        };
         rights.enforce(match self.covers_scope_of(user) {
             true => Ok(()),
             false => check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
@@ -235,6 +239,14 @@ impl ApplyContext<'_> {
         })
     }
 
+    /// Returns whether the request can revoke the lease of a remote worker. An administrator can revoke any of them.
+    pub fn can_revoke_lease(&self, job: &Job) -> bool {
+        let is_remote = job.lease().is_some_and(|lease| lease.holder.leader_term.is_none());
+        let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return is_remote };
+        let is_permitted = rights.token.roles.allows(Role::Admin) || !self.is_held_by_other(job);
+        is_remote && is_permitted && rights.token.reaches(&job.shape.queue)
+    }
+
     fn is_held_by_other(&self, job: &Job) -> bool {
         let (Some(rights), Some(held)) = (&self.rights, job.lease()) else { return false };
         let user = self.state.access.holders.get(&job.id);
@@ -243,7 +255,7 @@ impl ApplyContext<'_> {
 
     /// Hides the current lease holder from another user in a stale lease error. Applies since feature level 5.
     pub fn redact_holder(&self, job: &Job, refusal: Refusal) -> Refusal {
-        let tells = matches!(refusal, Refusal::StaleLease { .. }) && self.state.level >= FeatureLevel(5);
+        let tells = matches!(refusal, Refusal::StaleLease { .. }) && self.state.rules().private_workers;
         let is_judged = self.rights.as_ref().is_some_and(|rights| rights.observed.is_none());
         if tells && is_judged && self.is_held_by_other(job) { Refusal::Denied(Denial::OtherHolder) } else { refusal }
     }
@@ -256,7 +268,9 @@ impl ApplyContext<'_> {
     /// Returns whether the worker name is registered as a pool or by another user. A claim can use any name, so
     /// failures under that name must not be attributed to the registered worker. Applies since feature level 8.
     pub fn is_foreign_worker(&self, worker: &str) -> bool {
-        let Some(user) = self.token_user().filter(|_| self.state.level >= FeatureLevel(8)) else { return false };
+        let Some(user) = self.token_user().filter(|_| self.state.rules().foreign_workers_are_not_blamed) else {
+            return false;
+        };
         let workers = &self.state.workers;
         let is_pool = workers.all().get(worker).is_some_and(WorkerRecord::is_pool);
         is_pool || workers.owner(worker).is_some_and(|owner| *owner != **user)
@@ -284,7 +298,7 @@ impl State {
     pub fn clear_holder(&mut self, job: JobId, ran: Option<LeaseId>) {
         let Some(user) = self.access.holders.remove(&job) else { return };
         self.changes.delete(RowKey::HeldBy(job));
-        if let Some(lease) = ran.filter(|_| self.level >= FeatureLevel(8)) {
+        if let Some(lease) = ran.filter(|_| self.rules().attempts_record_holder) {
             self.changes.put(RowKey::WasHeldBy(job, lease.0), Row::User(user));
         }
     }

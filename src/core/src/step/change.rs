@@ -17,9 +17,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::Effect,
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{Dependency, Hold, Job, Status},
+    job::{Dependency, Job, NotBefore, Status},
 };
 
 use crate::{
@@ -38,14 +37,15 @@ impl ApplyContext<'_> {
     /// Changes a live job. If the change finishes the job, the job is removed from memory.
     pub fn change<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
         let id = named.id();
-        let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
+        let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
         let job = self.state.live.get_mut(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(job);
+        self.state.dependencies.groups.uncount(job);
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
-        let had_room = matches!(job.hold, Hold::Next(_));
+        let had_room = job.reservation().is_some();
         let answer = edit(job, &mut writer);
         self.state.pieces.record_job_change(job);
-        apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer, self.state.level);
+        apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer);
         let (attempt, ran, given_up) = (writer.attempt, writer.ran, writer.given_up);
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
         if !Arc::ptr_eq(&job.shape, &shape) {
@@ -58,13 +58,15 @@ impl ApplyContext<'_> {
             self.state.clear_holder(id, ran);
         }
         let job = self.state.live.get_mut(&id).expect("the job was found above");
-        let leaves_room = had_room && !matches!(job.hold, Hold::Next(_));
+        let leaves_room = had_room && job.reservation().is_none();
+        let failure_limit = job.policy.max_fails.filter(|_| given_up.is_some() && job.has_failed());
         let status = job.status();
         if status.is_final() {
             let job = self.state.live.remove(&id).expect("the job was found above");
             self.retire(job, was, attempt);
         } else {
             self.state.indexes.insert(job);
+            self.state.dependencies.groups.count(job);
             mark_ready(&mut self.ready, job, status);
             self.state.changes.put_attempt(attempt);
             self.state.live_rows.mark_changed(id);
@@ -73,6 +75,9 @@ impl ApplyContext<'_> {
         }
         if leaves_room {
             self.wake_all();
+        }
+        if let Some(max_fails) = failure_limit {
+            self.check_failure_limit(id, max_fails);
         }
         self.effects.extend(given_up.map(|reason| Effect::GivenUp { job: id, reason }));
         answer
@@ -99,7 +104,7 @@ impl ApplyContext<'_> {
         let State { level, live, indexes, changes, .. } = &mut *self.state;
         let job = live.get_mut(&id).expect("a verb changes a job that it found");
         indexes.remove(job);
-        let mut writer = JobRowWriter::new(changes, self.rows, self.clocks, *level);
+        let mut writer = JobRowWriter::new(changes, self.rows, self.clocks, level.rules());
         let answer = edit(job, &mut writer);
         let attempt = writer.attempt;
         changes.put_attempt(attempt);
@@ -113,9 +118,10 @@ impl ApplyContext<'_> {
         let id = named.id();
         let mut job = self.state.live.remove(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(&job);
+        self.state.dependencies.groups.uncount(&job);
         self.state.shared.release(&job);
         let was = job.status();
-        let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
+        let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
         edit(&mut job, &mut writer);
         let attempt = writer.attempt;
         self.state.changes.put_attempt(attempt);
@@ -127,9 +133,9 @@ impl ApplyContext<'_> {
     /// Adds a new job. The job finishes immediately if a dependency has already failed.
     pub fn admit(&mut self, job: Box<Job>, deps: Box<[Dependency]>) {
         self.effects.push(Effect::Posted { job: job.id, queue: job.shape.queue.clone() });
-        // A job whose `run_at` has passed waits for a tick. That hold cannot be derived from the spec, so the job needs
+        // A job whose `run_at` has passed waits for a tick. That fact cannot be derived from the spec, so the job needs
         // a row.
-        let awaits_tick = matches!(job.hold, Hold::RunAt(at) if at <= self.wall());
+        let awaits_tick = matches!(job.wait.not_before, Some(NotBefore::Wall(at)) if at <= self.wall());
         if deps.is_empty() && job.spec_bytes <= submitted_only::SPEC_BYTES_MAX && !awaits_tick {
             self.state.live_rows.submitted.add(job.id);
         } else {
@@ -153,6 +159,8 @@ impl ApplyContext<'_> {
 
     /// Makes a finished job live again.
     pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dependency]>, edit: impl FnOnce(&mut Job)) {
+        let (spec, _) = self.spec(job.id).expect("a job that is kicked has a spec");
+        spec.groups.iter().for_each(|group| self.uncount_finished(group, &job));
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
         let key = if job.archived {
@@ -185,16 +193,8 @@ impl ApplyContext<'_> {
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
         self.state.live_rows.mark_changed(job.id);
         self.await_groups(job.id);
-        let (spec, _) = self.spec(job.id).expect("a job that is kicked has a spec");
         self.join_groups(job.id, &spec.groups);
         self.insert_live(job, was);
-    }
-
-    /// Adds a live job to groups that other jobs can depend on.
-    pub fn join_groups<'n>(&mut self, id: JobId, groups: impl IntoIterator<Item = &'n Arc<str>>) {
-        if self.state.level >= FeatureLevel(4) {
-            self.state.dependencies.groups.join(id, groups);
-        }
     }
 
     fn await_groups(&mut self, id: JobId) {
@@ -206,8 +206,8 @@ impl ApplyContext<'_> {
     fn insert_live(&mut self, mut job: Box<Job>, was: Status) {
         let (id, state) = (job.id, &mut *self.state);
         state.shared.intern_job(&mut job);
-        let mut writer = JobRowWriter::new(&mut state.changes, self.rows, self.clocks, state.level);
-        apply_dependency_outcomes(&mut job, state.dependencies.for_job(id), &mut writer, state.level);
+        let mut writer = JobRowWriter::new(&mut state.changes, self.rows, self.clocks, state.level.rules());
+        apply_dependency_outcomes(&mut job, state.dependencies.for_job(id), &mut writer);
         let attempt = writer.attempt;
         let status = job.status();
         if status.is_final() {
@@ -215,6 +215,7 @@ impl ApplyContext<'_> {
         }
         state.changes.put_attempt(attempt);
         state.indexes.insert(&job);
+        state.dependencies.groups.count(&job);
         mark_ready(&mut self.ready, &job, status);
         let queue = job.shape.queue.clone();
         state.live.insert(id, job);
@@ -232,9 +233,9 @@ impl ApplyContext<'_> {
             Status::Buried if was != status => {
                 counts::update(self, id, |counts| counts.buries += 1);
                 let job = &self.state.live[&id];
-                let has_failed = job.hold == Hold::Buried && self.state.level >= FeatureLevel(7);
+                let has_failed = job.awaits_retry() && self.state.rules().burial_meets_failure_dependencies;
                 // A job that a user put on hold has not failed.
-                if job.hold != Hold::Aside {
+                if !job.is_on_hold() {
                     let policy = job.policy.clone();
                     notices::record_job_failure(self, id, &policy, status);
                 }
@@ -248,6 +249,8 @@ impl ApplyContext<'_> {
 
     /// Moves a finished job from memory to its row, and schedules its dependents to be woken.
     fn retire(&mut self, job: Box<Job>, was: Status, attempt: Option<PendingAttempt>) {
+        let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(job.id).cloned().collect();
+        groups.iter().for_each(|group| self.count_finished(group, &job));
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);
         state.live_rows.remove(&mut state.changes, job.id);
@@ -260,7 +263,7 @@ impl ApplyContext<'_> {
         state.dependencies.on_finished(&mut state.changes, job.id, status);
         if let Some(unique) = &job.extras().unique {
             state.changes.put(RowKey::Unique(unique.clone(), job.id), Row::Mark);
-            if status == Status::Success && state.level >= FeatureLevel(4) {
+            if status == Status::Success && state.rules().submit_once {
                 state.changes.put(RowKey::Succeeded(unique.clone(), job.id), Row::Mark);
             }
         }

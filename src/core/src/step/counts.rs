@@ -3,7 +3,7 @@
 //! Few jobs have nonzero counts. The counts are therefore stored in a separate row, which costs live jobs no memory and
 //! is deleted with the job.
 
-use raftq_types::{feature_level::FeatureLevel, ids::JobId, job::JobCounts};
+use raftq_types::{ids::JobId, job::JobCounts};
 
 use crate::{
     rows::{Row, RowKey},
@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub fn update(step: &mut ApplyContext, id: JobId, add: impl FnOnce(&mut JobCounts)) {
-    if step.state.level < FeatureLevel(4) {
+    if !step.state.rules().job_counts {
         return;
     }
     let mut counts = match step.read(&RowKey::Counts(id)) {

@@ -8,7 +8,9 @@ pub mod attempt;
 pub mod authorize;
 pub mod authorized_job;
 mod change;
+mod cleanup;
 pub mod counts;
+mod groups;
 pub mod notices;
 mod observe;
 mod old_pool;
@@ -26,15 +28,15 @@ use raftq_types::{
     applied::{Effect, EntryPosition, JobBrief},
     command::{EntryClocks, QueueEntry},
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{Job, JobShape, LeaderTerm, Spec},
+    job::{Job, JobShape, LeaderTerm, NotBefore, Spec, StartTime},
     limits,
     refusal::Refusal,
     template::{JobTemplate, SubmittedAt},
 };
 
 use crate::{
-    rows::{FinishedJob, Row, RowKey, RowReader},
-    state::{State, indexes::ShapeKey},
+    rows::{Counters, FinishedJob, Row, RowKey, RowReader, UpgradeProgress},
+    state::{State, indexes::JobClass},
     step::{authorized_job::FoundJob, permissions::RequestPermissions},
 };
 
@@ -86,10 +88,24 @@ impl<'a> ApplyContext<'a> {
         {
             step.set_old_pool_deadlines();
         }
+        if step.state.rules().group_outcomes && step.state.upgrade.is_none() {
+            let Counters { last_job, ended, .. } = step.state.counters;
+            step.set_upgrade(UpgradeProgress {
+                started_at: step.wall(),
+                last_job,
+                next: (ended > 0).then_some(JobId(0)),
+            });
+        }
         step
     }
 
+    pub fn set_upgrade(&mut self, progress: UpgradeProgress) {
+        self.state.upgrade = Some(progress);
+        self.state.changes.put(RowKey::Upgrade, Row::Upgrade(progress));
+    }
+
     pub fn into_effects(mut self) -> Vec<Effect> {
+        self.state.finish_request();
         self.effects.extend(self.ready.into_iter().map(|queue| Effect::Ready { queue }));
         self.effects
     }
@@ -105,6 +121,18 @@ impl<'a> ApplyContext<'a> {
     /// The position of this entry, for the jobs that it submits.
     pub fn submitted_at(&self) -> SubmittedAt {
         SubmittedAt { index: self.index, clocks: self.clocks }
+    }
+
+    /// Returns the earliest start time of a job that is submitted now.
+    pub fn not_before(&self, when: StartTime) -> Option<NotBefore> {
+        match when {
+            // Only a tick knows whether the leader's clock is trustworthy, so a tick decides when the job is due. A
+            // time of 0 means immediately.
+            StartTime::RunAt(at) if self.state.rules().run_at_waits_for_tick => {
+                (at.0 > 0).then_some(NotBefore::Wall(at))
+            }
+            _ => self.submitted_at().not_before(when),
+        }
     }
 
     pub fn emit(&mut self, effect: Effect) {
@@ -186,7 +214,7 @@ impl<'a> ApplyContext<'a> {
     }
 
     fn wake_shapes(&mut self, is_meant: impl Fn(&JobShape) -> bool) {
-        let is_meant = |(_, shape, _): &ShapeKey| is_meant(shape);
+        let is_meant = |class: &JobClass| is_meant(&class.shape);
         let ready = self.state.indexes.queues().filter(|(_, queue_index)| queue_index.ready().keys().any(is_meant));
         self.ready.extend(ready.map(|(queue, _)| queue.clone()));
     }

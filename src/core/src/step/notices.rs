@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     job::{FailureRule, RunPolicy, Status},
     notice::{FailureNotice, NoticeId},
@@ -31,7 +30,7 @@ pub fn record_skipped_slot(step: &mut ApplyContext, schedule: &Arc<str>, at: Wal
 
 fn has_failure_command(step: &ApplyContext, rule: &FailureRule) -> bool {
     let is_told = || rule.command().map_or(step.state.failure_command.is_some(), |command| !command.trim().is_empty());
-    step.state.level >= FeatureLevel(3) && is_told()
+    step.state.rules().failure_hooks && is_told()
 }
 
 fn store(step: &mut ApplyContext, notice: FailureNotice) {

@@ -2,42 +2,42 @@
 
 use raftq_types::{
     fail_reason::DEPENDENCY,
-    feature_level::FeatureLevel,
+    feature_level::Rules,
     job::{
-        Dependency, Hold, Job, Status,
+        Dependency, Job, Status,
         dependency::{DependencyState, evaluate},
     },
 };
 
 use crate::step::{attempt, writer::JobRowWriter};
 
-/// Updates a job's hold from the dependencies of its next op, or terminates the job if a dependency has failed.
-pub fn apply_dependency_outcomes(job: &mut Job, deps: &[Dependency], writer: &mut JobRowWriter, level: FeatureLevel) {
-    if !is_subject_to_dependencies(job, level) {
+/// Blocks or unblocks a job by the dependencies of its next op, or terminates the job if a dependency has failed.
+pub fn apply_dependency_outcomes(job: &mut Job, deps: &[Dependency], writer: &mut JobRowWriter) {
+    if !is_subject_to_dependencies(job, writer.rules) {
         return;
     }
     match evaluate(deps, job.current()) {
         DependencyState::Failed(dep) => fail(job, dep, writer),
         _ if job.status() == Status::Delayed => {}
-        DependencyState::Satisfied if matches!(job.hold, Hold::Elsewhere(_) | Hold::Next(_)) => {}
-        DependencyState::Satisfied => job.hold = Hold::None,
-        DependencyState::Pending => job.hold = Hold::Blocked,
+        DependencyState::Satisfied => job.wait.blocked = false,
+        DependencyState::Pending => job.wait.blocked = true,
     }
 }
 
 /// Returns whether a failed dependency terminates the job now. Since feature level 7, a delayed job does not wait for
 /// its delay to expire, because the job can never run.
-pub fn is_subject_to_dependencies(job: &Job, level: FeatureLevel) -> bool {
+pub fn is_subject_to_dependencies(job: &Job, rules: &Rules) -> bool {
     match job.status() {
         Status::Queued | Status::Blocked => true,
-        Status::Delayed => level >= FeatureLevel(7),
+        Status::Delayed => rules.delayed_jobs_fail_early,
         _ => false,
     }
 }
 
 fn fail(job: &mut Job, dep: &Dependency, writer: &mut JobRowWriter) {
     let text = dep.failure_message();
-    if dep.outcome == Some(Status::Canceled) {
+    // A dependent of a group is a callback, and a callback that is not needed has not failed.
+    if dep.outcome == Some(Status::Canceled) || dep.group_position().is_some() {
         attempt::append_reason(job, writer, DEPENDENCY, &text);
         job.cancel_rest(writer.clocks.wall);
         return;

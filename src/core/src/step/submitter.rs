@@ -2,7 +2,7 @@
 //! the user would gain access to all of the worker's queues, and could not see the children. Applies since feature
 //! level 5.
 
-use raftq_types::{access::AuthMode, feature_level::FeatureLevel};
+use raftq_types::access::AuthMode;
 
 use crate::step::{ApplyContext, observe, permissions::RequestPermissions};
 
@@ -10,7 +10,7 @@ impl ApplyContext<'_> {
     /// Runs `act` with the permissions of `user` instead of the request's permissions.
     pub fn with_permissions_of<T>(&mut self, user: Option<&str>, act: impl FnOnce(&mut Self) -> T) -> T {
         let mode = self.state.access.mode;
-        if self.state.level < FeatureLevel(5) || mode == AuthMode::Off {
+        if !self.state.rules().children_belong_to_submitter || mode == AuthMode::Off {
             return act(self);
         }
         let (token, rights) = user.and_then(|user| self.state.access.combined_token(user)).unzip();

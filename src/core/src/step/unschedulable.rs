@@ -1,11 +1,10 @@
 //! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`]
 //! contains the rest.
 
-use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, feature_level::FeatureLevel, ids::JobId, job::Hold};
+use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, ids::JobId, job::Suspension};
 
 use crate::{
-    query::offers,
-    state::workers::WorkerOffer,
+    rows::WorkerOffer,
     step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
@@ -19,7 +18,7 @@ impl ApplyContext<'_> {
             return;
         }
         let job = self.live_job(id).expect("a job that became ready is live");
-        if offers::is_unschedulable(self.state, &job.current_op().kind, &job.shape) {
+        if self.state.is_too_large(job) {
             bury_unschedulable(self, id);
         }
     }
@@ -27,18 +26,22 @@ impl ApplyContext<'_> {
 
 /// Buries a job as unschedulable.
 pub fn bury_unschedulable(step: &mut ApplyContext, id: JobId) {
-    let hold = if step.state.level >= FeatureLevel(7) { Hold::Unserved } else { Hold::Buried };
+    let can_recover = step.state.rules().workers_declare_queues;
+    let suspension = if can_recover { Suspension::Unschedulable } else { Suspension::Failed };
     step.change(AuthorizedJob::system(id), |job, writer| {
         let current = job.current();
         attempt::record_without_lease(job, writer, current, RESOURCES_IMPOSSIBLE, None);
         writer.give_up();
-        job.hold = hold;
+        attempt::suspend(job, writer, suspension);
     });
 }
 
 /// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
 pub fn request_recheck(step: &mut ApplyContext) {
-    let matters = step.state.settings.bury_impossible || step.state.indexes.unschedulable().next().is_some();
+    let state = &*step.state;
+    let matters = state.settings.bury_impossible
+        || state.indexes.unschedulable().next().is_some()
+        || (state.rules().lasting_exclusions && state.indexes.has_exclusions());
     if matters && !step.state.looks.due {
         step.state.looks.set_due(&mut step.state.changes, true);
     }
@@ -47,7 +50,10 @@ pub fn request_recheck(step: &mut ApplyContext) {
 /// Remembers the previous offer of a worker that has left or now offers fewer resources.
 pub fn record_departed_offer(step: &mut ApplyContext, offer: WorkerOffer) {
     // A pool leaves only together with its member, so it needs no grace period.
-    if step.state.level < FeatureLevel(7) || offer.is_pool || step.state.workers.offers().any(|known| *known == offer) {
+    if !step.state.rules().workers_declare_queues
+        || offer.is_pool
+        || step.state.workers.offers().any(|known| *known == offer)
+    {
         return;
     }
     let until = step.now().after(DEPARTED_GRACE_MS);

@@ -7,7 +7,7 @@
 //!   anything else                                in a separate row (`Attempt`)
 //! ```
 
-use raftq_types::{command::EntryClocks, fail_reason, feature_level::FeatureLevel, ids::LeaseId, job::Attempt};
+use raftq_types::{command::EntryClocks, fail_reason, feature_level::Rules, ids::LeaseId, job::Attempt};
 
 use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
@@ -19,7 +19,7 @@ pub struct JobRowWriter<'a> {
     pub changes: &'a mut RowChanges,
     pub rows: &'a dyn RowReader,
     pub clocks: EntryClocks,
-    pub level: FeatureLevel,
+    pub rules: &'static Rules,
     /// The latest attempt. If the job finishes with this as its only attempt, both are stored in one row.
     pub(super) attempt: Option<PendingAttempt>,
     /// The lease that this change terminates, if an attempt was recorded for that lease.
@@ -33,9 +33,9 @@ impl<'a> JobRowWriter<'a> {
         changes: &'a mut RowChanges,
         rows: &'a dyn RowReader,
         clocks: EntryClocks,
-        level: FeatureLevel,
+        rules: &'static Rules,
     ) -> Self {
-        Self { changes, rows, clocks, level, attempt: None, ran: None, given_up: None }
+        Self { changes, rows, clocks, rules, attempt: None, ran: None, given_up: None }
     }
 
     pub fn buffer_attempt(&mut self, key: RowKey, attempt: Box<Attempt>) {

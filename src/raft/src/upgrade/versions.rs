@@ -28,7 +28,7 @@ impl NodeCore {
     /// Queries the members in `replies` and returns the value to record, or `None` if the log is up to date. The value
     /// is the version that all members run, or `None` if their versions differ.
     pub(crate) async fn version_to_record(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<Option<Box<str>>> {
-        if self.replica.summary().feature_level < FeatureLevel(6) {
+        if !self.replica.summary().feature_level.rules().panic_isolation {
             return None;
         }
         let membership = self.membership();

@@ -146,7 +146,7 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
 /// The first slot after `now` that was not taken before. After the wall clock was set back, a slot must not be taken
 /// again.
 fn next_slot(schedule: &Schedule, calendar: &Calendar, now: WallMs, level: FeatureLevel) -> Option<WallMs> {
-    if level < FeatureLevel(2) {
+    if !level.rules().schedule_spans {
         // Before feature level 2, a schedule records only the last slot taken, and the state machine rejects earlier
         // slots.
         let taken = schedule.last.as_ref().map_or(now, |last| last.slot);

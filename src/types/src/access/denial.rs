@@ -44,7 +44,7 @@ impl Denial {
     pub fn abbreviate(self, level: FeatureLevel) -> Self {
         const NAMED_MAX: usize = 3;
         match self {
-            Self::Queue { queue, reach } if level >= FeatureLevel(6) => {
+            Self::Queue { queue, reach } if level.rules().bounded_job_texts => {
                 let names: Vec<&str> = reach.split(", ").collect();
                 let reach = match names.split_at_checked(NAMED_MAX) {
                     Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()).into(),

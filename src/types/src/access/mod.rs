@@ -177,7 +177,7 @@ impl AuthMode {
     /// Returns the variant that requires tokens and that members at `level` can decode.
     pub fn requiring(level: FeatureLevel, same_user: bool) -> Self {
         match same_user {
-            _ if level < FeatureLevel(5) => Self::Require,
+            _ if !level.rules().command_isolation => Self::Require,
             true => Self::RequireSameUser,
             false => Self::RequireApart,
         }

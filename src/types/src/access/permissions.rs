@@ -103,20 +103,22 @@ impl AccessAction {
             Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => {
                 return (Self::Work, claimed_queues(claim));
             }
-            Command::Leases { claim: None, .. }
-            | Command::Worker(WorkerChange::Put { .. } | WorkerChange::Serving { .. } | WorkerChange::Remove { .. }) => {
-                Self::Work
-            }
+            Command::Leases { claim: None, .. } => Self::Work,
+            Command::Worker(change) => worker_action(change),
             Command::Schedule(change) => return schedule_action(change),
-            Command::ForgetQueue { queue } => return (Self::Operate, slice::from_ref(queue)),
-            Command::Limit { .. } | Command::Autoarchive(_) | Command::Forget { .. } => Self::OperateAll,
+            Command::ForgetQueue { queue } | Command::Fair { queue, .. } => {
+                return (Self::Operate, slice::from_ref(queue));
+            }
+            Command::Limit { .. } | Command::EditLimit { .. } | Command::Autoarchive(_) | Command::Forget { .. } => {
+                Self::OperateAll
+            }
             Command::Pause { queue: Some(queue), .. } | Command::PauseFor { queue: Some(queue), .. } => {
                 return (Self::Administer, slice::from_ref(queue));
             }
             // The leader proposes some of these commands itself, without a token.
             Command::Tick { .. }
             | Command::Tell(_)
-            | Command::Worker(WorkerChange::Pool { .. })
+            | Command::PauseWorker { .. }
             | Command::Drain { .. }
             | Command::Pause { queue: None, .. }
             | Command::PauseFor { queue: None, .. }
@@ -138,6 +140,18 @@ fn claimed_queues(claim: &Claim) -> &[Arc<str>] {
         ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => queues,
         ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) => &[],
     }
+}
+
+fn worker_action(change: &WorkerChange) -> AccessAction {
+    let is_pool = match change {
+        WorkerChange::Pool { .. } => true,
+        WorkerChange::Register(registration) => registration.ttl_ms.is_none(),
+        WorkerChange::Put { .. }
+        | WorkerChange::Serving { .. }
+        | WorkerChange::Remove { .. }
+        | WorkerChange::Evict { .. } => false,
+    };
+    if is_pool { AccessAction::AdministerAll } else { AccessAction::Work }
 }
 
 fn schedule_action(change: &ScheduleChange) -> (AccessAction, &[Arc<str>]) {

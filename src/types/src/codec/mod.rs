@@ -5,9 +5,10 @@
 //! ```
 //!
 //! bincode is not self-describing, so every value starts with a format byte, and a node rejects an unknown format
-//! instead of misreading it. Two rules keep old bytes readable. Enum variants are only appended. A struct that changes
-//! gets a new format byte ([`Format::version`]) and a decoder for the old layout.
+//! instead of misreading it. Two rules keep old bytes readable. Enum variants are only appended. A struct gains fields
+//! through `extension`, or gets a new format byte ([`Format::version`]) and a decoder for the old layout.
 
+pub(crate) mod extension;
 #[cfg(test)]
 mod tests;
 

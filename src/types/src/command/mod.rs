@@ -3,20 +3,22 @@
 //! One entry carries many requests, because the leader batches the requests that arrive while it writes the previous
 //! entry. Each request gets one response. A retry with the same idempotency key gets the same response (P7).
 
+mod level;
 pub mod panic_record;
+mod registry;
 mod worker;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::command::worker::*;
+pub use crate::command::{registry::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId},
-    feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, Priority, WallMs},
     job::{Json, LeaderTerm, Spec},
     notice::NoticeId,
+    rate::Rate,
     refusal::Refusal,
     schedule::{Missed, NextSlot, Overlap, Timing},
     text,
@@ -191,6 +193,22 @@ pub enum Command {
         id: JobId,
         edit: Box<JobEdit>,
     },
+    /// Like [`Self::Limit`], and can also set the group's rate or delay the group. Requires feature level 11, as do the
+    /// following commands.
+    EditLimit {
+        name: Arc<str>,
+        change: LimitChange,
+    },
+    /// Sets whether the tenants of a queue take turns.
+    Fair {
+        queue: Arc<str>,
+        fair: bool,
+    },
+    /// Stops or resumes the claims of one worker. The pause outlasts the worker's registration.
+    PauseWorker {
+        id: Arc<str>,
+        paused: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,9 +263,6 @@ pub struct NewToken {
     pub expires_at: Option<WallMs>,
 }
 
-/// The placeholder queue of a worker that does not run commands from any queue. No real queue has this name.
-pub const NO_QUEUE: &str = "";
-
 /// The failure hook job for a notice. `job` is `None` if the failed job was deleted and there is nothing to report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notification {
@@ -256,30 +271,6 @@ pub struct Notification {
 }
 
 impl Command {
-    /// Rejects the jobs that an older member cannot decode, because that member would stop.
-    pub fn refuse_newer(&mut self, level: FeatureLevel) {
-        let refuse = |job: &mut BatchItem| {
-            if let Some(refusal) = job.as_ref().ok().and_then(|spec| spec.check_level(level).err()) {
-                *job = Err(refusal);
-            }
-        };
-        match self {
-            Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } | Self::SubmitAgain { jobs, .. } => {
-                jobs.iter_mut().for_each(refuse);
-            }
-            Self::Leases { items, .. } => items.iter_mut().flat_map(|item| item.action.jobs_mut()).for_each(refuse),
-            Self::Edit { edit, .. } | Self::EditNeeds { edit, .. } => {
-                if let Ok(Some(spec)) = &edit.spec
-                    && let Err(refusal) = spec.check_level(level)
-                {
-                    edit.spec = Err(refusal);
-                }
-            }
-            Self::IfVersion { command, .. } | Self::As(_, command) => command.refuse_newer(level),
-            _ => {}
-        }
-    }
-
     /// Returns a copy of the command without the given jobs.
     pub fn without(&self, left_out: &BTreeSet<JobId>) -> Self {
         let mut command = self.clone();
@@ -330,6 +321,15 @@ pub struct PoolChange {
     pub active: Option<bool>,
     pub size: Option<u32>,
     pub queues: Option<Vec<Arc<str>>>,
+}
+
+/// Changes to a limit group. `None` leaves a setting unchanged, and `Some(None)` removes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitChange {
+    pub max: Option<Option<u32>>,
+    pub rate: Option<Option<Rate>>,
+    /// Blocks the group for this long, replacing any earlier delay. 0 ends a delay.
+    pub delay_ms: Option<u64>,
 }
 
 /// Changes to the cluster policy (`PUT /v1/policy`). `None` leaves a setting unchanged.
@@ -399,32 +399,4 @@ pub struct DueSlot {
     pub text: Box<str>,
     /// Whether the schedule's policy considers the occurrence too late to run.
     pub missed: bool,
-}
-
-/// A change to the worker registry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WorkerChange {
-    Put {
-        id: Arc<str>,
-        info: Json,
-        ttl_ms: u64,
-        resources: Option<Free>,
-    },
-    Remove {
-        id: Arc<str>,
-    },
-    /// Registers the machine of a member's pool when that member becomes the leader. The registration does not expire.
-    Pool {
-        id: Arc<str>,
-        info: Json,
-        resources: Free,
-    },
-    /// Like [`Self::Put`], for a worker that runs commands from these queues. Requires feature level 7.
-    Serving {
-        id: Arc<str>,
-        info: Json,
-        ttl_ms: u64,
-        resources: Option<Free>,
-        queues: Vec<Arc<str>>,
-    },
 }

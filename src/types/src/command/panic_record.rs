@@ -30,6 +30,9 @@ pub enum BackgroundTask {
     SubmitKeptJobs,
     Schedule(Arc<str>),
     EndRests,
+    ReopenLimits,
+    HoldFailedGroups,
+    CountOldGroupMembers,
 }
 
 /// Describes the work that is skipped while the task is suspended.
@@ -44,6 +47,9 @@ impl fmt::Display for BackgroundTask {
             Self::BuryImpossible => "the policy that buries impossible jobs",
             Self::ArchiveAndDelete => "the rules that archive and delete jobs",
             Self::SubmitKeptJobs => "jobs that were kept for later",
+            Self::ReopenLimits => "the expiration of rate limits",
+            Self::HoldFailedGroups => "the holds of groups that reached their failure limit",
+            Self::CountOldGroupMembers => "the counting of jobs that finished before the upgrade",
             Self::EndRests => "the rests of workers that could not start jobs",
         };
         f.write_str(what)

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    codec::extension::extended_layout,
     ids::{JobId, LeaseId, Priority},
     job::{Json, Spec},
     refusal::Refusal,
+    resources::Supplies,
 };
 
 /// One job of a batch: its spec, or the API's reason for rejecting the job.
 pub type BatchItem = Result<Arc<Spec>, Refusal>;
 
 /// A request for jobs from queues or by ID (docs/workers.md, Claim).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub worker: Box<str>,
     pub host: Box<str>,
@@ -32,7 +34,15 @@ pub struct Claim {
     /// Whether to also start the jobs in the same step.
     pub start: bool,
     pub free: Option<Free>,
+    /// The named resources that are available now.
+    pub named_resources: Supplies,
+    /// Whether to prefer jobs that use a large part of `free` over jobs that are earlier in the queue.
+    pub largest_first: bool,
 }
+
+extended_layout!(Claim {
+    worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
+} adds { named_resources, largest_first });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -49,6 +59,8 @@ impl Claim {
             lease_ms: None,
             start: false,
             free: None,
+            named_resources: Supplies::default(),
+            largest_first: false,
         }
     }
 }
@@ -156,6 +168,17 @@ impl LeaseAction {
         }
     }
 
+    /// Returns the report of a finish.
+    pub fn report_mut(&mut self) -> Option<&mut FinishReport> {
+        match self {
+            Self::Success { report, .. } | Self::SuccessKeepingJobs { report, .. } | Self::Failure { report, .. } => {
+                Some(report)
+            }
+            Self::With(action, _) => action.report_mut(),
+            Self::Start { .. } | Self::Touch { .. } | Self::Release { .. } | Self::Bury { .. } => None,
+        }
+    }
+
     /// Converts the action so that child jobs are deferred if the queue cannot accept them now.
     pub fn keeping_jobs(self) -> Self {
         match self {
@@ -169,16 +192,18 @@ impl LeaseAction {
 }
 
 /// An additional change that accompanies a lease operation ([`LeaseAction::With`]).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseActionModifier {
     /// Deletes the job if this operation finishes the job.
     Remove,
     /// Sets the priority of the job that is released or buried.
     Priority(Priority),
+    /// Blocks one of the job's limit groups, or all of them, for example after an HTTP 429. Requires feature level 11.
+    DelayLimit { name: Option<Arc<str>>, delay_ms: u64 },
 }
 
 /// The measurements and output of an attempt, which the holder sends with the finish.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinishReport {
     pub exit_code: Option<i32>,
     pub error: Option<Box<str>>,
@@ -191,6 +216,26 @@ pub struct FinishReport {
     /// Lines written since the last touch.
     pub log: Vec<(Box<str>, Box<str>)>,
     pub log_seq: Option<u64>,
+    pub facts: AttemptFacts,
+}
+
+extended_layout!(FinishReport {
+    exit_code, error, stdout, stderr, wall_ms, cpu_ms, peak_ram_mb, shell, log, [log_seq]
+} adds { facts });
+
+/// What the holder knows about the cause of a failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptFacts {
+    /// `None` if the holder does not say, in which case part of the work may have been done.
+    pub process_started: Option<bool>,
+    /// The signal that terminated the process.
+    pub signal: Option<i32>,
+    /// Whether the disk that holds the command's scratch directory was full.
+    pub disk_full: bool,
+    /// Whether another member has the files that the pool lacks. This fact is ignored for other workers.
+    pub available_on_peer: bool,
+    /// Whether the attempt was interrupted because the worker reached the end of its lifetime.
+    pub worker_expired: bool,
 }
 
 /// A borrowed view of [`LeaseAction::Failure`].

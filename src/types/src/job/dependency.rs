@@ -42,6 +42,11 @@ pub fn are_met(deps: &[Dependency], op: usize) -> bool {
 }
 
 impl FinalStatuses {
+    /// Returns the outcome to record for a group whose members have finished. An empty list accepts any outcome.
+    pub fn group_outcome(self, actual: impl FnOnce() -> Status) -> Status {
+        if self.is_empty() { Status::Success } else { actual() }
+    }
+
     /// An empty list accepts success and error.
     pub fn allows(self, outcome: Status) -> bool {
         match outcome {
@@ -67,7 +72,8 @@ impl Dependency {
     /// Describes why the dependent cannot run. Panics if the outcome is not known yet.
     pub fn failure_message(&self) -> String {
         let outcome = self.outcome.expect("a failed dependency has an outcome");
-        format!("job {} ended as {}, required was {}", self.on, outcome.name(), self.required_statuses())
+        let subject = self.group_position().map_or_else(|| format!("job {}", self.on), |_| "the group".to_owned());
+        format!("{subject} ended as {}, required was {}", outcome.name(), self.required_statuses())
     }
 
     fn required_statuses(&self) -> String {

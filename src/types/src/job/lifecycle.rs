@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     ids::{ClusterMs, LeaseId, OptionalWallMs, Priority, WallMs},
     job::{
-        CancelSignal, ExcludedWorkers, Hold, Job, JobExtras, LastLease, Lease, LeaseEnd, Op, OpStatus, RunStats, Status,
+        CancelSignal, CapacityReservation, ExcludedWorkers, Job, JobExtras, LastLease, Lease, LeaseEnd, LeasePhase, Op,
+        OpStatus, RunStats, Status, Suspension, WaitState,
     },
     limits,
 };
@@ -25,8 +26,16 @@ static NO_RUNS: RunStats = RunStats {
     last: None,
 };
 
-static NO_EXTRAS: JobExtras =
-    JobExtras { unique: None, log_serial: 0, log_dropped: 0, log_bytes: 0, output_bytes: 0, reasons: 0, waits: false };
+static NO_EXTRAS: JobExtras = JobExtras {
+    unique: None,
+    log_serial: 0,
+    log_dropped: 0,
+    log_bytes: 0,
+    output_bytes: 0,
+    reasons: 0,
+    waits: false,
+    replaced_by: None,
+};
 
 impl OpStatus {
     pub fn lease(&self) -> Option<&Lease> {
@@ -85,7 +94,7 @@ impl Job {
     /// Computes the job's status from its ops, in order.
     ///
     /// The first canceling, failed or canceled op determines the status. Otherwise, a reserved or running op does. If
-    /// there is neither, the job has succeeded or its hold determines the status.
+    /// there is neither, the job has succeeded or its [`WaitState`] determines the status.
     pub fn status(&self) -> Status {
         let mut status = None;
         let mut all_success = true;
@@ -101,16 +110,7 @@ impl Job {
         match status {
             Some(status) => status,
             None if all_success => Status::Success,
-            None => self.hold_status(),
-        }
-    }
-
-    fn hold_status(&self) -> Status {
-        match self.hold {
-            Hold::None | Hold::Elsewhere(_) | Hold::Next(_) => Status::Queued,
-            Hold::Delayed(_) | Hold::RunAt(_) => Status::Delayed,
-            Hold::Blocked => Status::Blocked,
-            Hold::Buried | Hold::Aside | Hold::Unserved => Status::Buried,
+            None => self.wait.status(),
         }
     }
 
@@ -177,12 +177,51 @@ impl Job {
         (given.saturating_sub(limits::REASONS_KEPT)..given).map(|number| number % limits::REASONS_KEPT)
     }
 
-    /// Returns the workers that currently cannot claim the job.
-    pub fn unable(&self) -> &ExcludedWorkers {
-        static NONE: ExcludedWorkers = BTreeSet::new();
-        match &self.hold {
-            Hold::Elsewhere(elsewhere) => &elsewhere.unable,
-            _ => &NONE,
+    /// Returns the workers that failed to start the job.
+    pub fn excluded_workers(&self) -> &ExcludedWorkers {
+        &self.wait.placement().excluded
+    }
+
+    pub fn reservation(&self) -> Option<&CapacityReservation> {
+        self.wait.placement().reservation.as_ref()
+    }
+
+    /// Returns whether the job has no retries left and waits for a user to retry or cancel it.
+    pub fn awaits_retry(&self) -> bool {
+        self.wait.suspension == Some(Suspension::Failed)
+    }
+
+    pub fn is_on_hold(&self) -> bool {
+        self.wait.suspension == Some(Suspension::OnHold)
+    }
+
+    pub fn is_unschedulable(&self) -> bool {
+        self.wait.suspension == Some(Suspension::Unschedulable)
+    }
+
+    /// Returns whether the job has failed, regardless of whether its policy finished or suspended the job.
+    pub fn has_failed(&self) -> bool {
+        self.awaits_retry() || self.status() == Status::Error
+    }
+
+    /// Returns when the job failed, if it has.
+    pub fn failed_at(&self) -> Option<WallMs> {
+        let last_lease_ended_at = || self.current_op().runs().ended_at.time();
+        self.has_failed().then(|| self.ended_at.time().or_else(last_lease_ended_at).unwrap_or(self.changed_at))
+    }
+
+    /// Returns whether a worker holds the job or has started it.
+    pub fn has_started(&self) -> bool {
+        self.lease().is_some() || self.started_at.time().is_some()
+    }
+
+    pub fn lease_phase(&self) -> Option<LeasePhase> {
+        match &self.current_op().status {
+            OpStatus::Reserved(_) => Some(LeasePhase::Reserved),
+            OpStatus::Running(lease) if lease.is_prefetched() => Some(LeasePhase::Prefetched),
+            OpStatus::Running(_) => Some(LeasePhase::Running),
+            OpStatus::Canceling(..) => Some(LeasePhase::Canceling),
+            OpStatus::Queued | OpStatus::Success | OpStatus::Error | OpStatus::Canceled => None,
         }
     }
 
@@ -197,7 +236,8 @@ impl Job {
 
     /// Grants the job to a worker: queued → reserved, and → running if `start` is set.
     pub fn grant(&mut self, lease: Lease, start: bool, wall: WallMs) {
-        self.hold = Hold::None;
+        self.wait.suspension = None;
+        self.wait.set_not_before(None);
         self.reserve(lease, wall);
         if start {
             self.start(wall);
@@ -257,7 +297,6 @@ impl Job {
 
     /// Cancels every unfinished op.
     pub fn cancel_rest(&mut self, wall: WallMs) {
-        self.hold = Hold::None;
         for op in self.ops.iter_mut().filter(|op| !op.status.is_final()) {
             op.status = OpStatus::Canceled;
         }
@@ -266,7 +305,6 @@ impl Job {
 
     /// Fails the current op and all later ops.
     pub fn fail_rest(&mut self, wall: WallMs) {
-        self.hold = Hold::None;
         for op in self.ops.iter_mut().filter(|op| !op.status.is_final()) {
             op.status = OpStatus::Error;
         }
@@ -288,6 +326,7 @@ impl Job {
     }
 
     fn seal(&mut self, wall: WallMs) {
+        self.wait = WaitState::default();
         self.ended_at = OptionalWallMs::at(wall);
     }
 
@@ -302,15 +341,9 @@ impl Job {
         };
     }
 
-    /// Returns the cluster time at which a tick must handle this job because its lease or hold expires.
+    /// Returns the cluster time at which a tick must handle this job because its lease or a wait expires.
     pub fn due(&self) -> Option<ClusterMs> {
-        match (self.lease(), &self.hold) {
-            (Some(lease), _) => lease.deadline,
-            (None, Hold::Delayed(until)) => Some(*until),
-            (None, Hold::Elsewhere(elsewhere)) => Some(elsewhere.until),
-            (None, Hold::Next(next)) => Some(next.until),
-            (None, Hold::None | Hold::RunAt(_) | Hold::Blocked | Hold::Buried | Hold::Aside | Hold::Unserved) => None,
-        }
+        self.lease().map_or_else(|| self.wait.next_expiry(), |lease| lease.deadline)
     }
 }
 

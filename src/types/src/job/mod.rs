@@ -10,16 +10,21 @@
 
 pub mod dependency;
 mod lifecycle;
+mod stored_wait;
+mod wait;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::wait::*;
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
 use crate::{
+    codec::extension::extended_layout,
     ids::{ClusterMs, Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
+    resources::ResourceRequests,
 };
 
 /// The status of an op. Statuses that require a lease contain the lease.
@@ -55,6 +60,17 @@ pub struct Lease {
     pub log_next: u64,
     /// Set by a cancel with `after_op`: this op can finish, and the remaining ops are canceled.
     pub cancel_after: bool,
+}
+
+/// How far the holder of a lease has progressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LeasePhase {
+    /// The pool holds the job ahead of a free slot.
+    Prefetched,
+    Reserved,
+    Running,
+    Canceling,
 }
 
 /// The process that holds a lease.
@@ -125,57 +141,13 @@ pub enum LeaseEnd {
     Canceled,
 }
 
-/// The reason why a job whose next op is queued is not running yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hold {
-    #[default]
-    None,
-    /// Delayed until this cluster time.
-    Delayed(ClusterMs),
-    /// Delayed until this wall time.
-    RunAt(WallMs),
-    /// Waiting for other jobs, which the dependency index lists.
-    Blocked,
-    /// Failed permanently.
-    Buried,
-    /// Put on hold by a user. The status is also `buried`, but only an explicit kick of this job releases the hold.
-    /// Requires feature level 7.
-    Aside,
-    /// The job is claimable, except by the listed workers. Requires feature level 7.
-    Elsewhere(Box<WorkerExclusion>),
-    /// The job is claimable, and capacity is reserved for it. Requires feature level 7.
-    Next(Box<CapacityReservation>),
-    /// No known worker has the requested resources. The status is `buried` until a suitable worker appears. Requires
-    /// feature level 7.
-    Unserved,
-}
-
-/// The workers that failed to start a job, possibly because of a problem with their machines.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerExclusion {
-    pub unable: ExcludedWorkers,
-    /// The time at which these workers can claim the job again.
-    pub until: ClusterMs,
-}
-
-/// A capacity reservation for a job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CapacityReservation {
-    /// The worker that accepts no other job until this job fits. `None` reserves only slots in the job's limit groups.
-    pub worker: Option<Box<str>>,
-    pub until: ClusterMs,
-}
-
-/// The names of the workers that cannot claim a job.
-pub type ExcludedWorkers = BTreeSet<Box<str>>;
-
 /// The mutable state of a live job. The job's row has the same structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     pub id: JobId,
     pub shape: Arc<JobShape>,
     pub policy: Arc<RunPolicy>,
-    pub hold: Hold,
+    pub wait: WaitState,
     pub ops: Box<[Op]>,
     pub received_at: WallMs,
     /// When the first op first started.
@@ -192,7 +164,7 @@ pub struct Job {
 }
 
 /// Fields that most jobs never set.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobExtras {
     pub unique: Option<Arc<str>>,
     /// The serial number of the newest log line, starting at 1, or 0 if the log is empty.
@@ -206,7 +178,13 @@ pub struct JobExtras {
     pub reasons: u32,
     /// Whether the job has dependencies, which are stored in a separate row.
     pub waits: bool,
+    /// The job that took over this job's work when its list was resubmitted.
+    pub replaced_by: Option<JobId>,
 }
+
+extended_layout!(JobExtras {
+    [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
+} adds { replaced_by });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,11 +204,8 @@ pub struct Dependency {
     pub outcome: Option<Status>,
 }
 
-/// The fields that a claim compares. Jobs with the same shape share an ordered set, so the cost of a claim is
-/// proportional to the number of shapes.
-///
-/// The kind is excluded because it belongs to the current op. The index key, `ShapeKey`, adds the kind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The fields of a job that determine where and when it can run. Jobs with equal shapes share one copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobShape {
     pub queue: Arc<str>,
     pub limits: BTreeSet<Arc<str>>,
@@ -242,9 +217,17 @@ pub struct JobShape {
     /// Lower bounds for memory and time, which are raised when an attempt runs out of either.
     pub ram_floor_mb: u64,
     pub time_floor_s: u64,
+    pub resources: ResourceRequests,
+    pub tenant: Option<Arc<str>>,
 }
 
-order_by!(JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s);
+extended_layout!(JobShape {
+    queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
+} adds { resources, tenant });
+
+order_by!(
+    JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant
+);
 
 /// A job's status as users see it, computed from its ops (docs/jobs.md, Life and statuses).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -296,7 +279,7 @@ impl Status {
 }
 
 /// The record of one attempt. Each op retains its last [`crate::limits::ATTEMPTS_KEPT`] attempts as rows.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
     /// The attempt number, starting at 1, or 0 if the op never started under this lease.
     pub number: u32,
@@ -316,7 +299,16 @@ pub struct Attempt {
     pub stderr: Option<Box<str>>,
     /// The shell that ran the command, if any.
     pub shell: Option<Box<str>>,
+    /// The signal that terminated the process.
+    pub signal: Option<i32>,
+    /// Whether a process was started, if the attempt failed and the worker reported this fact.
+    pub process_started: Option<bool>,
 }
+
+extended_layout!(Attempt {
+    number, lease, worker, host, pid, started_at, ended_at, exit_code, fail_reason, error, wall_ms, cpu_ms,
+    peak_ram_mb, stdout, stderr, [shell]
+} adds { signal, process_started });
 
 /// One line of a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,14 +2,20 @@
 
 pub mod validate;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    codec::extension::extended_layout,
     ids::{JobId, Priority, WallMs},
     order::order_by,
+    rate::Rate,
+    resources::ResourceRequests,
     text,
 };
 
@@ -113,7 +119,7 @@ pub mod needs_override {
 }
 
 /// How a job is leased and retried. Jobs with equal policies share one copy; most have the default.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunPolicy {
     pub on_failure: FailureRule,
     pub rerun_on_loss: bool,
@@ -128,7 +134,14 @@ pub struct RunPolicy {
     /// 0 prefers learned usage, 1 uses the larger of learned and requested, and 2 uses only the requested values.
     pub needs_override: u8,
     pub resource_group: Option<Arc<str>>,
+    /// The job is put on hold once this many jobs of one of its groups have failed.
+    pub max_fails: Option<u32>,
 }
+
+extended_layout!(RunPolicy {
+    on_failure, rerun_on_loss, retries, lost_limit, backoff_base_ms, backoff_cap_ms, no_retry_after_ms, lease_ms,
+    needs_override, [resource_group]
+} adds { max_fails });
 
 pub const LEASE_MS_DEFAULT: u64 = 60_000;
 pub const LEASE_MS_MIN: u64 = 100;
@@ -151,13 +164,14 @@ impl RunPolicy {
             lease_ms: LEASE_MS_DEFAULT,
             needs_override: needs_override::LEARNED,
             resource_group: None,
+            max_fails: None,
         }
     }
 }
 
 order_by!(
     RunPolicy: on_failure, rerun_on_loss, retries, lost_limit, needs_override, resource_group, backoff_base_ms,
-    backoff_cap_ms, no_retry_after_ms, lease_ms
+    backoff_cap_ms, no_retry_after_ms, lease_ms, max_fails
 );
 
 /// The target of a dependency, as specified by the submitter.
@@ -220,6 +234,22 @@ pub enum StartTime {
     RunAt(WallMs),
 }
 
+/// What a submission does if another job has its unique key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnConflict {
+    /// Returns the live job that has the key. A finished job does not hold its key.
+    Keep,
+    /// Like `Keep`, but a failed job takes the new spec and start time, and is retried.
+    RetryFailed,
+    /// Like `RetryFailed`, but a job that succeeded holds its key until it is deleted.
+    SkipSucceeded,
+    /// Like `Keep`, but a new job is created alongside a failed job.
+    AddIfFailed,
+    /// A job that has not started takes the new spec and start time. Otherwise, a new job is created.
+    Replace,
+}
+
 /// One entry in a job's reason history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reason {
@@ -230,9 +260,8 @@ pub struct Reason {
 
 /// A job definition, as submitted and as stored. The API checks types and unknown field names, and [`Spec::check`]
 /// checks ranges, counts and sizes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spec {
-    #[serde(deserialize_with = "text::shared")]
     pub queue: Arc<str>,
     pub name: Option<Box<str>>,
     pub groups: BTreeSet<Arc<str>>,
@@ -257,7 +286,22 @@ pub struct Spec {
     /// The principal that submitted the job. `parent` is set if another job submitted this job.
     pub submitted_by: Option<Box<str>>,
     pub parent: Option<JobId>,
+    /// The party on whose behalf the job runs. The state machine sets the submitter as the default.
+    pub tenant: Option<Arc<str>>,
+    pub resources: ResourceRequests,
+    /// The initial rates of groups in `limits` that do not exist yet (`"smtp:5/s"`).
+    pub rates: BTreeMap<Arc<str>, Rate>,
+    /// `None` uses the default of the submitting command. Like `unique_until_start`, this option describes the
+    /// submission and is not stored with the job.
+    pub on_conflict: Option<OnConflict>,
+    /// Whether a job that has started no longer holds the unique key against this submission.
+    pub unique_until_start: bool,
 }
+
+extended_layout!(Spec {
+    queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
+    batch_name, environment, ops, submitted_by, [parent]
+} adds { tenant, resources, rates, on_conflict, unique_until_start });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
@@ -286,6 +330,11 @@ impl Spec {
             ops,
             submitted_by: None,
             parent: None,
+            tenant: None,
+            resources: ResourceRequests::new(),
+            rates: BTreeMap::new(),
+            on_conflict: None,
+            unique_until_start: false,
         }
     }
 }

@@ -5,127 +5,71 @@
 use std::sync::Arc;
 
 use crate::{
-    access::{AuthMode, Role, Roles, denial::ALL_QUEUES, matches_queue_pattern},
-    command::{Claim, ClaimTarget, Command, FinishReport, LeaseAction, LeaseActionModifier, ScheduleChange},
-    feature_level::FeatureLevel,
+    access::{Role, Roles, denial::ALL_QUEUES, matches_queue_pattern},
+    command::{Claim, ClaimTarget, FinishReport, LeaseAction, LeaseActionModifier},
+    feature_level::{FeatureLevel, Rules},
     ids::{NUMBER_LIMIT, Priority},
     job::{
         Depends, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, StartTime, needs_override,
     },
     limits::{self, check_count, check_name, check_queue, check_range, check_text},
     refusal::Refusal,
+    resources,
 };
 
 /// Rejects failure hooks until every member can decode them.
 pub fn check_failure_commands(level: FeatureLevel) -> Result<(), Refusal> {
-    require_level(FeatureLevel(3), level, "on_failure_run")
+    require(level.rules().failure_hooks, "on_failure_run")
 }
 
 /// Rejects tokens until every member can decode them.
 pub fn check_tokens(level: FeatureLevel) -> Result<(), Refusal> {
-    require_level(FeatureLevel(4), level, "tokens")
+    require(level.rules().tokens, "tokens")
 }
 
-fn require_level(wanted: FeatureLevel, level: FeatureLevel, what: &str) -> Result<(), Refusal> {
-    if level >= wanted {
+/// Rejects a feature whose rule is not active yet.
+pub fn require(is_active: bool, feature: &str) -> Result<(), Refusal> {
+    if is_active {
         return Ok(());
     }
     // This rejection can be written to the log, so it must use a variant that older members can decode.
-    let message = format!("{what} can be used once all members of the cluster run this version");
+    let message = format!("{feature} can be used once all members of the cluster run this version");
     Err(Refusal::Busy { message: message.into() })
 }
 
 /// Rejects token edits until every member can decode them.
 pub fn check_token_edits(level: FeatureLevel) -> Result<(), Refusal> {
-    if level >= FeatureLevel(6) {
+    if level.rules().token_edits {
         return Ok(());
     }
     Err(Refusal::Busy { message: "tokens can be edited once all members of the cluster run this version".into() })
 }
 
-impl Command {
-    /// Rejects a command that an older member cannot decode, because that member would stop. [`Command::refuse_newer`]
-    /// does the same for individual jobs.
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        match self {
-            Self::PauseFor { .. } => require_level(FeatureLevel(4), level, "for_ms"),
-            Self::SubmitOnce { .. } => require_level(FeatureLevel(4), level, "once"),
-            Self::SubmitAgain { .. } | Self::EditNeeds { .. } => require_level(FeatureLevel(10), level, "this command"),
-            Self::Claim(claim) => claim.check_level(level),
-            Self::Leases { items, claim } => {
-                items.iter().try_for_each(|item| item.action.check_level(level))?;
-                claim.as_ref().map_or(Ok(()), |claim| claim.check_level(level))
-            }
-            Self::PolicyAndFailureCommand(..) | Self::Tell(_) => check_failure_commands(level),
-            Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
-            Self::As(_, command) => check_tokens(level).and_then(|()| command.check_level(level)),
-            Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
-                require_level(FeatureLevel(5), level, "this mode")
-            }
-            Self::Token(_) | Self::AuthMode(_) => check_tokens(level),
-            Self::Chunk { command, .. } | Self::IfVersion { command, .. } => command.check_level(level),
-            Self::Tick { .. }
-            | Self::Submit { .. }
-            | Self::Cancel { .. }
-            | Self::Kick { .. }
-            | Self::Bury { .. }
-            | Self::Priority { .. }
-            | Self::Archive { .. }
-            | Self::Autoarchive(_)
-            | Self::Delete { .. }
-            | Self::Edit { .. }
-            | Self::Drain { .. }
-            | Self::Pause { .. }
-            | Self::Pool(_)
-            | Self::Limit { .. }
-            | Self::Policy(_)
-            | Self::Worker(_)
-            | Self::Environment { .. }
-            | Self::Schedule(_)
-            | Self::Forget { .. }
-            | Self::ForgetQueue { .. } => Ok(()),
-        }
-    }
-}
-
-impl Claim {
-    fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        match self.wanted {
-            ClaimTarget::AnyState(_) => require_level(FeatureLevel(4), level, "any_state"),
-            ClaimTarget::Ahead { .. } => require_level(FeatureLevel(8), level, "a claim ahead of free slots"),
-            ClaimTarget::Queues(_) | ClaimTarget::Ids(_) => Ok(()),
-        }
-    }
-}
-
-impl LeaseAction {
-    fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        match self {
-            Self::With(_, LeaseActionModifier::Remove) => require_level(FeatureLevel(4), level, "remove"),
-            Self::With(_, LeaseActionModifier::Priority(_)) => require_level(FeatureLevel(4), level, "priority"),
-            Self::SuccessKeepingJobs { .. } => require_level(FeatureLevel(2), level, "jobs that are kept"),
-            Self::Start { .. }
-            | Self::Touch { .. }
-            | Self::Success { .. }
-            | Self::Failure { .. }
-            | Self::Release { .. }
-            | Self::Bury { .. } => Ok(()),
-        }
-    }
-}
-
 impl Spec {
     /// Rejects a spec that requires a higher feature level than `level`.
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        let mut depends = self.ops.iter().flat_map(|op| &op.depends);
-        if level < FeatureLevel(4) && depends.any(|depend| matches!(depend.on, JobRef::Group(_))) {
+        let rules = level.rules();
+        if !rules.group_dependencies && self.names_a_group() {
             let message = "a job can wait for a group once all members of the cluster run this version";
             return Err(Refusal::Busy { message: message.into() });
         }
-        self.policy.on_failure.command().map_or(Ok(()), |_| check_failure_commands(level))
+        let mut depends = self.ops.iter().flat_map(|op| &op.depends);
+        let awaits_outcome = depends.any(|depend| matches!(depend.on, JobRef::Group(_)) && !depend.accept.is_empty());
+        require(rules.failure_hooks || self.policy.on_failure.command().is_none(), "on_failure_run")?;
+        require(rules.group_outcomes || !awaits_outcome, "a dependency on the outcome of a group")?;
+        require(rules.group_outcomes || self.policy.max_fails.is_none(), "max_fails")?;
+        require(rules.tenants || self.tenant.is_none(), "tenant")?;
+        require(rules.named_resources || self.resources.is_empty(), "resources")?;
+        require(rules.rate_limits || self.rates.is_empty(), "a rate limit")?;
+        require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
     }
 
+    /// Validates the spec under the newest rules.
     pub fn check(&self) -> Result<(), Refusal> {
+        self.check_under(FeatureLevel::NEWEST.rules())
+    }
+
+    pub fn check_under(&self, rules: &Rules) -> Result<(), Refusal> {
         check_queue("queue", &self.queue)?;
         self.check_names()?;
         check_priority("priority", self.priority)?;
@@ -135,7 +79,8 @@ impl Spec {
         self.policy.check()?;
         self.check_when()?;
         self.check_texts()?;
-        self.check_ops()?;
+        self.check_ops(rules)?;
+        self.check_scheduling()?;
         if self.bytes() > limits::JOB_BYTES_MAX {
             let message = format!("a job's spec must have at most {} bytes", limits::JOB_BYTES_MAX);
             return Err(Refusal::TooLarge { message: message.into() });
@@ -153,6 +98,25 @@ impl Spec {
         self.groups.iter().try_for_each(|group| check_name("groups", group))?;
         check_count("limits", self.limits.len(), limits::LIMITS_PER_JOB_MAX)?;
         self.limits.iter().try_for_each(|(limit, _)| check_name("limits", limit))
+    }
+
+    fn check_scheduling(&self) -> Result<(), Refusal> {
+        self.tenant.as_deref().map_or(Ok(()), |tenant| check_name("tenant", tenant))?;
+        resources::check_requests(&self.resources)?;
+        for (name, rate) in &self.rates {
+            rate.check("limits")?;
+            if !self.limits.iter().any(|(limit, _)| limit == name) {
+                return Err(Refusal::invalid(
+                    "limits",
+                    "expected each group with a rate to be one of the job's limits",
+                ));
+            }
+        }
+        check_range("max_fails", self.policy.max_fails.unwrap_or(1), 1, u32::MAX)?;
+        if self.policy.max_fails.is_some() && self.groups.is_empty() {
+            return Err(Refusal::invalid("max_fails", "expected a job with a group, whose failures are counted"));
+        }
+        Ok(())
     }
 
     fn check_when(&self) -> Result<(), Refusal> {
@@ -174,7 +138,7 @@ impl Spec {
         Ok(())
     }
 
-    fn check_ops(&self) -> Result<(), Refusal> {
+    fn check_ops(&self, rules: &Rules) -> Result<(), Refusal> {
         if self.ops.is_empty() {
             return Err(Refusal::invalid("ops", "a job needs at least one op"));
         }
@@ -182,7 +146,7 @@ impl Spec {
         self.ops
             .iter()
             .enumerate()
-            .try_for_each(|(at, op)| op.check().map_err(|refusal| refusal.within(&format!("ops[{at}]"))))
+            .try_for_each(|(at, op)| op.check(rules).map_err(|refusal| refusal.within(&format!("ops[{at}]"))))
     }
 
     /// Returns the size of the spec: its strings and payloads, plus a constant for the other fields.
@@ -199,11 +163,11 @@ impl Spec {
 }
 
 impl OpSpec {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self, rules: &Rules) -> Result<(), Refusal> {
         check_name("kind", &self.kind)?;
         check_priority("priority", self.priority)?;
         check_count("depends", self.depends.len(), limits::DEPENDS_MAX)?;
-        self.depends.iter().try_for_each(Depends::check)
+        self.depends.iter().try_for_each(|depends| depends.check(rules))
     }
 
     fn bytes(&self) -> usize {
@@ -217,9 +181,9 @@ impl OpSpec {
 }
 
 impl Depends {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self, rules: &Rules) -> Result<(), Refusal> {
         match &self.on {
-            JobRef::Group(_) if !self.accept.is_empty() => {
+            JobRef::Group(_) if !self.accept.is_empty() && !rules.group_outcomes => {
                 Err(Refusal::invalid("depends", "a group is waited for until its jobs have ended, however they end"))
             }
             JobRef::Group(name) => check_name("depends", name),
@@ -258,6 +222,7 @@ impl Claim {
         check_text("worker.host", Some(&self.host), limits::NAME_BYTES_MAX)?;
         check_range("max", self.max, 1, limits::CLAIM_MAX)?;
         check_range("lease_ms", self.lease_ms.unwrap_or(LEASE_MS_MIN), LEASE_MS_MIN, LEASE_MS_MAX)?;
+        self.named_resources.check()?;
         check_strings("kinds", self.kinds.as_deref())?;
         check_strings("resource_groups", self.resource_groups.as_deref())?;
         match &self.wanted {
@@ -296,6 +261,10 @@ impl LeaseAction {
             }
             LeaseAction::Bury { reason } => check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX),
             LeaseAction::With(action, LeaseActionModifier::Remove) => action.check(),
+            LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
+                check_range("delay_limit.delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)?;
+                action.check()
+            }
             LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 check_priority("priority", Some(*priority))?;
                 action.check()
@@ -310,7 +279,7 @@ impl LeaseAction {
     /// data.
     pub fn check_checkpoint(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let LeaseAction::Touch { checkpoint: Some(json), .. } = self else { return Ok(()) };
-        let max = match level >= FeatureLevel(2) {
+        let max = match level.rules().large_checkpoints {
             true => limits::CHECKPOINT_JSON_BYTES_MAX,
             false => limits::CHECKPOINT_BYTES_MAX,
         };

@@ -1,97 +1,123 @@
-//! The `limit` command, which sets how many jobs of a limit group can run concurrently. A limit of 0 blocks all jobs,
-//! and omitting the number removes the limit.
+//! The `limit` command, which sets how many jobs of a limit group can run concurrently and how often they can start. A
+//! limit of 0 blocks all jobs.
 //!
-//! A job can create its group implicitly (`"etl:5"`). There may be one group per customer, so an implicit group without
-//! live jobs is evicted when there are too many groups. The next submitted or kicked job that needs the group recreates
-//! it. A group is never evicted if an operator set its limit, or if a job relies on the group by referring to it
-//! without a number.
+//! A job can create its group implicitly (`"etl:5"`, `"smtp:5/s"`). There may be one group per customer, so an implicit
+//! group without live jobs is evicted when there are too many groups. The next submitted or kicked job that needs the
+//! group recreates it. A group is never evicted if an operator set its limit, or if a job relies on the group by
+//! referring to it without a limit.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    feature_level::FeatureLevel,
+    command::LimitChange,
+    job::{JobShape, Spec},
     limits,
+    rate::RateWindow,
     refusal::Refusal,
 };
 
-use crate::{
-    rows::{Row, RowKey},
-    state::State,
-    step::ApplyContext,
-};
+use crate::{commands::legacy, rows::LimitGroup, state::State, step::ApplyContext};
 
-pub fn set_limit(step: &mut ApplyContext, name: &Arc<str>, max: Option<u32>) -> CommandResponse {
-    if max.is_some() {
-        step.state.evict_limit_groups(&BTreeSet::from([name]));
+pub fn change_limit(step: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
+    if !step.state.rules().unbounded_classes && change.max.flatten().is_some() {
+        legacy::cardinality::evict_limit_groups(step.state, &BTreeSet::from([name]));
     }
-    if let Err(refusal) = check(step, name, max) {
+    if let Err(refusal) = check(step.state, name, change) {
         return CommandResponse::Refused(refusal);
     }
-    let before = match max {
-        Some(max) => step.state.limits.insert(name.clone(), max),
-        None => step.state.limits.remove(name),
-    };
-    let was_brought = step.state.brought_limits.remove(name);
-    if before == max && !was_brought {
-        return CommandResponse::Done;
-    }
-    let key = RowKey::Limit(name.clone());
-    match max {
-        Some(max) => step.state.changes.put(key, Row::Limit(max)),
-        None => step.state.changes.delete(key),
-    }
-    if before != max {
+    let (before, now) = (step.state.limit(name), step.now());
+    step.state.edit_limit(name, |group| {
+        group.max = change.max.unwrap_or(group.max);
+        group.rate = change.rate.unwrap_or(group.rate);
+        if group.rate.is_none() {
+            group.window = RateWindow::default();
+        }
+        if let Some(delay_ms) = change.delay_ms {
+            group.delayed_until = (delay_ms > 0).then(|| now.after(delay_ms));
+        }
+        // A group that exists only for a delay disappears by itself, and a delay alone does not pin a group.
+        group.is_implicit = !group.is_defined() || (group.is_implicit && (change.max, change.rate) == (None, None));
+    });
+    if step.state.limit(name) != before {
         step.wake_limit(name);
         step.emit(Effect::SettingsChanged);
     }
     CommandResponse::Done
 }
 
-fn check(step: &ApplyContext, name: &str, max: Option<u32>) -> Result<(), Refusal> {
+fn check(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal> {
     limits::check_name("name", name)?;
-    let new = max.is_some() && !step.state.limits.contains_key(name);
-    limits::check_count("name", step.state.limits.len() + usize::from(new), limits::LIMIT_GROUPS_MAX)
+    change.rate.flatten().map_or(Ok(()), |rate| rate.check("rate"))?;
+    limits::check_range("delay_ms", change.delay_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
+    let defines = change.max.flatten().is_some() || change.rate.flatten().is_some();
+    let (count, is_counted) = match state.rules().unbounded_classes {
+        true => (state.limits.explicit_count(), state.limits.get(name).is_some_and(|group| !group.is_implicit)),
+        false => (state.limits.all().len(), state.limits.get(name).is_some()),
+    };
+    limits::check_count("name", count + usize::from(defines && !is_counted), limits::LIMIT_GROUPS_MAX)
 }
 
-impl State {
-    /// Creates the group that a spec declares (`"etl:5"`). An existing group is never changed.
-    pub(crate) fn create_limit(&mut self, name: &Arc<str>, max: u32) {
-        if self.limits.contains_key(name) {
-            return;
-        }
-        self.limits.insert(name.clone(), max);
-        let is_brought = self.level >= FeatureLevel(8);
-        if is_brought {
-            self.brought_limits.insert(name.clone());
-        }
-        let row = if is_brought { Row::LimitOfJobs(max) } else { Row::Limit(max) };
-        self.changes.put(RowKey::Limit(name.clone()), row);
-    }
-
-    /// Protects a group from eviction, because a job refers to the group without declaring its limit.
-    pub(crate) fn pin_limit(&mut self, name: &Arc<str>) {
-        if self.brought_limits.remove(name) {
-            self.changes.put(RowKey::Limit(name.clone()), Row::Limit(self.limits[name]));
+/// Creates the groups that a spec declares, and protects the groups that the spec only refers to from eviction. The
+/// limits of an existing group are never changed.
+pub fn create_for_spec(state: &mut State, spec: &Spec) {
+    let is_implicit = state.rules().unused_groups_are_evicted;
+    for (name, max) in &spec.limits {
+        let rate = spec.rates.get(name).copied();
+        let existing = state.limits.get(name).filter(|group| group.is_defined());
+        match (existing, max.is_some() || rate.is_some()) {
+            (None, true) => {
+                // A spec that declares both a concurrency limit and a rate lists the group twice.
+                let max = spec.limits.iter().filter(|(other, _)| other == name).find_map(|(_, max)| *max);
+                state.edit_limit(name, |group| (group.max, group.rate, group.is_implicit) = (max, rate, is_implicit));
+            }
+            (Some(group), false) if group.is_implicit && state.limits.explicit_count() < limits::LIMIT_GROUPS_MAX => {
+                state.edit_limit(name, |group| group.is_implicit = false);
+            }
+            _ => {}
         }
     }
+}
 
-    /// Evicts the implicit groups without live jobs if the new groups in `named` do not fit. All unused groups are
-    /// evicted together, so that subsequent submissions fit without a search. Returns whether a search was performed.
-    pub(crate) fn evict_limit_groups(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
-        let new = named.iter().filter(|name| !self.limits.contains_key(**name)).count();
-        let is_full = self.limits.len() + new > limits::LIMIT_GROUPS_MAX;
-        if self.brought_limits.is_empty() || new == 0 || !is_full {
-            return false;
+/// Counts a claim against the rates of the job's groups.
+pub fn record_claim(step: &mut ApplyContext, shape: &JobShape) {
+    let now = step.now();
+    for name in &shape.limits {
+        if let Some(rate) = step.state.limits.get(name).and_then(|group| group.rate) {
+            step.state.edit_limit(name, |group| {
+                group.window.expire(rate, now);
+                group.window.record(rate, now);
+            });
         }
-        let used: BTreeSet<&Arc<str>> = self.shared.shapes.values().flat_map(|shape| &shape.limits).collect();
-        let is_unused = |name: &&Arc<str>| !used.contains(name) && !named.contains(name);
-        let unused: Vec<Arc<str>> = self.brought_limits.iter().filter(is_unused).cloned().collect();
-        for name in unused {
-            self.limits.remove(&name);
-            self.brought_limits.remove(&name);
-            self.changes.delete(RowKey::Limit(name));
-        }
-        true
+    }
+}
+
+/// Returns the groups that a lease holder asks to delay. A holder can delay only the groups of its own job.
+pub fn groups_to_delay(shape: &JobShape, name: Option<&Arc<str>>) -> Result<Vec<Arc<str>>, Refusal> {
+    let groups: Vec<Arc<str>> =
+        shape.limits.iter().filter(|own| name.is_none_or(|name| name == *own)).cloned().collect();
+    match name {
+        Some(_) if groups.is_empty() => Err(Refusal::invalid("delay_limit.name", "expected a limit group of this job")),
+        _ => Ok(groups),
+    }
+}
+
+/// Blocks a group for at least `delay_ms`. Several workers report the same overload, so the longest delay applies.
+pub fn delay(step: &mut ApplyContext, name: &Arc<str>, delay_ms: u64) {
+    let until = (delay_ms > 0).then(|| step.now().after(delay_ms));
+    step.state.edit_limit(name, |group| {
+        group.is_implicit |= !group.is_defined();
+        group.delayed_until = group.delayed_until.max(until);
+    });
+}
+
+/// Expires the delays and the old claims of at most `chunk` groups.
+pub fn expire(step: &mut ApplyContext, chunk: usize) {
+    let now = step.now();
+    for _ in 0..chunk {
+        let Some((_, name)) = step.state.limits.first_deadline().filter(|(at, _)| *at <= now).cloned() else { return };
+        step.state.edit_limit(&name, |group: &mut LimitGroup| group.expire(now));
+        step.state.evict_limit_if_unused(&name);
+        step.wake_limit(&name);
     }
 }

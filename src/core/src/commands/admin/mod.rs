@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod drain;
+pub mod fair;
 pub mod limit;
 pub mod pause;
 pub mod pool;

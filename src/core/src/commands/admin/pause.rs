@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    feature_level::FeatureLevel,
     ids::ClusterMs,
     limits,
     refusal::Refusal,
@@ -40,7 +39,7 @@ pub fn pause_for(step: &mut ApplyContext, queue: Option<&Arc<str>>, for_ms: u64)
     let end = step.now().after(for_ms);
     let before = step.state.paused.all().get(queue.map_or(ALL_QUEUES_KEY, |queue| &**queue)).copied();
     // Since feature level 7, the longer pause takes precedence, regardless of who set it.
-    if step.state.level >= FeatureLevel(7) && before.is_some_and(|before| before.is_none_or(|before| before >= end)) {
+    if step.state.rules().longer_pause_wins && before.is_some_and(|before| before.is_none_or(|before| before >= end)) {
         return CommandResponse::Done;
     }
     set(step, queue.cloned().unwrap_or_else(|| ALL_QUEUES_KEY.into()), Some(end));

@@ -15,13 +15,14 @@ use raftq_types::{
 
 use crate::{
     commands::{
+        admin::limit,
         bury,
         lease::{
             failure, release,
             success::{self, SuccessReport},
             touch,
         },
-        placement::claim,
+        placement::{claim, start_failure},
         priority, removal,
         submit::children::ChildRejectionPolicy,
     },
@@ -63,7 +64,10 @@ fn apply_lease_call(step: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseSt
 fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
     match action {
         LeaseAction::Start { host, pid } => touch::start(step, named, host.as_deref(), *pid),
-        LeaseAction::Touch { .. } => touch::touch(step, named, action),
+        LeaseAction::Touch { .. } => {
+            start_failure::record_renewal(step, named.id());
+            touch::touch(step, named, action);
+        }
         LeaseAction::Success { result, jobs, atomic_children, report } => {
             let on_refusal =
                 if *atomic_children { ChildRejectionPolicy::RejectFinish } else { ChildRejectionPolicy::Report };
@@ -83,6 +87,12 @@ fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAct
             let lease = step.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
             apply_action(step, named, action)?;
             removal::remove_if_ended(step, named, lease);
+        }
+        LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {
+            let shape = &step.live_job(named.id()).expect("a job under a lease is live").shape;
+            let groups = limit::groups_to_delay(shape, name.as_ref())?;
+            apply_action(step, named, action)?;
+            groups.iter().for_each(|group| limit::delay(step, group, *delay_ms));
         }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             apply_action(step, named, action)?;

@@ -8,18 +8,18 @@ use raftq_types::{
     applied::{CommandResponse, Effect},
     command::{FinishReport, panic_record::BackgroundTask},
     fail_reason,
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{Hold, Lease, LeaseEnd, OpStatus},
+    job::{Lease, LeaseEnd, OpStatus},
     limits,
 };
 
 use crate::{
     commands::{
-        admin::pause,
+        admin::{limit, pause},
         autoarchive,
         lease::release::is_canceling,
-        placement::{reservation, start_failure, unschedulable},
+        legacy,
+        placement::{reservation, unschedulable},
         submit::deferred_children,
         worker,
     },
@@ -42,7 +42,7 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
     });
     step.run_background_task(BackgroundTask::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
     step.run_background_task(BackgroundTask::EndRests, |step| {
-        start_failure::expire_cooldowns(step, limits::TICK_CHUNK);
+        legacy::start_failure::expire_cooldowns(step, limits::TICK_CHUNK);
     });
     step.run_background_task(BackgroundTask::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
     chunk -= step
@@ -55,6 +55,11 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
         });
     }
     step.run_background_task(BackgroundTask::SubmitKeptJobs, deferred_children::submit_next);
+    // Units are numbered for panic isolation, so older levels must not see additional units.
+    if step.state.rules().rate_limits {
+        step.run_background_task(BackgroundTask::ReopenLimits, |step| limit::expire(step, limits::TICK_CHUNK));
+        step.run_background_task(BackgroundTask::CountOldGroupMembers, legacy::upgrade::count_old_group_members);
+    }
     CommandResponse::Done
 }
 
@@ -75,10 +80,10 @@ fn expire(step: &mut ApplyContext, id: JobId) {
     let job = step.live_job(id).expect("a due job is live");
     if job.lease().is_some() {
         expire_lease(step, id);
-    } else if matches!(job.hold, Hold::Next(_)) {
+    } else if job.reservation().is_some_and(|reservation| reservation.until <= step.now()) {
         reservation::release(step, id);
     } else {
-        step.change(AuthorizedJob::system(id), |job, _| job.hold = Hold::None);
+        step.change(AuthorizedJob::system(id), |job, writer| job.wait.expire(writer.clocks.cluster));
     }
 }
 
@@ -88,7 +93,7 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
     while ready < chunk {
         let Some(id) = next_to_run(step) else { break };
         step.run_background_task(BackgroundTask::Job(id), |step| {
-            step.change(AuthorizedJob::system(id), |job, _| job.hold = Hold::None);
+            step.change(AuthorizedJob::system(id), |job, _| job.wait.not_before = None);
         });
         ready += 1;
     }
@@ -103,7 +108,7 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
 /// counted.
 pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
     let lease = step.change(AuthorizedJob::system(id), |job, writer| {
-        let is_ahead = writer.level >= FeatureLevel(8) && job.lease().is_some_and(Lease::is_prefetched);
+        let is_ahead = writer.rules.prefetch && job.lease().is_some_and(Lease::is_prefetched);
         if is_ahead && matches!(job.current_op().status, OpStatus::Running(_)) {
             job.take_back_start();
         }

@@ -4,9 +4,8 @@
 use raftq_types::{
     command::FailureDetails,
     fail_reason,
-    feature_level::FeatureLevel,
     ids::OptionalWallMs,
-    job::{Job, LeaseEnd, OpStatus, needs_override},
+    job::{Job, LeaseEnd, OpStatus},
     limits,
 };
 
@@ -68,26 +67,23 @@ impl RetryRule {
 }
 
 pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed: &FailureDetails) {
-    let rule = RetryRule::of(effective_reason(step, failed), failed.retryable);
-    let raise = matches!(failed.reason, fail_reason::RAM | fail_reason::TIME);
-    if raise {
+    let mut rule = RetryRule::of(effective_reason(step, failed), failed.retryable);
+    if matches!(failed.reason, fail_reason::RAM | fail_reason::TIME) {
         learn::record_usage(step, named.id(), failed.report);
     }
-    let shape = &step.live_job(named.id()).expect("a job under a lease is live").shape;
-    let asked = step.state.needs(shape);
-    let raise = raise && !(step.state.level >= FeatureLevel(4) && shape.needs_override == needs_override::OWN);
-    let most = if raise { learn::resource_ceiling(step, named.id()) } else { learn::ResourceCeiling::default() };
-    let elsewhere = start_failure::exclude_failed_workers(step, named.id(), failed);
+    let raised = learn::raised_needs(step, named.id(), failed);
+    if raised.is_hopeless {
+        rule = RetryRule { attempt: true, then: RetryAction::Lost };
+    }
+    let relocation = start_failure::plan_relocation(step, named.id(), failed);
     step.change(named, |job, writer| {
         count_attempt(job, writer, rule);
         touch::add_log(job, writer, &failed.report.log, failed.report.log_seq);
+        raised.apply(job);
         if rule.then == RetryAction::Release {
             let (delay_ms, report) = (failed.delay_ms.unwrap_or(0), failed.report);
             let ending = LeaseRelease { ended_by: LeaseEnd::FinishedFailure, delay_ms, reason: failed.reason, report };
             return release::requeue(job, writer, &ending);
-        }
-        if raise {
-            learn::raise_needs(job, asked, failed, most);
         }
         attempt::record(job, writer, Some(failed.reason), failed.report);
         let ran_ms = attempt::duration_ms(job, failed.report, writer.clocks.wall);
@@ -97,10 +93,8 @@ pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed
             job.cancel_rest(writer.clocks.wall);
         } else if lease.cancel_after {
             job.fail_one(writer.clocks.wall);
-        } else if let Some(hold) = elsewhere {
-            let runs = job.current_op_mut().runs_mut();
-            runs.start_failures = runs.start_failures.saturating_add(1);
-            job.hold = hold;
+        } else if let Some(relocation) = relocation {
+            relocation.apply(job);
         } else {
             retry_or_give_up(job, writer, rule, failed, ran_ms);
         }
@@ -111,7 +105,7 @@ pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed
 /// code, because some commands use 128 for every error.
 fn effective_reason<'a>(step: &ApplyContext, failed: &FailureDetails<'a>) -> &'a str {
     let is_128 = failed.reason == fail_reason::INVALID_EXIT && failed.report.exit_code == Some(128);
-    let counts = is_128 && failed.retryable != Some(false) && step.state.level >= FeatureLevel(7);
+    let counts = is_128 && failed.retryable != Some(false) && step.state.rules().exit_128_is_retried;
     if counts { fail_reason::EXIT_NONZERO } else { failed.reason }
 }
 

@@ -43,6 +43,8 @@ pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: 
         attempt::record(job, writer, None, done.report);
         let lease = job.end_lease(LeaseEnd::FinishedSuccess, writer.clocks.wall);
         if !canceling {
+            // The next op can need other programs and files.
+            job.wait.clear_exclusions();
             job.succeed(writer.clocks.wall);
         }
         let rest = !job.status().is_final();

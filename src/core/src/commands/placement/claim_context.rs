@@ -1,56 +1,66 @@
-//! The context of a claim: the lease holder, its remaining resources, and the job shapes that match.
+//! The context of a claim: the lease holder and its remaining resources.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use raftq_types::{
-    command::{Claim, Free},
-    job::{ExcludedWorkers, JobShape, LeaseOwner},
+    applied::ClaimGrant,
+    command::{Claim, panic_record::BackgroundTask},
+    ids::JobId,
+    job::{Lease, LeaseOwner, Needs, WaitState},
 };
 
-use crate::{state::indexes::ShapeKey, step::ApplyContext};
+use crate::{
+    commands::admin::{fair, limit},
+    scheduler::placement::Capacity,
+    step::{ApplyContext, authorized_job::AuthorizedJob},
+};
 
 /// A claim that is being processed.
 pub struct ClaimContext<'a> {
     pub claim: &'a Claim,
     pub holder: Arc<LeaseOwner>,
-    pub free: Free,
+    pub capacity: Capacity,
 }
 
 impl<'a> ClaimContext<'a> {
     pub fn new(step: &ApplyContext, claim: &'a Claim) -> Self {
         let leader_term = claim.pool.then_some(step.leader_term);
         let holder = LeaseOwner { worker: claim.worker.clone(), host: claim.host.clone(), pid: claim.pid, leader_term };
-        Self { claim, holder: Arc::new(holder), free: claim.free.unwrap_or_default() }
+        Self { claim, holder: Arc::new(holder), capacity: Capacity::of_claim(claim) }
     }
 
-    /// Returns the shapes in these queues that match the claim and fit its remaining resources.
-    pub fn fitting_shapes(&self, step: &ApplyContext, queues: &[Arc<str>]) -> Vec<ShapeKey> {
-        self.matching_shapes(step, queues)
-            .filter(|(_, shape, _)| self.free.fits(&step.state.needs(shape)))
-            .cloned()
-            .collect()
+    /// Grants a job, unless doing so has caused a panic.
+    pub fn try_grant(&mut self, step: &mut ApplyContext, id: JobId) -> Option<ClaimGrant> {
+        step.run_background_task(BackgroundTask::Job(id), |step| self.grant(step, id))
     }
 
-    /// Returns the shapes in these queues that match the claim, whether or not they fit.
-    pub fn matching_shapes<'s>(
-        &self,
-        step: &'s ApplyContext,
-        queues: &[Arc<str>],
-    ) -> impl Iterator<Item = &'s ShapeKey> {
-        let queues: BTreeSet<&Arc<str>> = queues.iter().filter(|queue| !step.state.is_paused(queue)).collect();
-        let ready = queues.into_iter().flat_map(|queue| step.state.indexes.ready(queue));
-        let is_able = |unable: &ExcludedWorkers| !unable.contains(&self.claim.worker);
-        ready.map(|(key, _)| key).filter(move |(kind, shape, unable)| is_able(unable) && self.accepts(kind, shape))
+    fn grant(&mut self, step: &mut ApplyContext, id: JobId) -> ClaimGrant {
+        let (lease_id, now) = (step.next_lease_id(), step.now());
+        let (claim, holder) = (self.claim, self.holder.clone());
+        let job = step.live_job(id).expect("a granted job is live");
+        self.capacity.take(step.state, job);
+        let shape = job.shape.clone();
+        limit::record_claim(step, &shape);
+        fair::end_turn(step, &shape, lease_id);
+        step.grant(AuthorizedJob::system(id), |job, writer| {
+            if !writer.rules.lasting_exclusions {
+                job.wait = WaitState::default();
+            }
+            let length_ms = claim.lease_ms.unwrap_or(job.policy.lease_ms);
+            let deadline = (!claim.pool).then(|| now.after(length_ms));
+            let lease = Lease { id: lease_id, holder, length_ms, deadline, log_next: 0, cancel_after: false };
+            job.grant(lease, claim.start, writer.clocks.wall);
+            let attempts = job.current_op().runs().attempts;
+            ClaimGrant { job: id, op: job.current() as u32, lease: lease_id, lease_ms: length_ms, attempts }
+        })
     }
+}
 
-    /// Returns whether the claim's kind and resource group filters match. Needs are not considered.
-    pub fn accepts(&self, kind: &Arc<str>, shape: &JobShape) -> bool {
-        let kind_fits = self.claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind));
-        let group_fits = self
-            .claim
-            .resource_groups
-            .as_ref()
-            .is_none_or(|groups| shape.resource_group.as_ref().is_some_and(|group| groups.contains(group)));
-        kind_fits && group_fits
-    }
+/// Returns whether a job can be prefetched. The job must need nothing but a slot. It must also be safe to rerun,
+/// because it is unknown whether the job ran if the pool is lost.
+pub fn can_prefetch(step: &ApplyContext, id: JobId) -> bool {
+    let job = step.live_job(id).expect("a ready job is live");
+    let needs_only_a_slot =
+        job.limits().is_empty() && job.shape.resources.is_empty() && step.state.needs(job) == Needs::default();
+    needs_only_a_slot && job.policy.rerun_on_loss
 }

@@ -5,19 +5,18 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{FailureDetails, FinishReport, Free},
-    feature_level::FeatureLevel,
+    command::{FailureDetails, FinishReport},
+    fail_reason,
     ids::JobId,
-    job::{Job, Needs},
+    job::{Job, needs_override},
     limits, needs,
     refusal::Refusal,
 };
 
 use crate::{
-    query::offers,
-    rows::{RowKey, WorkerRecord},
-    state::{State, learned::learned_row, workers::WorkerOffer},
-    step::{ApplyContext, unschedulable},
+    rows::RowKey,
+    state::{State, learned::learned_row},
+    step::{ApplyContext, attempt, unschedulable},
 };
 
 /// Adds a run's resource usage to the statistics of the job's resource group.
@@ -33,10 +32,14 @@ pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
     if state.learned.len() >= limits::RESOURCE_GROUPS_MAX && !state.learned.contains_key(&group) {
         return;
     }
+    let rules = state.rules();
     let learned = state.learned.entry(group.clone()).or_default();
     let before = (learned.ram_mb(), learned.time_s());
-    if state.level >= FeatureLevel(7) {
+    if rules.learning_tracks_requests {
         learned.record_request(&asked);
+    }
+    if rules.proportional_time_steps {
+        learned.use_proportional_time();
     }
     learned.add(report);
     let has_changed = before != (learned.ram_mb(), learned.time_s());
@@ -66,11 +69,11 @@ impl State {
     pub(crate) fn evict_resource_groups(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|group| !self.learned.contains_key(**group)).count();
         let is_full = self.learned.len() + new > limits::RESOURCE_GROUPS_MAX;
-        if self.level < FeatureLevel(8) || new == 0 || !is_full {
+        if !self.rules().unused_groups_are_evicted || new == 0 || !is_full {
             return false;
         }
         let used: BTreeSet<&Arc<str>> =
-            self.shared.shapes.values().filter_map(|shape| shape.resource_group.as_ref()).collect();
+            self.shared.shapes.all().values().filter_map(|shape| shape.resource_group.as_ref()).collect();
         let others = self.learned.iter().filter(|(group, _)| !used.contains(group) && !named.contains(group));
         let mut unused: Vec<(u64, Arc<str>)> = others.map(|(group, learned)| (learned.runs(), group.clone())).collect();
         unused.sort_unstable();
@@ -83,48 +86,63 @@ impl State {
     }
 }
 
-/// The largest amount of each resource among the workers that can run a job. A field is `None` if a worker has no limit
-/// or does not report its resources.
+/// The lower bounds that a failure sets for a job's next attempts.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ResourceCeiling {
+pub struct RaisedNeeds {
     ram_mb: Option<u64>,
     time_s: Option<u64>,
+    /// Whether the job outlived its worker and no known worker lives much longer. Such an attempt counts as lost, so
+    /// that the job is not restarted forever.
+    pub is_hopeless: bool,
 }
 
-/// Returns the largest resources that a worker offers for this job. There is no limit before feature level 7.
-pub fn resource_ceiling(step: &ApplyContext, id: JobId) -> ResourceCeiling {
-    let (state, job) = (&*step.state, step.live_job(id).expect("a job under a lease is live"));
-    if state.level < FeatureLevel(7) {
-        return ResourceCeiling::default();
-    }
-    let shape = &job.shape;
-    let by_pool = offers::pool_accepts(state, &job.current_op().kind, shape);
-    let serves = |worker: &WorkerRecord| match worker.is_pool() {
-        true => by_pool,
-        false => {
-            worker.more.queues.contains(&shape.queue)
-                || WorkerOffer::from_worker(worker).accepts(state.level, &job.current_op().kind, shape)
+impl RaisedNeeds {
+    pub fn apply(self, job: &mut Job) {
+        if let Some(ram_mb) = self.ram_mb {
+            Arc::make_mut(&mut job.shape).ram_floor_mb = ram_mb;
         }
-    };
-    let most = |has: fn(&Free) -> Option<u64>| {
-        let serving = state.workers.all().values().filter(|worker| serves(worker));
-        serving.map(|worker| has(worker.resources.as_ref()?)).collect::<Option<Vec<u64>>>()?.into_iter().max()
-    };
-    ResourceCeiling { ram_mb: most(|free| free.ram_mb), time_s: most(|free| free.time_s) }
+        if let Some(time_s) = self.time_s {
+            Arc::make_mut(&mut job.shape).time_floor_s = time_s;
+        }
+    }
 }
 
-/// Raises a job's needs after a `ram` or `time` failure. The needs are capped at the largest worker, because no worker
-/// would claim the job otherwise.
-pub fn raise_needs(job: &mut Job, asked: Needs, failed: &FailureDetails, most: ResourceCeiling) {
-    let shape = Arc::make_mut(&mut job.shape);
-    if failed.reason == "ram" {
-        let peak_mb = failed.report.peak_ram_mb.unwrap_or(asked.ram_mb);
-        let most_mb = most.ram_mb.map_or(u64::MAX, |most_mb| most_mb.max(asked.ram_mb));
-        shape.ram_floor_mb = needs::raised_ram_mb(asked.ram_mb, peak_mb).min(most_mb);
-    } else {
-        // A worker's remaining time keeps shrinking, so a job that requests all of that time would wait for a new
-        // worker.
-        let raised_s = needs::raised_time_s(asked.time_s);
-        shape.time_floor_s = if most.time_s.is_none_or(|most_s| raised_s <= most_s) { raised_s } else { asked.time_s };
+/// Decides how a failure raises the job's needs. The needs are capped at the largest worker, because no worker would
+/// claim the job otherwise.
+pub fn raised_needs(step: &ApplyContext, id: JobId, failed: &FailureDetails) -> RaisedNeeds {
+    let (state, job) = (&*step.state, step.live_job(id).expect("a job under a lease is live"));
+    let is_fixed = state.rules().own_needs_are_never_raised && job.shape.needs_override == needs_override::OWN;
+    // A job that stores checkpoints makes progress on each worker.
+    let outlived_worker = failed.reason == fail_reason::INTERRUPTED
+        && failed.report.facts.worker_expired
+        && step.read(&RowKey::Checkpoint(id)).is_none();
+    let asked = state.needs(job);
+    match failed.reason {
+        _ if is_fixed => RaisedNeeds { is_hopeless: outlived_worker, ..RaisedNeeds::default() },
+        _ if outlived_worker => after_outliving_worker(step, job, failed.report),
+        fail_reason::RAM => {
+            let peak_mb = failed.report.peak_ram_mb.unwrap_or(asked.ram_mb);
+            let most_mb = state.resource_ceiling(job, |free| free.ram_mb).map_or(u64::MAX, |mb| mb.max(asked.ram_mb));
+            let ram_mb = needs::raised_ram_mb(asked.ram_mb, peak_mb).min(most_mb);
+            RaisedNeeds { ram_mb: Some(ram_mb), ..RaisedNeeds::default() }
+        }
+        fail_reason::TIME => {
+            // A worker's remaining time keeps shrinking, so a job that requests all of that time would wait for a new
+            // worker.
+            let raised_s = needs::raised_time_s(asked.time_s);
+            let fits = state.resource_ceiling(job, |free| free.time_s).is_none_or(|most_s| raised_s <= most_s);
+            RaisedNeeds { time_s: Some(if fits { raised_s } else { asked.time_s }), ..RaisedNeeds::default() }
+        }
+        _ => RaisedNeeds::default(),
     }
+}
+
+/// Doubles the time that a job requests, so that it next runs on a worker with more time left.
+fn after_outliving_worker(step: &ApplyContext, job: &Job, report: &FinishReport) -> RaisedNeeds {
+    let ran_s = attempt::duration_ms(job, report, step.wall()).div_ceil(1000);
+    let wanted_s = ran_s.max(job.shape.time_floor_s).max(1).saturating_mul(2);
+    // A worker has used part of its lifetime by the time it claims the job.
+    let lifetime_s = step.state.resource_ceiling(job, |free| free.time_s);
+    let most_s = lifetime_s.map_or(limits::TIME_S_MAX, |lifetime_s| lifetime_s / 4 * 3);
+    RaisedNeeds { ram_mb: None, time_s: Some(wanted_s.min(most_s)), is_hopeless: wanted_s > most_s }
 }

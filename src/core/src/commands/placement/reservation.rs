@@ -11,15 +11,17 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::Free,
-    feature_level::FeatureLevel,
-    ids::{JobId, Priority},
-    job::{CapacityReservation, Hold, Job},
+    ids::JobId,
+    job::{CapacityReservation, Job},
 };
 
 use crate::{
     commands::placement::claim_context::ClaimContext,
-    state::indexes::ShapeKey,
+    scheduler::{
+        placement::{Fit, claim_accepts},
+        search::{Search, Tentative},
+    },
+    state::{indexes::JobClass, ready::Rank},
     step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
@@ -33,7 +35,9 @@ const LEGACY_WAITED_MAX_MS: u64 = 7_200_000;
 /// The maximum number of running jobs to examine per limit group.
 const HOLDERS_MAX: usize = 100;
 
-type PriorityKey = (Priority, JobId);
+/// The number of classes that a claim examines for starvation. A starved job reaches this window as the jobs ahead of
+/// it run.
+const CANDIDATES_MAX: usize = 16;
 
 /// The state of a worker's reservation.
 pub enum ReservationStatus {
@@ -42,7 +46,7 @@ pub enum ReservationStatus {
     /// The reserved job fits now.
     Fits(JobId),
     /// The reserved job does not fit yet, so the worker must not claim lower-priority jobs.
-    Waiting(PriorityKey),
+    Waiting(Rank),
 }
 
 /// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
@@ -52,76 +56,101 @@ pub fn check_reservation(step: &mut ApplyContext, taker: &ClaimContext, queues: 
     let job = step.live_job(id).expect("a job in the index is live");
     let is_asked = queues.contains(&job.shape.queue)
         && !step.state.is_paused(&job.shape.queue)
-        && taker.accepts(&job.current_op().kind, &job.shape);
+        && claim_accepts(taker.claim, &job.current_op().kind, &job.shape);
     if !is_asked || step.state.faults.is_job_suspended(id) {
         return ReservationStatus::None;
     }
     let is_free = step.state.first_full_limit(&job.shape, id).is_none();
-    if is_free && taker.free.fits(&step.state.needs(&job.shape)) {
+    if is_free && taker.capacity.fits(step.state, job) {
         return ReservationStatus::Fits(id);
     }
-    if is_free && is_starved_on_worker(step, taker, job) {
-        let urgency = priority_key(job);
+    if is_starved_on_worker(step, taker, job) {
+        let rank = step.state.rank(job);
         reserve(step, id, Some(&taker.claim.worker));
-        return ReservationStatus::Waiting(urgency);
+        return ReservationStatus::Waiting(rank);
     }
     release(step, id);
     ReservationStatus::None
 }
 
-/// Returns the highest-priority job that would fit this worker if lower-priority jobs were not using its capacity.
-pub fn find_starved_job(step: &ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> Option<PriorityKey> {
-    if step.state.level < FeatureLevel(7) || taker.claim.free.is_none() {
+/// Returns the first job that would fit this worker if lower-priority jobs were not using its capacity.
+pub fn find_starved_job(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
+    if taker.claim.free.is_none() && taker.claim.named_resources.is_empty() {
         return None;
     }
-    let too_large =
-        taker.matching_shapes(step, queues).filter(|(_, shape, _)| !taker.free.fits(&step.state.needs(shape)));
-    let is_it =
-        |job: &Job| step.state.first_full_limit(&job.shape, job.id).is_none() && is_starved_on_worker(step, taker, job);
-    too_large.filter_map(|key| reservation_candidate(step, key).filter(|job| is_it(job)).map(priority_key)).min()
+    let (mut idle, mut last_held) = (taker.capacity.clone(), None);
+    for held in step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live_job(id)) {
+        idle.give(step.state, held);
+        last_held = last_held.max(Some(step.state.rank(held)));
+    }
+    let last_held = last_held.filter(|_| idle != taker.capacity)?;
+    let mut examined = Tentative::default();
+    for _ in 0..CANDIDATES_MAX {
+        step.state.refresh_ready();
+        let result = Search { tentative: &examined, ..Search::new(step.state, taker.claim, &idle) }.run(queues);
+        step.state.repark(&result.misparked);
+        let next = result.best.filter(|next| next.rank < last_held)?;
+        let job = candidate(step, &JobClass::of(&step.state.live[&next.head]));
+        let is_starved = |job: &&Job| !taker.capacity.fits(step.state, job) && is_starved_on_worker(step, taker, job);
+        if let Some(job) = job.filter(is_starved) {
+            return Some(step.state.rank(job));
+        }
+        examined.skip_class(next);
+    }
+    None
 }
 
-/// Reserves a slot in each limit group of the highest-priority job that lower-priority jobs block from those groups.
-pub fn reserve_limit_slots(step: &mut ApplyContext, shapes: &[ShapeKey]) {
-    if step.state.level < FeatureLevel(7) {
-        return;
-    }
-    let limited = shapes.iter().filter(|(_, shape, _)| !shape.limits.is_empty());
-    let out = limited.filter_map(|key| {
-        reservation_candidate(step, key).filter(|job| is_starved_in_limit_groups(step, job)).map(priority_key)
-    });
-    if let Some((_, id)) = out.min() {
-        reserve(step, id, None);
+/// Reserves limit group slots for a starved job that this claim could otherwise take.
+pub fn reserve_limit_slots(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) {
+    step.state.refresh_ready();
+    let state = &*step.state;
+    let open = queues.iter().filter(|queue| !state.is_paused(queue));
+    let heads = open.flat_map(|queue| state.ready.constrained(queue).take(CANDIDATES_MAX));
+    let waiting = heads.map(|(_, id)| &*state.live[&id]).filter(|job| waited_ms(step, job) >= STARVATION_THRESHOLD_MS);
+    let fitting = waiting.filter(|job| state.place_on_claim(job, taker.claim, &taker.capacity) == Some(Fit::Fits));
+    let classes: Vec<JobClass> = fitting.map(JobClass::of).collect();
+    reserve_limit_slots_among(step, &classes);
+}
+
+/// Reserves a slot in each limit group of the first job that lower-priority jobs block from those groups.
+pub fn reserve_limit_slots_among(step: &mut ApplyContext, classes: &[JobClass]) {
+    let limited = classes.iter().filter(|class| !class.shape.limits.is_empty());
+    let starved =
+        limited.filter_map(|class| candidate(step, class)).filter(|job| is_starved_in_limit_groups(step, job));
+    if let Some(first) = starved.map(|job| step.state.rank(job)).min() {
+        reserve(step, first.id, None);
     }
 }
 
 /// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
 pub fn reserve(step: &mut ApplyContext, id: JobId, worker: Option<&str>) {
     let job = step.live_job(id).expect("a job in the index is live");
-    if !matches!(&job.hold, Hold::Next(next) if is_fresh(step, next)) {
+    if !job.reservation().is_some_and(|next| is_fresh(step, next)) {
         let next = CapacityReservation { worker: worker.map(Into::into), until: step.now().after(RESERVATION_MS) };
-        step.change_silently(AuthorizedJob::system(id), |job, _| job.hold = Hold::Next(Box::new(next)));
+        set_reservation(step, id, Some(next));
     }
 }
 
 /// Releases a job's reservation, so that other jobs can use the capacity.
 pub fn release(step: &mut ApplyContext, id: JobId) {
-    step.change_silently(AuthorizedJob::system(id), |job, _| job.hold = Hold::None);
+    set_reservation(step, id, None);
     step.wake_all();
 }
 
-/// Returns the first job of this kind and shape that needs a reservation, if that job has waited long enough.
-fn reservation_candidate<'a>(step: &'a ApplyContext, key: &ShapeKey) -> Option<&'a Job> {
-    if !key.2.is_empty() {
+fn set_reservation(step: &mut ApplyContext, id: JobId, reservation: Option<CapacityReservation>) {
+    step.change_silently(AuthorizedJob::system(id), |job, _| {
+        job.wait.update_placement(|facts| facts.reservation = reservation);
+    });
+}
+
+/// Returns the first job of this class that needs a reservation, if that job has waited long enough.
+pub fn candidate<'a>(step: &'a ApplyContext, class: &JobClass) -> Option<&'a Job> {
+    if !class.excluded.is_empty() {
         return None;
     }
-    let is_open = |job: &Job| match &job.hold {
-        Hold::None => true,
-        Hold::Next(next) => next.worker.is_none() && !is_fresh(step, next),
-        _ => false,
-    };
+    let is_open = |job: &Job| job.reservation().is_none_or(|next| next.worker.is_none() && !is_fresh(step, next));
     let is_free = |id: JobId| !step.state.faults.is_job_suspended(id) && step.live_job(id).is_some_and(is_open);
-    let (_, id) = step.state.indexes.first_ready(key, is_free)?;
+    let (_, id) = step.state.indexes.first_ready(class, is_free)?;
     step.live_job(id).filter(|job| waited_ms(step, job) >= STARVATION_THRESHOLD_MS)
 }
 
@@ -133,26 +162,23 @@ fn waited_ms(step: &ApplyContext, job: &Job) -> u64 {
     step.wall().0.saturating_sub(job.changed_at.0)
 }
 
-fn priority_key(job: &Job) -> PriorityKey {
-    (job.priority(), job.id)
-}
-
-/// Returns whether the job would fit without the lower-priority jobs that this worker holds.
-fn is_starved_on_worker(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> bool {
-    let mut free: Free = taker.free;
+/// Returns whether the job could run without the lower-priority jobs that this worker holds.
+pub fn is_starved_on_worker(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> bool {
+    let mut capacity = taker.capacity.clone();
     let held = step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live_job(id));
-    held.filter(|held| is_starving(step, held, job)).for_each(|held| free.give(&step.state.needs(&held.shape)));
-    free.fits(&step.state.needs(&job.shape))
+    held.filter(|held| is_starving(step, held, job)).for_each(|held| capacity.give(step.state, held));
+    step.state.first_full_limit(&job.shape, job.id).is_none() && capacity.fits(step.state, job)
 }
 
 fn is_starved_in_limit_groups(step: &ApplyContext, job: &Job) -> bool {
     let indexes = &step.state.indexes;
     let takes_place = |limit: &Arc<str>| {
-        let less_urgent = indexes.lower_priority_holders(limit, priority_key(job)).take(HOLDERS_MAX);
-        less_urgent.filter_map(|id| step.live_job(id)).any(|held| is_starving(step, held, job))
+        let less_urgent = indexes.lower_priority_holders(limit, (job.priority(), job.id)).take(HOLDERS_MAX);
+        let mut holders = less_urgent.filter_map(|id| step.live_job(id));
+        holders.any(|held| is_starving(step, held, job) && !takes_turns_with(step, held, job))
     };
     let is_possible = |limit: &Arc<str>| {
-        step.state.limits.get(limit) != Some(&0) && indexes.reserved_for(limit).all(|other| other == job.id)
+        step.state.limit(limit).max != Some(0) && indexes.reserved_for(limit).all(|other| other == job.id)
     };
     step.state.first_full_limit(&job.shape, job.id).is_some()
         && job.limits().iter().all(is_possible)
@@ -163,7 +189,14 @@ fn is_starved_in_limit_groups(step: &ApplyContext, job: &Job) -> bool {
 /// waited.
 fn is_starving(step: &ApplyContext, held: &Job, job: &Job) -> bool {
     let since = held.current_op().runs().reserved_at.time().unwrap_or(step.wall());
-    let most_ms = if step.state.level >= FeatureLevel(8) { WAITED_MAX_MS } else { LEGACY_WAITED_MAX_MS };
+    let most_ms = if step.state.rules().long_reservations { WAITED_MAX_MS } else { LEGACY_WAITED_MAX_MS };
     let waited_ms = waited_ms(step, job).min(most_ms);
-    priority_key(held) > priority_key(job) && step.wall().0.saturating_sub(since.0) < waited_ms / 2
+    step.state.rank(held) > step.state.rank(job) && step.wall().0.saturating_sub(since.0) < waited_ms / 2
+}
+
+/// Returns whether `held` runs first only because it was its tenant's turn. The job gets the next slot at its own turn.
+fn takes_turns_with(step: &ApplyContext, held: &Job, job: &Job) -> bool {
+    step.state.is_fair(&job.shape.queue)
+        && (&held.shape.queue, held.priority()) == (&job.shape.queue, job.priority())
+        && job.limits().iter().all(|limit| held.limits().contains(limit) || !step.state.is_limit_closed(limit))
 }

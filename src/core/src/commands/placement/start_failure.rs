@@ -1,228 +1,191 @@
-//! Handles failures that the machine may have caused: a missing directory, program or file, a failed spawn, or a full
-//! disk (docs/jobs.md, It may be the machine).
+//! Handles failures that the machine may have caused (docs/failures.md).
 //!
 //! A misconfigured machine fails a job within a millisecond, so it would consume nearly all jobs in a queue. The job is
-//! therefore requeued for other workers, and fails only when no eligible worker remains. A worker with several
-//! consecutive start failures is throttled to one job per second if another worker can run the jobs. A job that fails
-//! everywhere is itself at fault, so its failures are not held against the workers.
+//! therefore offered to the other workers, and fails only when none remains:
+//!
+//! - A worker that lacks the job's program, directory or file is excluded until the job is retried or edited, or the
+//!   worker restarts. Each job costs each worker at most one attempt, so no worker needs to be throttled.
+//! - After a transient failure, the worker is excluded only for the retry backoff.
+//!
+//! A job that fails everywhere is itself at fault, so a worker is marked unhealthy only when the job starts elsewhere.
 
 use raftq_types::{
-    command::{FailureDetails, FinishReport},
+    command::FailureDetails,
     fail_reason,
-    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId},
-    job::{ExcludedWorkers, Hold, Job, WorkerExclusion, is_command},
+    job::{Attempt, ExcludedWorkers, Exclusion, Job, LeaseOwner, PlacementFacts, is_command},
     limits,
 };
 
 use crate::{
-    query::offers,
-    rows::{EXPOSES_THE_NODE, Row, RowKey, StartFailureStreak, UNHEALTHY_STREAK_MIN, WorkerRecord},
-    state::State,
-    step::{ApplyContext, attempt},
+    commands::legacy,
+    rows::{Row, RowKey, StartFailureStreak},
+    scheduler::placement::Availability,
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
 /// The number of workers that can fail to start a job before the job fails, even if other workers remain.
-const EXCLUDED_WORKERS_MAX: usize = 10;
-/// The maximum number of retries for a job that another member could run after becoming the leader.
-const PEER_RETRIES_MAX: u32 = 10;
-const COOLDOWN_MS: u64 = 1_000;
+pub const EXCLUDED_WORKERS_MAX: usize = 10;
+
 /// A command that ran longer than this did some work before it reported a missing program.
-const STARTUP_WINDOW_MS: u64 = 5_000;
-/// How long a worker is excluded from a job that it failed to start. The machine may have been fixed by then.
-const EXCLUSION_MS: u64 = 60_000;
+pub const STARTUP_WINDOW_MS: u64 = 5_000;
 
-/// Returns the hold that excludes the failed workers, if the job should be retried on another worker. Also updates the
-/// workers' start failure streaks.
-pub fn exclude_failed_workers(step: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Hold> {
+/// The decision to offer a job to other workers instead of applying its retry rule.
+pub struct Relocation {
+    pub facts: PlacementFacts,
+    /// Whether the failure counts toward the bounded retries of start failures.
+    pub is_counted: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MachineFault {
+    Missing,
+    Transient,
+}
+
+impl Relocation {
+    pub fn apply(self, job: &mut Job) {
+        let runs = job.current_op_mut().runs_mut();
+        runs.start_failures = runs.start_failures.saturating_add(self.is_counted.into());
+        job.wait.update_placement(|facts| *facts = self.facts);
+    }
+}
+
+/// Decides whether another worker should try a job whose attempt has failed.
+pub fn plan_relocation(step: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Relocation> {
+    if !step.state.rules().lasting_exclusions {
+        return legacy::start_failure::exclude_failed_workers(step, id, failed);
+    }
     let job = step.live_job(id).expect("a job under a lease is live");
-    // A holder that sets an explicit delay has already decided how to retry.
-    if step.state.level < FeatureLevel(7) || failed.delay_ms.is_some() || !may_be_machine_fault(step, job, failed) {
-        return None;
-    }
-    let unable = excluded_workers(step, job);
-    let (has_another, is_had) = (has_eligible_worker(step, job, &unable), available_on_peer(job, failed));
-    if (has_another || is_had) && unable.len() < EXCLUDED_WORKERS_MAX {
-        if has_another || step.state.level >= FeatureLevel(10) {
-            record_start_failure(step, id, failed);
+    match machine_fault(failed) {
+        // A holder that sets an explicit delay has already decided how to retry.
+        Some(_) if failed.delay_ms.is_some() || !is_safe_to_repeat(step, job, failed) => None,
+        Some(MachineFault::Missing) => exclude_instance(step, job, failed),
+        Some(MachineFault::Transient) => exclude_for_backoff(step, job),
+        None => {
+            if ![fail_reason::INTERRUPTED, fail_reason::LOST_CONTACT].contains(&failed.reason) {
+                blame_suspects(step, id);
+            }
+            None
         }
-        let until = step.now().after(EXCLUSION_MS);
-        return Some(Hold::Elsewhere(Box::new(WorkerExclusion { unable, until })));
     }
-    if ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason) {
-        unable.iter().for_each(|worker| reset_failure_streak(step, worker));
-    }
-    None
 }
 
-fn may_be_machine_fault(step: &ApplyContext, job: &Job, failed: &FailureDetails) -> bool {
-    // A shell may have run part of the command before it failed to find a program.
-    let may_have_run = [fail_reason::NOT_FOUND, fail_reason::NOT_EXECUTABLE].contains(&failed.reason);
-    // Every process uses time and memory, so zero usage means that no process was spawned. This applies since feature
-    // level 10.
-    let FinishReport { wall_ms, peak_ram_mb, error, stdout, stderr, .. } = failed.report;
-    let had_no_process =
-        matches!((wall_ms, peak_ram_mb, error, stdout, stderr), (Some(0), Some(0), Some(_), None, None));
-    let may_have_run = may_have_run && !(had_no_process && step.state.level >= FeatureLevel(10));
-    let may_have_run = may_have_run || failed.reason == fail_reason::EXIT_NONZERO;
-    let ran_ms = attempt::duration_ms(job, failed.report, step.wall());
-    let most_ms = job.policy.no_retry_after_ms.map_or(STARTUP_WINDOW_MS, |most_ms| most_ms.min(STARTUP_WINDOW_MS));
-    is_machine_fault_reason(step, failed.reason, failed.report.error.as_deref())
-        && (!may_have_run || (job.policy.rerun_on_loss && ran_ms <= most_ms))
-}
-
-/// Returns whether the failure reason points to the machine. A full disk qualifies since feature level 10.
-fn is_machine_fault_reason(step: &ApplyContext, reason: &str, error: Option<&str>) -> bool {
-    let lacked_space =
-        reason == fail_reason::EXIT_NONZERO && error.is_some_and(|error| error.starts_with(fail_reason::NO_SPACE));
-    MACHINE_FAULT_REASONS.contains(&reason) || (lacked_space && step.state.level >= FeatureLevel(10))
-}
-
-const MACHINE_FAULT_REASONS: [&str; 5] = [
-    fail_reason::CWD_MISSING,
-    fail_reason::ENV_INVALID,
-    fail_reason::START_FAILED,
-    fail_reason::NOT_FOUND,
-    fail_reason::NOT_EXECUTABLE,
-];
-
-/// Returns whether another member could run the job after becoming the leader. The pool queries the other members, and
-/// reports the result by marking the failure as retryable.
-fn available_on_peer(job: &Job, failed: &FailureDetails) -> bool {
-    let is_pool = job.lease().is_some_and(|lease| lease.holder.leader_term.is_some());
-    let is_said = is_pool
-        && failed.retryable == Some(true)
-        && ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason);
-    is_said && job.current_op().runs().start_failures < PEER_RETRIES_MAX
-}
-
-/// Returns the lease holder and the workers whose immediately preceding attempts were also start failures.
-fn excluded_workers(step: &ApplyContext, job: &Job) -> ExcludedWorkers {
-    let (op, runs) = (job.current(), job.current_op().runs());
-    let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
-    let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
-    let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
-    let attempts = slots.filter_map(|slot| match step.read(&RowKey::Attempt(job.id, op as u32, slot)) {
-        Some(Row::Attempt(attempt))
-            if attempt
-                .fail_reason
-                .as_deref()
-                .is_some_and(|reason| is_machine_fault_reason(step, reason, attempt.error.as_deref())) =>
-        {
-            Some(attempt.worker)
+fn machine_fault(failed: &FailureDetails) -> Option<MachineFault> {
+    match failed.reason {
+        fail_reason::CWD_MISSING | fail_reason::ENV_INVALID | fail_reason::NOT_FOUND | fail_reason::NOT_EXECUTABLE => {
+            Some(MachineFault::Missing)
         }
+        fail_reason::START_FAILED => Some(MachineFault::Transient),
+        fail_reason::EXIT_NONZERO if failed.report.facts.disk_full => Some(MachineFault::Transient),
         _ => None,
-    });
-    attempts.chain([holder]).collect()
+    }
 }
 
-/// Returns whether a known worker runs commands from the job's queue, satisfies the job's needs, and has not failed to
-/// start the job.
-fn has_eligible_worker(step: &ApplyContext, job: &Job, unable: &ExcludedWorkers) -> bool {
-    if !is_command(&job.current_op().kind) {
-        return false;
-    }
-    let State { workers, pool, .. } = &*step.state;
-    let needs = step.state.needs(&job.shape);
-    let serving = workers.all().iter().filter(|(_, worker)| worker.more.queues.contains(&job.shape.queue));
-    let mut able = serving.filter(|(name, _)| !unable.contains(&***name));
-    if able.any(|(_, worker)| worker.resources.is_none_or(|free| free.fits(&needs))) {
+/// Returns whether another attempt cannot repeat any work, or the job allows that. A shell may have run part of the
+/// command before it failed to find a program.
+fn is_safe_to_repeat(step: &ApplyContext, job: &Job, failed: &FailureDetails) -> bool {
+    let never_ran = [fail_reason::CWD_MISSING, fail_reason::ENV_INVALID, fail_reason::START_FAILED];
+    if never_ran.contains(&failed.reason) || failed.report.facts.process_started == Some(false) {
         return true;
     }
-    let leading = format!("pool-{}", step.leader_term.node);
-    let works = pool.active && pool.size > 0 && offers::pool_accepts(step.state, &job.current_op().kind, &job.shape);
-    let runs_it = |pool: &WorkerRecord| {
-        // When tokens are required, a pool does not run commands if they could read the node's keys.
-        let runs_none = step.state.access.requires_command_isolation() && pool.info.0.contains(EXPOSES_THE_NODE);
-        !runs_none && pool.resources.is_none_or(|free| free.fits(&needs))
-    };
-    works && !unable.contains(&*leading) && workers.all().get(&*leading).is_some_and(runs_it)
+    let window_ms = job.policy.no_retry_after_ms.map_or(STARTUP_WINDOW_MS, |max_ms| max_ms.min(STARTUP_WINDOW_MS));
+    job.policy.rerun_on_loss && attempt::duration_ms(job, failed.report, step.wall()) <= window_ms
 }
 
-/// Records that the lease holder failed to start the job.
-fn record_start_failure(step: &mut ApplyContext, id: JobId, failed: &FailureDetails) {
-    let holder = step.live_job(id).and_then(Job::lease).expect("a job under a lease has one").holder.clone();
-    if step.is_foreign_worker(&holder.worker) {
+fn exclude_instance(step: &ApplyContext, job: &Job, failed: &FailureDetails) -> Option<Relocation> {
+    let is_pool = holder(job).leader_term.is_some();
+    let instance = step.state.worker_instance(&holder(job).worker, is_pool);
+    let mut facts = with_holder_excluded(step, job, Exclusion::Instance(instance));
+    facts.awaits_peer = is_pool && failed.report.facts.available_on_peer;
+    let mut lasting = facts.excluded.clone();
+    lasting.retain(|_, exclusion| *exclusion != Exclusion::Backoff);
+    let can_move = facts.awaits_peer || has_other_worker(step, job, &lasting);
+    (can_move && lasting.len() < EXCLUDED_WORKERS_MAX).then_some(Relocation { facts, is_counted: false })
+}
+
+fn exclude_for_backoff(step: &ApplyContext, job: &Job) -> Option<Relocation> {
+    let failures = job.current_op().runs().start_failures.saturating_add(1);
+    let mut facts = with_holder_excluded(step, job, Exclusion::Backoff);
+    facts.backoff_until = Some(step.now().after(attempt::backoff_ms(job, failures)));
+    let can_move = failures <= limits::START_FAILURES_MAX && has_other_worker(step, job, &facts.excluded);
+    can_move.then_some(Relocation { facts, is_counted: true })
+}
+
+fn with_holder_excluded(step: &ApplyContext, job: &Job, exclusion: Exclusion) -> PlacementFacts {
+    let (mut facts, worker) = (job.wait.placement().clone(), &holder(job).worker);
+    facts.excluded.insert(worker.clone(), exclusion);
+    if !step.is_foreign_worker(worker) {
+        facts.suspects.insert(worker.clone());
+    }
+    facts
+}
+
+fn has_other_worker(step: &ApplyContext, job: &Job, excluded: &ExcludedWorkers) -> bool {
+    let mut placements = step.state.placements_excluding(job, excluded);
+    is_command(&job.current_op().kind)
+        && placements.any(|placement| placement.can_take_over() && placement.availability != Availability::Departed)
+}
+
+fn holder(job: &Job) -> &LeaseOwner {
+    &job.lease().expect("the job has a lease").holder
+}
+
+/// Records that the lease holder has run a job successfully.
+pub fn record_success(step: &mut ApplyContext, id: JobId) {
+    blame_suspects(step, id);
+    let worker = holder(step.live_job(id).expect("a job under a lease is live")).worker.clone();
+    if !step.is_foreign_worker(&worker) {
+        legacy::start_failure::reset_failure_streak(step, &worker);
+    }
+}
+
+/// Records a lease renewal, which proves that the job has started once the job has run for long enough.
+pub fn record_renewal(step: &mut ApplyContext, id: JobId) {
+    let started_at = step.live_job(id).and_then(|job| job.current_op().run_started_at());
+    if started_at.is_some_and(|at| step.wall().0.saturating_sub(at.0) > STARTUP_WINDOW_MS) {
+        blame_suspects(step, id);
+    }
+}
+
+/// Marks the workers that failed to start this job as unhealthy, because the lease holder has started the job.
+fn blame_suspects(step: &mut ApplyContext, id: JobId) {
+    let job = step.live_job(id).expect("a job under a lease is live");
+    let facts = job.wait.placement();
+    if facts.suspects.is_empty() {
         return;
     }
-    let (rests_until, wall) = (cooldown_deadline(step, &holder.worker), step.wall());
-    step.state.workers.update_details(&holder.worker, &mut step.state.changes, |more| {
-        let before = more.trouble.take();
-        let jobs = before.as_ref().map_or(0, |trouble| trouble.jobs).saturating_add(1);
-        more.trouble = Some(Box::new(StartFailureStreak {
-            jobs,
-            job: id,
-            reason: failed.reason.into(),
-            error: failed.report.error.clone(),
-            since: before.map_or(wall, |trouble| trouble.since),
-            rests_until: if jobs < UNHEALTHY_STREAK_MIN { ClusterMs(0) } else { rests_until },
+    let has_restarted = |worker: &str| {
+        let is_remote = step.state.workers.all().get(worker).is_some_and(|record| !record.is_pool());
+        is_remote && facts.excluded.contains_key(worker) && !step.state.is_excluded(&facts.excluded, worker, false)
+    };
+    let suspects = facts.suspects.iter().filter(|worker| **worker != holder(job).worker && !has_restarted(worker));
+    let failures: Vec<Box<Attempt>> = suspects.filter_map(|worker| last_attempt_on(step, job, worker)).collect();
+    failures.into_iter().for_each(|failure| extend_streak(step, id, *failure));
+    step.change_silently(AuthorizedJob::system(id), |job, _| job.wait.update_placement(|facts| facts.suspects.clear()));
+}
+
+fn last_attempt_on(step: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {
+    let recorded = job.current_op().runs().recorded;
+    (recorded.saturating_sub(limits::ATTEMPTS_KEPT)..recorded).rev().find_map(|number| {
+        match step.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT)) {
+            Some(Row::Attempt(attempt)) if *attempt.worker == *worker => Some(attempt),
+            _ => None,
+        }
+    })
+}
+
+fn extend_streak(step: &mut ApplyContext, job: JobId, failure: Attempt) {
+    let Attempt { worker, fail_reason, error, ended_at, .. } = failure;
+    step.state.workers.update_details(&worker, &mut step.state.changes, |details| {
+        let before = details.trouble.take();
+        details.trouble = Some(Box::new(StartFailureStreak {
+            jobs: before.as_ref().map_or(0, |streak| streak.jobs).saturating_add(1),
+            job,
+            reason: fail_reason.unwrap_or_default(),
+            error,
+            since: before.map_or(ended_at.unwrap_or_default(), |streak| streak.since),
+            rests_until: ClusterMs(0),
         }));
     });
-}
-
-/// Resets the lease holder's start failure streak, because a success shows that the machine works.
-pub fn record_success(step: &mut ApplyContext, id: JobId) {
-    if let Some(holder) = step.live_job(id).and_then(Job::lease).map(|lease| lease.holder.clone())
-        && !step.is_foreign_worker(&holder.worker)
-    {
-        reset_failure_streak(step, &holder.worker);
-    }
-}
-
-fn reset_failure_streak(step: &mut ApplyContext, worker: &str) {
-    if step.state.workers.failure_streak(worker).is_some() {
-        if suspect_streak(step, worker).is_some() {
-            step.wake_all();
-        }
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| more.trouble = None);
-    }
-}
-
-/// Returns how many jobs a worker can claim now.
-pub fn claim_allowance(step: &ApplyContext, worker: &str) -> u32 {
-    suspect_streak(step, worker).map_or(u32::MAX, |trouble| u32::from(trouble.rests_until <= step.now()))
-}
-
-/// Starts the cooldown of a suspect worker that has just claimed a job.
-pub fn start_cooldown(step: &mut ApplyContext, worker: &str) {
-    if suspect_streak(step, worker).is_some() {
-        let until = cooldown_deadline(step, worker);
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| {
-            more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = until);
-        });
-        // The worker received fewer jobs than it requested, and no cooldown will expire to wake it for the rest.
-        if until == ClusterMs(0) {
-            step.state.pool.queues.clone().iter().for_each(|queue| step.wake(queue));
-        }
-    }
-}
-
-/// Returns when the worker's next cooldown expires, or 0 for no cooldown. Since feature level 10, a pool has no
-/// cooldown if no other worker serves its queues. Otherwise runnable jobs would wait for hours behind the jobs that
-/// fail.
-fn cooldown_deadline(step: &ApplyContext, worker: &str) -> ClusterMs {
-    let State { workers, pool, level, .. } = &*step.state;
-    let shares_a_queue = |other: &WorkerRecord| other.more.queues.iter().any(|queue| pool.queues.contains(queue));
-    let is_alone = *level >= FeatureLevel(10)
-        && workers.all().get(worker).is_some_and(WorkerRecord::is_pool)
-        && !workers.all().values().any(|other| !other.is_pool() && shares_a_queue(other));
-    if is_alone { ClusterMs(0) } else { step.now().after(COOLDOWN_MS) }
-}
-
-fn suspect_streak<'a>(step: &'a ApplyContext, worker: &str) -> Option<&'a StartFailureStreak> {
-    let trouble = step.state.workers.failure_streak(worker).filter(|trouble| trouble.jobs >= UNHEALTHY_STREAK_MIN)?;
-    (!step.is_foreign_worker(worker)).then_some(trouble)
-}
-
-/// Clears expired cooldowns, so that the affected workers can claim jobs again.
-pub fn expire_cooldowns(step: &mut ApplyContext, chunk: usize) {
-    let over = step.state.workers.expired_cooldowns(step.now(), chunk);
-    for worker in &over {
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| {
-            more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = ClusterMs(0));
-        });
-    }
-    if !over.is_empty() {
-        step.wake_all();
-    }
 }

@@ -1,18 +1,18 @@
-//! The `bury_impossible` policy, which buries jobs that no known worker can ever run.
+//! Rechecks waiting jobs after the workers have changed.
 //!
-//! A job is checked when it becomes ready. All ready jobs are rechecked when a worker joins, leaves or offers fewer
+//! The `bury_impossible` policy suspends jobs that no known worker can run, and resumes them once a worker can. A job
+//! is checked when it becomes ready. All ready jobs are rechecked when a worker joins, leaves or offers fewer
 //! resources, when needs increase, and when the policy or the pool changes. The next tick performs the recheck in
-//! bounded chunks, and compares ready shapes rather than individual jobs with the workers' offers.
+//! bounded chunks, and examines classes rather than individual jobs. A departed worker is still considered for a few
+//! minutes, because workers restart.
 //!
-//! Since feature level 7, a departed worker's resources are still considered for a few minutes, because workers
-//! restart. A worker that lists its queues is considered only for those queues. A job that this policy buried is
-//! requeued once a worker satisfies its needs.
+//! The recheck also lifts the exclusions of jobs whose other workers have left. Such a job then fails on a remaining
+//! worker instead of waiting forever.
 
-use raftq_types::{ids::JobId, job::Hold};
+use raftq_types::{id_bitmap::PriorityJobSet, ids::JobId, job::Job};
 
 use crate::{
-    query::offers,
-    state::{State, indexes::ShapeKey},
+    state::State,
     step::{
         ApplyContext,
         authorized_job::AuthorizedJob,
@@ -37,30 +37,51 @@ pub fn recheck_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
         return 0;
     }
     let back = schedulable_buried_jobs(step.state, chunk);
-    back.iter().for_each(|id| step.change(AuthorizedJob::system(*id), |job, _| job.hold = Hold::None));
-    let left = chunk - back.len();
+    back.iter().for_each(|id| step.change(AuthorizedJob::system(*id), |job, _| job.wait.suspension = None));
+    let stranded = stranded_jobs(step.state, chunk - back.len());
+    stranded.iter().for_each(|id| step.change(AuthorizedJob::system(*id), |job, _| job.wait.clear_exclusions()));
+    let left = chunk - back.len() - stranded.len();
     let found = if step.state.settings.bury_impossible { unschedulable_jobs(step.state, left) } else { Vec::new() };
     found.iter().for_each(|id| bury_unschedulable(step, *id));
     if found.len() < left {
         step.state.looks.set_due(&mut step.state.changes, false);
     }
-    back.len() + found.len()
+    chunk - left + found.len()
 }
 
 /// Returns the first `max` ready jobs that no worker can run.
 fn unschedulable_jobs(state: &State, max: usize) -> Vec<JobId> {
-    let ready = state.indexes.queues().flat_map(|(_, queue_index)| queue_index.ready());
-    let lost = ready.filter(|((kind, shape, _), _): &(&ShapeKey, _)| offers::is_unschedulable(state, kind, shape));
-    lost.flat_map(|(_, jobs)| jobs.iter()).map(|(_, id)| id).take(max).collect()
+    jobs_of_classes(state, ready_classes(state), |job| state.is_too_large(job)).take(max).collect()
 }
 
 /// Returns the first `max` jobs that were buried as unschedulable and that a worker can now run.
 fn schedulable_buried_jobs(state: &State, max: usize) -> Vec<JobId> {
-    let fits = |(kind, shape, _): &ShapeKey| {
-        let needs = state.needs(shape);
-        offers::for_shape(state, kind, shape, offers::pool_accepts(state, kind, shape))
-            .any(|offer| offer.resources.is_none_or(|free| free.fits(&needs)))
+    let classes = state.indexes.unschedulable().map(|(_, jobs)| jobs);
+    jobs_of_classes(state, classes, |job| state.has_large_enough_worker(job)).take(max).collect()
+}
+
+/// Returns the first `max` ready jobs that exclude workers although no other worker remains.
+fn stranded_jobs(state: &State, max: usize) -> Vec<JobId> {
+    if !state.rules().lasting_exclusions || !state.indexes.has_exclusions() {
+        return Vec::new();
+    }
+    let is_stranded = |job: &Job| {
+        !job.excluded_workers().is_empty() && !state.placements(job).any(|placement| placement.can_take_over())
     };
-    let served = state.indexes.unschedulable().filter(|(key, _)| fits(key));
-    served.flat_map(|(_, jobs)| jobs.iter()).map(|(_, id)| id).take(max).collect()
+    let jobs = jobs_of_classes(state, ready_classes(state), is_stranded);
+    jobs.filter(|id| !state.live[id].wait.placement().awaits_peer).take(max).collect()
+}
+
+fn ready_classes(state: &State) -> impl Iterator<Item = &PriorityJobSet> {
+    state.indexes.queues().flat_map(|(_, queue)| queue.ready().values())
+}
+
+/// Returns the jobs of the classes whose first job matches.
+fn jobs_of_classes<'a>(
+    state: &'a State,
+    classes: impl Iterator<Item = &'a PriorityJobSet>,
+    matches: impl Fn(&Job) -> bool,
+) -> impl Iterator<Item = JobId> {
+    let matching = classes.filter(move |jobs| jobs.first().is_some_and(|(_, id)| matches(&state.live[&id])));
+    matching.flat_map(PriorityJobSet::iter).map(|(_, id)| id)
 }

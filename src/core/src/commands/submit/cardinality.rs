@@ -1,5 +1,5 @@
-//! Limits the number of distinct queues, shapes, limit groups and resource groups that submissions create. Each uses
-//! memory and appears in list results.
+//! Limits the number of distinct queues and resource groups that submissions create. Each uses memory and appears in
+//! list results. Before feature level 11, shapes and limit groups are limited too.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,6 +12,7 @@ use raftq_types::{
 };
 
 use crate::{
+    commands::{admin::limit, legacy},
     rows::{Row, RowKey},
     state::State,
     step::ApplyContext,
@@ -36,7 +37,7 @@ impl NewNames {
         let (known, max) = (state.indexes.queues().len(), limits::QUEUES_MAX);
         CardinalityLimit { known, max, advice: "queues already; use those, or wait until one is empty" }
             .check(&self.queues, &brought.queues)?;
-        let (known, max) = (state.shared.shapes.count(), limits::SHAPES_MAX);
+        let (known, max) = (state.shared.shapes.all().count(), legacy::cardinality::SHAPES_MAX);
         CardinalityLimit {
             known,
             max,
@@ -59,7 +60,7 @@ impl NewNames {
         brought.limits = new_limits(state, spec);
         let group = shape.resource_group.iter().filter(|group| !state.learned.contains_key(*group));
         brought.resource_groups.extend(group.cloned());
-        if !state.shared.shapes.contains(shape) {
+        if !state.rules().unbounded_classes && !state.shared.shapes.all().contains(shape) {
             brought.shapes.insert(Arc::clone(shape));
         }
         brought
@@ -102,13 +103,17 @@ impl CardinalityLimit {
     }
 }
 
+/// Returns the new limit groups that count toward the cap.
 fn new_limits(state: &State, spec: &Spec) -> BTreeSet<Arc<str>> {
-    let ceilings = spec.limits.iter().filter(|(name, max)| max.is_some() && !state.limits.contains_key(name));
+    if state.rules().unbounded_classes {
+        return BTreeSet::new();
+    }
+    let ceilings = spec.limits.iter().filter(|(name, max)| max.is_some() && state.limits.get(name).is_none());
     ceilings.map(|(name, _)| name.clone()).collect()
 }
 
 fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
-    let (known, max) = (state.limits.len(), limits::LIMIT_GROUPS_MAX);
+    let (known, max) = (state.limits.all().len(), limits::LIMIT_GROUPS_MAX);
     CardinalityLimit { known, max, advice: "limit groups already; remove one" }.check(so_far, more)
 }
 
@@ -116,10 +121,11 @@ fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<
 /// a new group would repeat an unsuccessful search, so the number of searches per entry is limited.
 pub fn evict_unused_groups(step: &mut ApplyContext, jobs: &[BatchItem]) {
     let state = &mut *step.state;
-    if step.searches_left > 0 && state.limits.len() + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX
-    {
+    let may_fill = state.limits.all().len() + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
+    if !state.rules().unbounded_classes && step.searches_left > 0 && may_fill {
         let named = jobs.iter().flatten().flat_map(|spec| &spec.limits);
-        let has_searched = state.evict_limit_groups(&named.map(|(name, _)| name).collect::<BTreeSet<_>>());
+        let has_searched =
+            legacy::cardinality::evict_limit_groups(state, &named.map(|(name, _)| name).collect::<BTreeSet<_>>());
         step.searches_left -= usize::from(has_searched);
     }
     if step.searches_left > 0 && state.learned.len() + jobs.len() > limits::RESOURCE_GROUPS_MAX {
@@ -138,23 +144,14 @@ pub fn recreate_limit_groups(step: &mut ApplyContext, job: &Job) -> Result<(), R
     let Some((spec, _)) = step.spec(job.id) else { return Ok(()) };
     evict_unused_groups(step, &[Ok(Arc::clone(&spec))]);
     check_limits(step.state, &BTreeSet::new(), &new_limits(step.state, &spec))?;
-    create_limits(step, &spec);
+    limit::create_for_spec(step.state, &spec);
     Ok(())
-}
-
-fn create_limits(step: &mut ApplyContext, spec: &Spec) {
-    for (limit, max) in &spec.limits {
-        match max {
-            Some(max) => step.state.create_limit(limit, *max),
-            None => step.state.pin_limit(limit),
-        }
-    }
 }
 
 /// Creates the limit groups (`"etl:5"`) and the resource group that a spec refers to. Creating them with the first job
 /// ensures that they cannot be rejected later, when there is something to count or learn.
 pub fn create_groups(step: &mut ApplyContext, spec: &Spec) {
-    create_limits(step, spec);
+    limit::create_for_spec(step.state, spec);
     if let Some(group) = spec.policy.resource_group.as_ref().filter(|group| !step.state.learned.contains_key(*group)) {
         step.state.learned.insert(group.clone(), LearnedUsage::default());
         step.state.changes.put(RowKey::Learned(group.clone()), Row::Learned(Box::default()));

@@ -7,7 +7,6 @@ use raftq_types::{
     access::denial::Denial,
     applied::to_child_results,
     command::BatchItem,
-    feature_level::FeatureLevel,
     ids::{JobId, Priority},
     job::{ChildResult, Job, Reason, Spec},
     limits,
@@ -104,7 +103,7 @@ fn submit_or_defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<BatchItem>)
 /// keep retrying a call that is merely forbidden.
 fn scope_denial_to_invalid(step: &ApplyContext, fault: Refusal) -> Refusal {
     match fault {
-        Refusal::Denied(Denial::Queue { queue, reach }) if step.state.level >= FeatureLevel(5) => {
+        Refusal::Denied(Denial::Queue { queue, reach }) if step.state.rules().children_belong_to_submitter => {
             let message =
                 format!("the user who has submitted this job does not reach the queue {queue}, only: {reach}");
             Refusal::invalid("queue", message)
@@ -154,6 +153,7 @@ struct InheritedDefaults {
     reasons: Vec<Reason>,
     /// Inherited since feature level 5.
     submitted_by: Option<Box<str>>,
+    tenant: Option<Arc<str>>,
 }
 
 impl InheritedDefaults {
@@ -161,11 +161,11 @@ impl InheritedDefaults {
         let job = step.live_job(id).expect("a job under a lease is live");
         let (spec, _) = step.spec(id).expect("a live job has a spec");
         let mut reasons = recent_reasons(&spec, job, |key| step.read(key));
-        if step.state.level >= FeatureLevel(6) {
+        if step.state.rules().bounded_job_texts {
             truncate_reasons(&mut reasons);
         }
-        let submitted_by = spec.submitted_by.clone().filter(|_| step.state.level >= FeatureLevel(5));
-        Self { id, priority: job.current_op().priority, reasons, submitted_by }
+        let submitted_by = spec.submitted_by.clone().filter(|_| step.state.rules().children_belong_to_submitter);
+        Self { id, priority: job.current_op().priority, reasons, submitted_by, tenant: spec.tenant.clone() }
     }
 
     fn inherit(&self, mut spec: Arc<Spec>) -> Arc<Spec> {
@@ -178,6 +178,7 @@ impl InheritedDefaults {
         if child.submitted_by.is_none() {
             child.submitted_by.clone_from(&self.submitted_by);
         }
+        child.tenant = child.tenant.take().or_else(|| self.tenant.clone());
         child.comment.get_or_insert_with(|| format!("submitted by job {}", self.id).into());
         spec
     }

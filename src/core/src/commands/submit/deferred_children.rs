@@ -22,7 +22,6 @@ use raftq_types::{
     applied::KEPT,
     batch::{self, DependencyTarget},
     command::BatchItem,
-    feature_level::FeatureLevel,
     ids::JobId,
     job::{ChildResult, Depends, FinalStatuses, Job, JobRef, Spec},
     refusal::Refusal,
@@ -56,7 +55,7 @@ fn message(closed: &Refusal) -> &'static str {
 /// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
 pub fn check_deletion(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     let is_awaited = !job.status().is_final() && step.state.kept_jobs.waiting_for(job.id).next().is_some();
-    if !is_awaited || step.state.level < FeatureLevel(10) {
+    if !is_awaited || !step.state.rules().deferred_dependencies_are_protected {
         return Ok(());
     }
     let message = "a job that is kept until the queue takes it waits for this one; cancel it first";
@@ -71,7 +70,8 @@ const UNMET_DEPENDENCY: JobId = JobId(0);
 /// dependency and run. Applies since feature level 10.
 pub fn record_deletion(step: &mut ApplyContext, job: &Job) {
     let is_unmet = |accept: FinalStatuses| !(job.status().is_final() && accept.allows(job.status()));
-    let waiting = step.state.kept_jobs.waiting_for(job.id).filter(|_| step.state.level >= FeatureLevel(10));
+    let waiting =
+        step.state.kept_jobs.waiting_for(job.id).filter(|_| step.state.rules().deferred_dependencies_are_protected);
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
     let is_meant = |depends: &Depends| depends.on == JobRef::Id(job.id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
@@ -93,11 +93,11 @@ pub fn submit_next(step: &mut ApplyContext) {
     let Some(Row::KeptJobs(jobs)) = step.read(&row) else { panic!("what is kept has its row") };
     step.state.kept_jobs.remove(parent, op, &jobs);
     step.state.changes.delete(row);
-    if step.state.level >= FeatureLevel(8) {
+    if step.state.rules().deferred_children_are_reauthorized {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
         return step.with_permissions_of(user.as_deref(), |step| submit_part(step, parent, op, &jobs));
     }
-    if step.state.level >= FeatureLevel(7) {
+    if step.state.rules().deferred_children_submit_in_parts {
         return submit_part(step, parent, op, &jobs);
     }
     let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
@@ -111,7 +111,7 @@ fn submit_part(step: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec
     let room = step.state.settings.live_jobs_max.saturating_sub(step.state.live.len() as u64);
     let awaited = list_dependencies(jobs);
     let mut now = select_in_dependency_order(&awaited, room);
-    if now.is_empty() && step.state.level >= FeatureLevel(8) {
+    if now.is_empty() && step.state.rules().deferred_cycles_are_rejected {
         // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
         now = (0..jobs.len()).collect();
     }
@@ -200,7 +200,9 @@ fn rewrite_references(
 /// Drops references to jobs and environments that were deleted while the job was deferred, so that the job is not lost.
 /// Rejects the job if a deleted dependency could never have been satisfied.
 fn drop_deleted_references(step: &ApplyContext, mut spec: Arc<Spec>) -> BatchItem {
-    if step.state.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(UNMET_DEPENDENCY)) {
+    if step.state.rules().deferred_dependencies_are_protected
+        && spec.awaited().any(|on| *on == JobRef::Id(UNMET_DEPENDENCY))
+    {
         return Err(Refusal::invalid("depends", "a job that it waits for did not end as required, and was deleted"));
     }
     let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if step.find_unchecked(*id).is_none());

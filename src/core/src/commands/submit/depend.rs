@@ -7,9 +7,8 @@ use raftq_types::{
     batch::{BatchDependencies, BatchNames, DependencyTarget, batch_targets, index_names, resolve_reference},
     command::BatchItem,
     cycles,
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{FinalStatuses, Hold, Job, JobRef, Spec, Status},
+    job::{FinalStatuses, JobRef, Spec, Status},
     refusal::Refusal,
 };
 
@@ -24,7 +23,7 @@ pub fn resolve(step: &ApplyContext, jobs: &[BatchItem]) -> BatchDependencies {
         .enumerate()
         .map(|(at, job)| {
             let spec = job.as_ref().map_err(Refusal::clone)?;
-            spec.check()?;
+            spec.check_under(step.state.rules())?;
             environment::check(step, spec)?;
             check_name(spec, at, &names)?;
             targets(step, spec, at, &names)
@@ -85,17 +84,19 @@ pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
     spec
 }
 
-/// Returns `Success` once all jobs of the group that were submitted before job `id` have finished.
-pub fn group_outcome(step: &ApplyContext, group: &Arc<str>, id: JobId) -> Option<Status> {
-    (!step.state.dependencies.groups.blocks(group, id)).then_some(Status::Success)
+/// Returns the group's outcome once all of its jobs that were submitted before job `id` have finished.
+pub fn group_outcome(step: &ApplyContext, group: &Arc<str>, id: JobId, accept: FinalStatuses) -> Option<Status> {
+    let actual = || step.state.group_counts(step.rows, group).worst_status();
+    (!step.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(actual))
 }
 
 /// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
 /// satisfies a dependent that waits for a failure.
 pub fn known_outcome(step: &ApplyContext, on: JobId, accept: FinalStatuses) -> Option<Status> {
-    let has_failed = |job: &Job| job.hold == Hold::Buried && job.status() == Status::Buried;
     match step.live_job(on) {
-        Some(job) if accept.wants_failure() && has_failed(job) && step.state.level >= FeatureLevel(7) => {
+        Some(job)
+            if accept.wants_failure() && job.awaits_retry() && step.state.rules().burial_meets_failure_dependencies =>
+        {
             Some(Status::Error)
         }
         _ => outcome(step, on),

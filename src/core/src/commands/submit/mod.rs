@@ -12,6 +12,7 @@
 
 pub mod cardinality;
 pub mod children;
+mod conflict;
 pub mod deferred_children;
 pub mod depend;
 pub mod environment;
@@ -23,13 +24,13 @@ use std::{
 };
 
 use raftq_types::{
-    applied::{CommandResponse, Submitted},
+    applied::{CommandResponse, SubmitOutcome, Submitted},
     batch::{self, DependencyTarget},
     command::BatchItem,
     cycles,
     feature_level::FeatureLevel,
-    ids::{JobId, WallMs},
-    job::{Dependency, Hold, Job, JobRef, Spec, StartTime, Status},
+    ids::JobId,
+    job::{Dependency, JobRef, OnConflict, Spec},
     limits,
     refusal::Refusal,
     template::JobTemplate,
@@ -37,7 +38,7 @@ use raftq_types::{
 
 use crate::query::deferred_children::reserved_capacity;
 use crate::{
-    commands::{kick, submit::cardinality::NewNames},
+    commands::submit::cardinality::NewNames,
     query::{
         once,
         resubmitted_list::{self, LineOutcome},
@@ -46,25 +47,19 @@ use crate::{
     step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
-/// Determines which earlier jobs with the same unique key prevent a new job from being created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnConflict {
-    /// Only live jobs hold their keys, so a job that succeeded runs again.
-    RerunSucceeded,
-    /// Only live jobs hold their keys, except for jobs that were buried after a failure.
-    RerunSucceededOrFailed,
-    /// A job that succeeded holds its key until it is deleted, even if it is archived. The submitter wants everything
-    /// else to run, so a buried job is kicked.
-    SkipSucceeded,
-}
-
-pub fn submit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, succeeded: OnConflict) -> CommandResponse {
+/// Submits a batch. `default_policy` applies to the jobs that do not specify `on_conflict`.
+pub fn submit(
+    step: &mut ApplyContext,
+    jobs: &[BatchItem],
+    atomic: bool,
+    default_policy: OnConflict,
+) -> CommandResponse {
     if let Err(refusal) = check_request(step, jobs) {
         return CommandResponse::Refused(refusal);
     }
     cardinality::evict_unused_groups(step, jobs);
-    let plans = plan(step, jobs, reserved_capacity(step.state), succeeded);
-    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, succeeded))
+    let plans = plan(step, jobs, reserved_capacity(step.state), default_policy);
+    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, default_policy))
 }
 
 /// Submits a list that may have been submitted before. Only accepted lines change the existing jobs with their keys.
@@ -73,12 +68,12 @@ pub fn resubmit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earli
         return CommandResponse::Refused(refusal);
     }
     cardinality::evict_unused_groups(step, jobs);
-    let (reserved, succeeded) = (reserved_capacity(step.state), OnConflict::SkipSucceeded);
-    let mut plans = plan(step, jobs, reserved, succeeded);
+    let (reserved, default_policy) = (reserved_capacity(step.state), OnConflict::SkipSucceeded);
+    let mut plans = plan(step, jobs, reserved, default_policy);
     let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
     let mut outdated = resubmitted_list::outdated_jobs(step.state, jobs, &lines, earlier, |id| step.can_change(id));
     if !outdated.is_empty() {
-        plans = plan_without(step, jobs, reserved, succeeded, &outdated);
+        plans = plan_without(step, jobs, reserved, default_policy, &outdated);
     }
     let is_aborted = atomic && plans.iter().any(Result::is_err);
     let mut renewed = BTreeSet::new();
@@ -89,7 +84,7 @@ pub fn resubmit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earli
             _ => {}
         }
     }
-    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, succeeded))
+    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, default_policy))
 }
 
 fn check_request(step: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal> {
@@ -98,7 +93,7 @@ fn check_request(step: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal>
     }
     limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX)?;
     let lacks_environment = |job: &Arc<Spec>| environment::check(step, job).is_err();
-    if step.state.level >= FeatureLevel(2) && jobs.iter().flatten().any(lacks_environment) {
+    if step.state.rules().missing_environment_rejects_request && jobs.iter().flatten().any(lacks_environment) {
         return Err(Refusal::EnvironmentGone);
     }
     Ok(())
@@ -130,54 +125,51 @@ fn line(plan: &Result<JobPlan, Refusal>) -> LineOutcome {
 /// entirely.
 pub fn submit_batch(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
     cardinality::evict_unused_groups(step, jobs);
-    let plans = plan(step, jobs, reserved_capacity(step.state), OnConflict::RerunSucceeded);
-    execute_unless_aborted(step, plans, atomic, OnConflict::RerunSucceeded)
+    let plans = plan(step, jobs, reserved_capacity(step.state), OnConflict::Keep);
+    execute_unless_aborted(step, plans, atomic, OnConflict::Keep)
 }
 
 fn execute_unless_aborted(
     step: &mut ApplyContext,
     plans: JobPlans,
     atomic: bool,
-    succeeded: OnConflict,
+    default_policy: OnConflict,
 ) -> Vec<Result<Submitted, Refusal>> {
     if atomic && plans.iter().any(Result::is_err) {
         return plans.into_iter().map(|plan| Err(plan.err().unwrap_or(Refusal::Aborted))).collect();
     }
-    execute_plans(step, plans, succeeded)
+    execute_plans(step, plans, default_policy)
 }
 
 /// Submits a schedule's job. One failure must not stop a schedule, so a failed job does not hold its unique key here.
 pub fn submit_scheduled(step: &mut ApplyContext, job: Arc<Spec>) -> Result<Submitted, Refusal> {
-    let succeeded = if step.state.level >= FeatureLevel(7) {
-        OnConflict::RerunSucceededOrFailed
-    } else {
-        OnConflict::RerunSucceeded
-    };
+    let default_policy =
+        if step.state.rules().schedules_ignore_failed_jobs { OnConflict::AddIfFailed } else { OnConflict::Keep };
     let jobs = [Ok(job)];
     cardinality::evict_unused_groups(step, &jobs);
-    let plans = plan(step, &jobs, reserved_capacity(step.state), succeeded);
-    execute_plans(step, plans, succeeded).remove(0)
+    let plans = plan(step, &jobs, reserved_capacity(step.state), default_policy);
+    execute_plans(step, plans, default_policy).remove(0)
 }
 
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
 pub fn submit_deferred(step: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<Result<Submitted, Refusal>> {
     cardinality::evict_unused_groups(step, jobs);
-    let plans = plan(step, jobs, 0, OnConflict::RerunSucceeded);
-    execute_plans(step, plans, OnConflict::RerunSucceeded)
+    let plans = plan(step, jobs, 0, OnConflict::Keep);
+    execute_plans(step, plans, OnConflict::Keep)
 }
 
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
 pub fn find_rejections(step: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(usize, Refusal)> {
     cardinality::evict_unused_groups(step, jobs);
-    plan(step, jobs, reserved_capacity(step.state), OnConflict::RerunSucceeded)
+    plan(step, jobs, reserved_capacity(step.state), OnConflict::Keep)
         .into_iter()
         .enumerate()
         .filter_map(|(at, plan)| Some((at, plan.err()?)))
         .collect()
 }
 
-fn plan(step: &ApplyContext, jobs: &[BatchItem], reserved: u64, succeeded: OnConflict) -> JobPlans {
-    plan_without(step, jobs, reserved, succeeded, &BTreeSet::new())
+fn plan(step: &ApplyContext, jobs: &[BatchItem], reserved: u64, default_policy: OnConflict) -> JobPlans {
+    plan_without(step, jobs, reserved, default_policy, &BTreeSet::new())
 }
 
 /// Plans the batch as if the `replaced` jobs had finished.
@@ -185,13 +177,13 @@ fn plan_without(
     step: &ApplyContext,
     jobs: &[BatchItem],
     reserved: u64,
-    succeeded: OnConflict,
+    default_policy: OnConflict,
     replaced: &BTreeSet<JobId>,
 ) -> JobPlans {
     let links = depend::resolve(step, jobs);
     let last = step.last.clone();
     let (unique, kinds) = (BTreeMap::new(), NewNames::default());
-    let mut planner = BatchPlanner { step, reserved, succeeded, replaced, new: 0, unique, kinds, last };
+    let mut planner = BatchPlanner { step, reserved, default_policy, replaced, new: 0, unique, kinds, last };
     let mut plans = JobPlans::with_capacity(jobs.len());
     for (at, (job, link)) in jobs.iter().zip(links).enumerate() {
         let plan = link.and_then(|targets| planner.plan(at, job.as_ref().map_err(Refusal::clone)?, targets));
@@ -253,7 +245,7 @@ struct BatchPlanner<'a, 's> {
     step: &'a ApplyContext<'s>,
     /// The capacity that is reserved for deferred jobs.
     reserved: u64,
-    succeeded: OnConflict,
+    default_policy: OnConflict,
     /// Jobs that pass their unique key and their share of the capacity to a new job.
     replaced: &'a BTreeSet<JobId>,
     /// The number of live jobs that the batch has added so far.
@@ -272,23 +264,25 @@ impl<'a> BatchPlanner<'a, '_> {
         let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.job_with_unique_key(unique));
         let replaces = holder.is_some_and(|id| self.replaced.contains(&id));
         if let Some(unique) = &spec.unique {
-            let is_free =
-                |id: &JobId| self.succeeded == OnConflict::RerunSucceededOrFailed && has_failed(self.step, *id);
-            if let Some(id) = holder.filter(|id| !replaces && !is_free(id)) {
-                return Ok(JobPlan::Existing(spec.clone(), id));
+            let policy = spec.on_conflict.unwrap_or(self.default_policy);
+            let holder = holder.filter(|_| !replaces).and_then(|id| self.step.live_job(id));
+            if let Some(holder) = holder.filter(|holder| conflict::holds_key(self.step, holder, spec, policy)) {
+                conflict::check(self.step, holder, spec, policy)?;
+                return Ok(JobPlan::Existing(spec.clone(), holder.id));
             }
             if let Some(earlier) = self.unique.get(&**unique) {
                 return Ok(JobPlan::Duplicate(spec.clone(), *earlier));
             }
             let done = || once::find_completed(&self.step.state.changes, self.step.rows, self.step.state.level, spec);
-            if self.succeeded == OnConflict::SkipSucceeded
+            if policy == OnConflict::SkipSucceeded
                 && let Some(id) = done()
             {
                 self.step.check_key_holder(self.step.finished_job(id).as_deref())?;
                 return Ok(JobPlan::Done(spec.clone(), id));
             }
         }
-        let template = self.template(spec);
+        let stored = stored_form(self.step, spec.clone());
+        let template = self.template(&stored);
         if !replaces {
             self.check_capacity()?;
         }
@@ -297,7 +291,7 @@ impl<'a> BatchPlanner<'a, '_> {
         if let Some(unique) = &spec.unique {
             self.unique.insert(unique, at);
         }
-        Ok(JobPlan::New(spec.clone(), targets, template))
+        Ok(JobPlan::New(stored, targets, template))
     }
 
     fn template(&mut self, spec: &Spec) -> Arc<JobTemplate> {
@@ -317,7 +311,11 @@ impl<'a> BatchPlanner<'a, '_> {
     }
 }
 
-fn execute_plans(step: &mut ApplyContext, plans: JobPlans, succeeded: OnConflict) -> Vec<Result<Submitted, Refusal>> {
+fn execute_plans(
+    step: &mut ApplyContext,
+    plans: JobPlans,
+    default_policy: OnConflict,
+) -> Vec<Result<Submitted, Refusal>> {
     let ids = assign_ids(step, &plans);
     let mut results: Vec<Result<Submitted, Refusal>> = Vec::with_capacity(plans.len());
     for plan in plans {
@@ -325,31 +323,27 @@ fn execute_plans(step: &mut ApplyContext, plans: JobPlans, succeeded: OnConflict
             Err(refusal) => Err(refusal),
             Ok(JobPlan::New(spec, targets, template)) => {
                 let on: Vec<JobId> = targets.iter().map(|target| target.id(&ids)).collect();
-                Ok(Submitted { id: create(step, spec, template, &on), existed: false })
+                Ok(Submitted { id: create(step, spec, template, &on), outcome: SubmitOutcome::Created })
             }
             Ok(JobPlan::Existing(spec, id)) => {
-                let existed = merge_duplicate(step, &spec, id);
-                if succeeded == OnConflict::SkipSucceeded && step.can_change(id) && has_failed(step, id) {
-                    kick::kick_buried(step, id);
+                merge_groups(step, &spec, id);
+                conflict::resolve(step, id, &spec, spec.on_conflict.unwrap_or(default_policy))
+            }
+            Ok(JobPlan::Done(spec, id)) => {
+                if step.state.rules().skipped_jobs_merge_groups {
+                    merge_groups(step, &spec, id);
                 }
-                Ok(existed)
+                Ok(Submitted { id, outcome: SubmitOutcome::Existing })
             }
-            Ok(JobPlan::Done(_, id)) if step.state.level < FeatureLevel(7) => Ok(Submitted { id, existed: true }),
-            Ok(JobPlan::Done(spec, id)) => Ok(merge_duplicate(step, &spec, id)),
-            Ok(JobPlan::Duplicate(spec, earlier)) => {
-                results[earlier].clone().map(|first| merge_duplicate(step, &spec, first.id))
-            }
+            Ok(JobPlan::Duplicate(spec, earlier)) => results[earlier].clone().and_then(|first| {
+                merge_groups(step, &spec, first.id);
+                let policy = spec.on_conflict.filter(|policy| *policy == OnConflict::Replace);
+                conflict::resolve(step, first.id, &spec, policy.unwrap_or(OnConflict::Keep))
+            }),
         };
         results.push(result);
     }
     results
-}
-
-/// Returns whether a live job is buried because it failed. Since feature level 8, this excludes a job that must not run
-/// twice and whose outcome is unknown.
-fn has_failed(step: &ApplyContext, id: JobId) -> bool {
-    let is_in_doubt = |job: &Job| step.state.level >= FeatureLevel(8) && job.is_in_doubt();
-    step.live_job(id).is_some_and(|job| job.status() == Status::Buried && job.hold == Hold::Buried && !is_in_doubt(job))
 }
 
 /// Computes each job's ID in advance, because a job can depend on a later job in the batch.
@@ -370,14 +364,12 @@ fn assign_ids(step: &ApplyContext, plans: &JobPlans) -> Vec<Option<JobId>> {
     ids
 }
 
-/// Merges a duplicate submission into the job that has its unique key. The duplicate's groups are added if they fit the
-/// size limits.
-fn merge_duplicate(step: &mut ApplyContext, spec: &Spec, id: JobId) -> Submitted {
-    let existed = Submitted { id, existed: true };
+/// Adds the groups of a duplicate submission to the job that has its unique key, if they fit the size limits.
+fn merge_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
     let (mut stored, submitted_at) = step.spec(id).expect("each job has a spec");
     let added: Vec<Arc<str>> = spec.groups.difference(&stored.groups).cloned().collect();
     if added.is_empty() {
-        return existed;
+        return;
     }
     Arc::make_mut(&mut stored).groups.extend(added.iter().cloned());
     let (bytes, groups) = (stored.bytes(), stored.groups.len());
@@ -386,18 +378,18 @@ fn merge_duplicate(step: &mut ApplyContext, spec: &Spec, id: JobId) -> Submitted
         None => step.finished_job(id).is_some_and(|job| attempt::spec_fits_size_limit(&job, bytes)),
     };
     if groups > limits::GROUPS_MAX || bytes > limits::JOB_BYTES_MAX || !has_room {
-        return existed;
+        return;
     }
+    step.restart_idle_groups(&added);
+    added.iter().for_each(|group| step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark));
     if step.live_job(id).is_some() {
         step.join_groups(id, &added);
-    }
-    for group in added {
-        step.state.changes.put(RowKey::Group(group, id), Row::Mark);
+    } else if let Some(job) = step.finished_job(id) {
+        added.iter().for_each(|group| step.count_finished(group, &job));
     }
     step.state.changes.put(RowKey::Spec(id), Row::Born(stored, submitted_at));
     // The job now needs a separate row, because the stored spec differs from the spec that the job was created from.
     set_spec_size(step, id, bytes);
-    existed
 }
 
 /// Updates the size of a job's spec. The job may be finished, possibly since its submission because of a failed
@@ -414,7 +406,7 @@ fn set_spec_size(step: &mut ApplyContext, id: JobId, spec_bytes: usize) {
 
 fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
     let id = step.next_job_id();
-    let spec = depend::with_ids(with_submitter(spec, &step.principal), on);
+    let spec = depend::with_ids(spec, on);
     cardinality::create_groups(step, &spec);
     if let Some(digest) = spec.environment {
         step.state.environments.add_use(&mut step.state.changes, digest);
@@ -424,13 +416,10 @@ fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, 
     }
     let submitted_at = step.submitted_at();
     let mut job = submitted_at.build_job_from_template(id, &spec, &template);
-    if let (StartTime::RunAt(at), true) = (spec.when, step.state.level >= FeatureLevel(2)) {
-        // Only a tick knows whether the leader's clock is trustworthy, so a tick decides when the job is due. A time of
-        // 0 means immediately.
-        job.hold = if at == WallMs(0) { Hold::None } else { Hold::RunAt(at) };
-    }
+    job.wait.not_before = step.not_before(spec.when);
     step.last = Some(template);
     let deps = deps(step, id, &spec);
+    step.restart_idle_groups(&spec.groups);
     step.join_groups(id, &spec.groups);
     if !deps.is_empty() {
         job.extras_mut().waits = true;
@@ -447,13 +436,28 @@ fn deps(step: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
         for depend in &depends.depends {
             let (on, outcome) = match &depend.on {
                 JobRef::Id(on) => (*on, depend::known_outcome(step, *on, depend.accept)),
-                JobRef::Group(group) => (Dependency::group_marker(deps.len()), depend::group_outcome(step, group, id)),
+                JobRef::Group(group) => {
+                    (Dependency::group_marker(deps.len()), depend::group_outcome(step, group, id, depend.accept))
+                }
                 JobRef::Back(_) | JobRef::Named(_) => panic!("a stored spec names jobs by their ids"),
             };
             deps.push(Dependency { op: op as u32, on, accept: depend.accept, outcome });
         }
     }
     deps.into()
+}
+
+/// Returns the spec as a new job stores it: with its submitter and tenant, and without the options of the submission.
+fn stored_form(step: &ApplyContext, spec: Arc<Spec>) -> Arc<Spec> {
+    let mut spec = with_submitter(spec, &step.principal);
+    let lacks_tenant = step.state.rules().tenants && spec.tenant.is_none() && spec.submitted_by.is_some();
+    if lacks_tenant || spec.on_conflict.is_some() || spec.unique_until_start {
+        let stored = Arc::make_mut(&mut spec);
+        let submitter = stored.submitted_by.as_deref().filter(|user| limits::check_name("tenant", user).is_ok());
+        stored.tenant = stored.tenant.take().or_else(|| submitter.map(Arc::from));
+        (stored.on_conflict, stored.unique_until_start) = (None, false);
+    }
+    spec
 }
 
 /// Sets the submitter to `principal` unless the API has already set a submitter.

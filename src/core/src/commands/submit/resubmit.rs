@@ -18,7 +18,11 @@ use crate::{
 /// Cancels job `id` because job `new` takes over its unique key.
 pub fn replace(step: &mut ApplyContext, id: JobId, new: JobId) {
     let reason = resubmitted_list::replacement_reason(new);
-    step.check_change(id).and_then(|()| cancel::cancel_one(step, id, CancelHow::Waiting, Some(&reason))).ok();
+    let Ok(named) = step.check_change(id).and_then(|()| Ok(step.find_authorized(id)?.authorized())) else { return };
+    if step.state.rules().independent_wait_facts && step.live_job(id).is_some() {
+        step.change_silently(named, |job, _| job.extras_mut().replaced_by = Some(new));
+    }
+    cancel::cancel_one(step, id, CancelHow::Waiting, Some(&reason)).ok();
 }
 
 /// Applies the resubmitted settings to a job. A job that cannot be edited is left unchanged, and the API reports the

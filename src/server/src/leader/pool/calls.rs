@@ -28,7 +28,7 @@ pub fn to_lease_items(calls: Vec<LeaseCall>, read_spec: SpecParser, level: Featu
             *jobs = children.iter().map(|text: &String| read_spec(text.as_bytes())).collect();
             refuse_circles(jobs);
         }
-        if level >= FeatureLevel(2) {
+        if level.rules().deferred_children {
             action = action.keeping_jobs();
         }
         LeaseItem { job, lease, action }

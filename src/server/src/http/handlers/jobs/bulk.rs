@@ -51,7 +51,7 @@ pub async fn bulk(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let cursor = BulkCursor { is_aside: selection.kicks == Some(KickScope::IncludingHeld), ..cursor };
     let next = next.map(|last| cursor.advanced_to(last));
     // Older versions would treat the flag bit as part of the ID, and an explicit ID can have any bit set.
-    let keeps_bit = call.http.node.feature_level() >= FeatureLevel(9) && selection.named.is_none();
+    let keeps_bit = call.http.node.feature_level().rules().failed_jobs_can_be_held && selection.named.is_none();
     let mut key = call.context.idempotency_key(&call.body);
     let mut answer = BulkAnswer { next: next.map(|next| next.to_string()), ..BulkAnswer::default() };
     if request.dry_run {

@@ -33,7 +33,7 @@ pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse
         let (view, patch_copy) = (call.view().await?, Arc::clone(&patch));
         // A large body is merged on a blocking thread, because each nesting level is parsed again.
         let edit = call.decode_with(move |_| Ok(build_edit(&view, id, &patch_copy, level))).await?;
-        let edit = match patch.names_needs() && level >= FeatureLevel(10) {
+        let edit = match patch.names_needs() && level.rules().explicit_needs_edits {
             true => Command::EditNeeds { id, edit: Box::new(edit) },
             false => Command::Edit { id, edit: Box::new(edit) },
         };
@@ -54,7 +54,7 @@ fn build_edit(view: &StateView, id: JobId, patch: &Patch, level: FeatureLevel) -
     let seen = read::read_job(view, id, &[]);
     let old = seen.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
-    let lowers_needs = level >= FeatureLevel(9)
+    let lowers_needs = level.rules().repeated_needs_reset_floors
         && patch.names_needs()
         && seen.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
     let spec = match old {

@@ -71,7 +71,7 @@ async fn propose_now(call: &ApiRequest, submission: Submission) -> Result<Commit
 }
 
 fn supports_atomic_resubmit(call: &ApiRequest) -> bool {
-    call.http.node.feature_level() >= FeatureLevel(10)
+    call.http.node.feature_level().rules().list_replacement
 }
 
 /// Stores an environment. Returns false if the cluster is at the limit and nothing can be evicted, because finished

@@ -32,9 +32,6 @@ use crate::{
     views::jobs::read,
 };
 
-/// Members running older versions would submit a duplicate of a job that has a completed key.
-const REQUIRED_LEVEL: FeatureLevel = FeatureLevel(7);
-
 /// The full key of one job in the batch.
 struct FullKey {
     at: usize,
@@ -50,7 +47,9 @@ pub async fn expand_keys(call: &ApiRequest, mut submission: Submission) -> Resul
         submission.jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
     }
     let has_first_part = |spec: &Arc<Spec>| spec.unique.as_deref().is_some_and(is_first_part);
-    if call.http.node.feature_level() < REQUIRED_LEVEL || !submission.jobs.iter().flatten().any(has_first_part) {
+    if !call.http.node.feature_level().rules().nodes_complete_unique_keys
+        || !submission.jobs.iter().flatten().any(has_first_part)
+    {
         return Ok(submission);
     }
     let (submission, keys) = run_blocking(move || {

@@ -81,7 +81,7 @@ impl DecodedLeaseCalls {
 /// older version could not decode the command.
 fn keeps_jobs(call: &ApiRequest) -> bool {
     let is_asked = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
-    is_asked && call.http.node.status().feature_level >= FeatureLevel(2)
+    is_asked && call.http.node.status().feature_level.rules().deferred_children
 }
 
 type TouchOutput = (usize, JobId, LeaseId, LiveOutput);

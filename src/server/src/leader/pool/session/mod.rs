@@ -181,7 +181,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             return;
         }
         let level = self.queue.with_state(|state, _| state.level());
-        let claims_ahead = may_claim && level >= FeatureLevel(8) && (slots > 0 || self.ahead.supply.should_claim());
+        let claims_ahead = may_claim && level.rules().prefetch && (slots > 0 || self.ahead.supply.should_claim());
         let ahead = if claims_ahead { self.prefetch_capacity() } else { 0 };
         let asked = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
         let claim = (asked.all > 0).then(|| self.claim(asked));

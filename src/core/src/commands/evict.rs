@@ -1,0 +1,72 @@
+//! Commands that take a worker out of service: `pause`, which lets its jobs finish, and `evict`, which does not.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    applied::{CommandResponse, Effect},
+    ids::{ClusterMs, JobId},
+    job::Job,
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::{lease::expire, worker},
+    rows::{Row, RowKey},
+    step::ApplyContext,
+};
+
+pub fn pause_worker(step: &mut ApplyContext, id: &Arc<str>, paused: bool) -> CommandResponse {
+    let state = &mut *step.state;
+    let is_paused = state.is_worker_paused(id);
+    if !is_paused && !state.workers.all().contains_key(id) && state.jobs_leased_by(id).next().is_none() {
+        return CommandResponse::Refused(Refusal::NoWorker { name: (&**id).into() });
+    }
+    if paused == is_paused {
+        return CommandResponse::Done;
+    }
+    if paused {
+        if let Err(refusal) = limits::check_count("id", state.paused_workers.len() + 1, limits::WORKERS_MAX) {
+            return CommandResponse::Refused(refusal);
+        }
+        state.paused_workers.insert(id.clone());
+        state.changes.put(RowKey::PausedWorker(id.clone()), Row::Mark);
+    } else {
+        state.paused_workers.remove(id);
+        state.changes.delete(RowKey::PausedWorker(id.clone()));
+        step.wake_all();
+    }
+    step.emit(Effect::SettingsChanged);
+    CommandResponse::Done
+}
+
+/// Removes a worker and expires the leases that the request is allowed to revoke.
+///
+/// If the worker is still alive, its commands would run concurrently with their retries. The cluster clock therefore
+/// decides whether the worker has been silent for long enough. A pool's leases are never revoked, because its node
+/// knows whether it is the leader.
+pub fn evict(step: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<CommandResponse, Refusal> {
+    worker::check_owner(step, id)?;
+    let held = step.state.jobs_leased_by(id).filter_map(|job| step.live_job(job));
+    let held: Vec<&Job> = held.filter(|job| step.can_revoke_lease(job)).collect();
+    let registered_until = step.state.workers.all().get(id).map(|record| record.expires);
+    let alive_until = held.iter().filter_map(|job| presumed_alive_until(job)).chain(registered_until).max();
+    if let Some(until) = alive_until.filter(|until| !force && !held.is_empty() && *until > step.now()) {
+        let (held, wait_ms) = (held.len() as u64, until.0 - step.now().0);
+        return Err(Refusal::WorkerAlive { worker: (&**id).into(), held, wait_ms });
+    }
+    let jobs: Vec<JobId> = held.iter().map(|job| job.id).collect();
+    if jobs.is_empty() && registered_until.is_none() {
+        return Err(Refusal::NoWorker { name: (&**id).into() });
+    }
+    let removed = worker::remove(step, id);
+    jobs.iter().for_each(|job| expire::expire_lease(step, *job));
+    step.wake_for_workers();
+    Ok(CommandResponse::Evicted { removed, jobs })
+}
+
+/// A worker does not have to register, so a claim or renewal also counts as a sign of life.
+fn presumed_alive_until(job: &Job) -> Option<ClusterMs> {
+    let lease = job.lease()?;
+    Some(ClusterMs(lease.deadline?.0.saturating_sub(lease.length_ms)).after(limits::WORKER_SILENCE_MS))
+}

@@ -1,0 +1,13 @@
+//! Archiving before feature level 6, which reveals the status of jobs outside the token's scope.
+
+use raftq_types::{applied::JobBrief, ids::JobId, refusal::Refusal};
+
+use crate::step::{ApplyContext, brief};
+
+/// Returns the result for a live or already archived job without checking the token's scope.
+pub fn unauthorized_result(step: &ApplyContext, id: JobId) -> Option<Result<JobBrief, Refusal>> {
+    if let Some(job) = step.live_job(id) {
+        return Some(Err(Refusal::NotFinal { status: job.status() }));
+    }
+    step.finished_job(id).filter(|job| job.archived).map(|job| Ok(brief(&job, false)))
+}

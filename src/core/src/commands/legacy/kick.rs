@@ -1,0 +1,43 @@
+//! Kicks at earlier feature levels.
+
+use raftq_types::job::{Dependency, Job, Status};
+
+use crate::{
+    commands::{kick, submit::depend},
+    query::resubmitted_list::REPLACED_PREFIX,
+    rows::{Row, RowKey},
+    step::ApplyContext,
+};
+
+/// Returns the cancellation reason of a job that was replaced at feature level 10, which does not store the successor.
+pub fn replacement_reason(step: &ApplyContext, job: &Job) -> Option<Box<str>> {
+    let is_old = step.state.upgrade.is_none_or(|upgrade| {
+        job.id <= upgrade.last_job && job.ended_at.time().is_some_and(|at| at <= upgrade.started_at)
+    });
+    let slot = job.reason_slots().last().filter(|_| is_old && job.status() == Status::Canceled)?;
+    let Row::Reason(reason) = step.read(&RowKey::Reason(job.id, slot))? else { return None };
+    reason.text.starts_with(REPLACED_PREFIX).then_some(reason.text)
+}
+
+/// Refreshes dependencies before feature level 7, where an accepted outcome is retained even if the dependency is
+/// running again.
+pub fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
+    let (deps, groups) = kick::stored_deps(step, job);
+    let look = |dep: &Dependency| match dep.group_position() {
+        Some(position) if dep.is_pending() => {
+            Some(Dependency { outcome: depend::group_outcome(step, &groups[&position], job.id, dep.accept), ..*dep })
+        }
+        Some(_) => Some(*dep),
+        None => refreshed(step, *dep),
+    };
+    deps.iter().filter_map(look).collect()
+}
+
+fn refreshed(step: &ApplyContext, dep: Dependency) -> Option<Dependency> {
+    if dep.outcome.is_some_and(|outcome| dep.accepts(outcome)) || step.live_job(dep.on).is_some() {
+        let outcome = dep.outcome.filter(|outcome| dep.accepts(*outcome));
+        return Some(Dependency { outcome, ..dep });
+    }
+    let outcome = depend::outcome(step, dep.on)?;
+    Some(Dependency { outcome: Some(outcome), ..dep })
+}

@@ -1,0 +1,96 @@
+//! Decides what happens when a submitted job's unique key is taken (docs/jobs.md, Unique keys).
+
+use std::sync::Arc;
+
+use raftq_types::{
+    applied::{SubmitOutcome, Submitted},
+    command::JobEdit,
+    ids::JobId,
+    job::{Job, OnConflict, Spec},
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::{edit, kick},
+    query::resubmitted_list,
+    rows::{Row, RowKey},
+    step::{ApplyContext, authorized_job::AuthorizedJob},
+};
+
+/// Returns whether a live job keeps this spec from creating a new job.
+pub fn holds_key(step: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> bool {
+    let until_start = spec.unique_until_start || policy == OnConflict::Replace;
+    let is_released = until_start && (holder.has_started() || holder.awaits_retry());
+    !(is_released || (policy == OnConflict::AddIfFailed && is_retryable(step, holder)))
+}
+
+/// Checks that [`resolve`] would succeed, so that an atomic batch can be rejected before anything changes.
+pub fn check(step: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> Result<(), Refusal> {
+    match policy {
+        OnConflict::Replace => edit::check_spec(step, holder, &replacement(step, holder, spec)?),
+        OnConflict::Keep | OnConflict::RetryFailed | OnConflict::SkipSucceeded | OnConflict::AddIfFailed => Ok(()),
+    }
+}
+
+/// Applies the policy to the job that holds the key.
+pub fn resolve(step: &mut ApplyContext, id: JobId, spec: &Spec, policy: OnConflict) -> Result<Submitted, Refusal> {
+    let outcome = match (policy, step.live_job(id)) {
+        (OnConflict::Replace, Some(holder)) => {
+            let replacement = replacement(step, holder, spec)?;
+            update(step, id, replacement)?;
+            SubmitOutcome::Replaced
+        }
+        (OnConflict::RetryFailed | OnConflict::SkipSucceeded, Some(holder))
+            if step.can_change(id) && is_retryable(step, holder) =>
+        {
+            retry(step, id, spec)
+        }
+        _ => SubmitOutcome::Existing,
+    };
+    Ok(Submitted { id, outcome })
+}
+
+/// Returns whether a job has failed and can run again without a user's decision. A job that must not run twice and
+/// whose outcome is unknown cannot.
+fn is_retryable(step: &ApplyContext, job: &Job) -> bool {
+    job.awaits_retry() && !(step.state.rules().resubmission_skips_lost_jobs && job.is_in_doubt())
+}
+
+/// Retries a failed job with the new spec. If the job cannot take that spec, it is retried at the new start time with
+/// its old settings, and the API reports the differences.
+fn retry(step: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
+    if !step.state.rules().conflict_policies {
+        kick::kick_buried(step, id);
+        return SubmitOutcome::Existing;
+    }
+    let (job, (old, _)) = (&step.state.live[&id], step.spec(id).expect("a live job has a spec"));
+    let merged = resubmitted_list::merged_spec(job, &old, new).filter(|spec| edit::check_spec(step, job, spec).is_ok());
+    let spec = merged.unwrap_or_else(|| Spec::clone(&old));
+    update(step, id, Spec { when: new.when, ..spec }).ok();
+    if kick::kick_buried(step, id) { SubmitOutcome::Retried } else { SubmitOutcome::Existing }
+}
+
+fn replacement(step: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Refusal> {
+    step.check_change(holder.id)?;
+    let (old, _) = step.spec(holder.id).expect("a live job has a spec");
+    let keeps_dependencies = new.awaited().next().is_none() || new.awaited().eq(old.awaited());
+    let Some(merged) = resubmitted_list::merged_spec(holder, &old, new).filter(|_| keeps_dependencies) else {
+        let message = format!("cannot replace job {}: its number of ops or its dependencies differ", holder.id);
+        return Err(Refusal::Conflict { message: message.into() });
+    };
+    Ok(Spec { when: new.when, ..merged })
+}
+
+/// Gives a waiting job a new spec whose start time is measured from now.
+fn update(step: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
+    let not_before = step.not_before(spec.when);
+    let (old, _) = step.spec(id).expect("a live job has a spec");
+    if *old != spec {
+        edit::edit_one(step, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
+    }
+    step.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
+    let (stored, _) = step.spec(id).expect("a job has a spec");
+    let submitted_at = step.submitted_at();
+    step.state.changes.put(RowKey::Spec(id), Row::Born(stored, submitted_at));
+    Ok(())
+}

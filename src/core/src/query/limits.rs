@@ -1,0 +1,30 @@
+//! Describes limit groups.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use raftq_types::{ids::WallMs, rate::Rate};
+
+use crate::state::State;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LimitStatus {
+    pub max: Option<u32>,
+    pub rate: Option<Rate>,
+    pub running: u32,
+    /// The time until which a delay or the rate blocks the group.
+    pub blocked_until: Option<WallMs>,
+}
+
+impl State {
+    pub fn limit(&self, name: &str) -> LimitStatus {
+        let running = self.indexes.running(name);
+        let Some(group) = self.limits.get(name) else { return LimitStatus { running, ..LimitStatus::default() } };
+        let blocked_until = group.blocked_until().map(|until| self.to_wall_time(until));
+        LimitStatus { max: group.max, rate: group.rate, running, blocked_until }
+    }
+
+    /// Returns the limit groups that exist or are in use.
+    pub fn limits(&self) -> BTreeMap<&Arc<str>, LimitStatus> {
+        self.indexes.limits_in_use().chain(self.limits.all().keys()).map(|name| (name, self.limit(name))).collect()
+    }
+}

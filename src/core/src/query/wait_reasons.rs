@@ -1,0 +1,157 @@
+//! Explains why a live job is not running.
+
+use std::{fmt, sync::Arc};
+
+use raftq_types::{
+    ids::{JobId, WallMs},
+    job::{Job, NotBefore, Suspension, WaitState},
+    rate::Rate,
+};
+
+use crate::{
+    rows::WorkerRecord,
+    scheduler::placement::{Availability, Fit, Placement},
+    state::State,
+};
+
+/// A reason why a live job is waiting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitReason {
+    Worker(Box<str>),
+    /// The job is delayed until [`State::ready_at`].
+    Delay,
+    RunAt,
+    Job(JobId),
+    Group(Arc<str>),
+    Buried,
+    /// A user put the job on hold.
+    Held,
+    /// The job was buried because no worker satisfied its needs.
+    Unschedulable,
+    /// This worker failed to start the job.
+    StartFailed(Box<str>),
+    QueuePaused,
+    AllPaused,
+    Limit {
+        name: Arc<str>,
+        max: u32,
+    },
+    /// The limit group has reached its rate or is delayed.
+    RateLimited {
+        name: Arc<str>,
+        rate: Option<Rate>,
+        until: WallMs,
+    },
+    /// The next slot in this limit group is reserved for another job.
+    LimitSlotReserved(Arc<str>),
+    /// This worker is reserving capacity for the job.
+    WorkerReserved(Box<str>),
+    /// All workers that could run the job are paused.
+    WorkerPaused,
+    PoolInactive,
+    /// The pool does not run this job. A suitable worker may still exist, because workers do not have to register.
+    NoWorker,
+    NoFittingWorker,
+}
+
+/// The sentences of `held_by`. Released clients match them and rejections store them, so they must not change.
+impl fmt::Display for WaitReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WaitReason::Worker(worker) => write!(f, "held by worker {worker}"),
+            WaitReason::Delay => f.write_str("its delay or back-off is not over"),
+            WaitReason::RunAt => f.write_str("its time has not come"),
+            WaitReason::Job(id) => write!(f, "waits for job {id}"),
+            WaitReason::Group(name) => write!(f, "waits for earlier jobs of group {name}"),
+            WaitReason::Buried => f.write_str("buried; kick it to run it again"),
+            WaitReason::Held => f.write_str("put aside until it is kicked by its id"),
+            WaitReason::Unschedulable => f.write_str("buried until a worker has what it needs"),
+            WaitReason::StartFailed(worker) => write!(f, "{worker} could not start it, so it waits for another worker"),
+            WaitReason::QueuePaused => f.write_str("its queue is paused"),
+            WaitReason::AllPaused => f.write_str("all queues are paused"),
+            WaitReason::Limit { name, max } => write!(f, "limit group {name} is full ({max})"),
+            WaitReason::LimitSlotReserved(name) => {
+                write!(f, "the next place in limit group {name} is kept for a job that has waited longer")
+            }
+            WaitReason::WorkerReserved(worker) => {
+                write!(f, "{worker} takes no other job until it has room for this one")
+            }
+            WaitReason::RateLimited { name, .. } => write!(f, "limit group {name} is rate limited"),
+            WaitReason::WorkerPaused => f.write_str("the workers that could run it are paused"),
+            WaitReason::PoolInactive => f.write_str("the pool is inactive or of size 0"),
+            WaitReason::NoWorker => {
+                f.write_str("the pool takes no jobs of its queue and kind, and no worker is known that may")
+            }
+            WaitReason::NoFittingWorker => f.write_str("no known worker has what it needs"),
+        }
+    }
+}
+
+impl State {
+    /// Returns the reasons why a live job is waiting.
+    pub fn wait_reasons(&self, id: JobId) -> Vec<WaitReason> {
+        let Some(job) = self.job(id) else { return Vec::new() };
+        if let Some(lease) = job.lease() {
+            return vec![WaitReason::Worker(lease.holder.worker.clone())];
+        }
+        match job.wait {
+            WaitState { suspension: Some(Suspension::Failed), .. } => vec![WaitReason::Buried],
+            WaitState { suspension: Some(Suspension::OnHold), .. } => vec![WaitReason::Held],
+            WaitState { suspension: Some(Suspension::Unschedulable), .. } => vec![WaitReason::Unschedulable],
+            WaitState { not_before: Some(NotBefore::Cluster(_)), .. } => vec![WaitReason::Delay],
+            WaitState { not_before: Some(NotBefore::Wall(_)), .. } => vec![WaitReason::RunAt],
+            WaitState { blocked: true, .. } => {
+                let jobs = self.blocked_by(id).into_iter().map(WaitReason::Job);
+                jobs.chain(self.awaited_groups(job).map(WaitReason::Group)).collect()
+            }
+            _ => self.ready_job_reasons(job),
+        }
+    }
+
+    fn ready_job_reasons(&self, job: &Job) -> Vec<WaitReason> {
+        let is_pool = |worker: &str| self.workers().get(worker).is_some_and(WorkerRecord::is_pool);
+        let excluded = job.excluded_workers();
+        let excluded = excluded.keys().filter(|worker| self.is_excluded(excluded, worker, is_pool(worker)));
+        let mut reasons: Vec<WaitReason> = excluded.cloned().map(WaitReason::StartFailed).collect();
+        reasons.extend(job.reservation().and_then(|next| next.worker.clone()).map(WaitReason::WorkerReserved));
+        if self.is_paused_all() {
+            reasons.push(WaitReason::AllPaused);
+        } else if self.is_paused(&job.shape.queue) {
+            reasons.push(WaitReason::QueuePaused);
+        }
+        let full = job.limits().iter().filter(|name| self.is_limit_full(name, job.id));
+        reasons.extend(full.map(|name| self.limit_reason(name.clone())));
+        reasons.extend(self.worker_reason(job));
+        reasons
+    }
+
+    fn limit_reason(&self, name: Arc<str>) -> WaitReason {
+        let limit = self.limit(&name);
+        match (limit.max.filter(|max| limit.running >= *max), limit.blocked_until) {
+            (Some(max), _) => WaitReason::Limit { name, max },
+            (None, Some(until)) => WaitReason::RateLimited { name, rate: limit.rate, until },
+            (None, None) => WaitReason::LimitSlotReserved(name),
+        }
+    }
+
+    /// Returns why no worker claims the job. An excluded worker is not a reason here, because it is listed separately.
+    fn worker_reason(&self, job: &Job) -> Option<WaitReason> {
+        let present = || self.placements(job).filter(|placement| placement.availability <= Availability::Paused);
+        let has = |fit, availability| present().any(|it: Placement| (it.fit, it.availability) == (fit, availability));
+        if has(Fit::Fits, Availability::Active) {
+            None
+        } else if has(Fit::Fits, Availability::Paused) {
+            Some(WaitReason::WorkerPaused)
+        } else if self.placements(job).any(|placement| placement.fit == Fit::Excluded)
+            || job.wait.placement().awaits_peer
+        {
+            None
+        } else if self.pool_accepts(&job.current_op().kind, &job.shape) && !self.is_pool_on() {
+            Some(WaitReason::PoolInactive)
+        } else if present().next().is_some() {
+            Some(WaitReason::NoFittingWorker)
+        } else {
+            Some(WaitReason::NoWorker)
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The stored state of limit groups, tenants and job groups.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use raftq_types::{
+    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
+    rate::{Rate, RateWindow},
+    totals::Ends,
+};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitGroup {
+    /// The number of jobs that can run concurrently.
+    pub max: Option<u32>,
+    pub rate: Option<Rate>,
+    pub window: RateWindow,
+    /// No job of the group can be claimed until a tick has passed this time.
+    pub delayed_until: Option<ClusterMs>,
+    /// Whether jobs created the group, which allows it to be evicted.
+    pub is_implicit: bool,
+}
+
+/// A position among the jobs of one priority: after the job with this ID, and then in the order of grants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Turn {
+    pub job: JobId,
+    pub lease: LeaseId,
+}
+
+/// The finished jobs of a group's current batch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupTotals {
+    /// Identifies the batch by the entry in which its first job finished.
+    pub batch: Index,
+    /// Counted per queue, because a token may have access to only some of the group's queues.
+    pub by_queue: BTreeMap<Arc<str>, Ends>,
+    pub started_at: Option<WallMs>,
+    pub last_finished_at: WallMs,
+}
+
+/// Records which jobs predate feature level 11, and how many of them the group totals include.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradeProgress {
+    pub started_at: WallMs,
+    pub last_job: JobId,
+    /// The next finished job to examine, or `None` once all have been examined.
+    pub next: Option<JobId>,
+}

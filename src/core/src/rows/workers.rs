@@ -1,0 +1,107 @@
+//! The stored registrations of workers.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::{Free, NO_QUEUE, WorkerCapabilities},
+    feature_level::Rules,
+    ids::{ClusterMs, JobId, WallMs},
+    job::{JobShape, Json, KIND_SLEEP, is_command},
+    resources::Supplies,
+};
+use serde::{Deserialize, Serialize};
+
+/// A field in a pool's worker info, which indicates that commands can read the node's files.
+pub const EXPOSES_THE_NODE: &str = "exposes_the_node";
+
+/// A worker in the registry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerRecord {
+    /// The worker's self-reported kind, host, version, slots and metadata.
+    pub info: Json,
+    pub expires: ClusterMs,
+    pub seen_at: WallMs,
+    pub resources: Option<Free>,
+    /// Stored in a separate row variant ([`super::Row::WorkerAndMore`]).
+    #[serde(skip)]
+    pub more: WorkerDetails,
+    /// Stored in a separate row variant ([`super::Row::CapableWorker`]).
+    #[serde(skip)]
+    pub capabilities: WorkerCapabilities,
+}
+
+/// Worker details that require feature level 7.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerDetails {
+    /// The queues from which the worker runs commands, if reported.
+    pub queues: Vec<Arc<str>>,
+    pub trouble: Option<Box<StartFailureStreak>>,
+}
+
+/// A streak of jobs that a worker failed to start and passed to other workers
+/// ([`crate::commands::placement::start_failure`]).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartFailureStreak {
+    pub jobs: u32,
+    /// The last job in the streak. `reason` and `error` describe its failure.
+    pub job: JobId,
+    pub reason: Box<str>,
+    pub error: Option<Box<str>>,
+    pub since: WallMs,
+    /// The worker cannot claim jobs until this time. 0 means no cooldown, as always since feature level 11.
+    pub rests_until: ClusterMs,
+}
+
+impl WorkerRecord {
+    /// Returns whether this is the machine of a member's pool. A pool does not send heartbeats and never expires.
+    pub fn is_pool(&self) -> bool {
+        self.expires == ClusterMs::NEVER
+    }
+
+    /// Returns whether the commands of this pool could read the node's files. Before feature level 11, the fact is only
+    /// in the worker info.
+    pub fn exposes_the_node(&self) -> bool {
+        self.capabilities.exposes_the_node || (self.is_pool() && self.info.0.contains(EXPOSES_THE_NODE))
+    }
+
+    pub fn offer(&self) -> WorkerOffer {
+        WorkerOffer {
+            is_pool: self.is_pool(),
+            resources: self.resources,
+            queues: self.more.queues.clone(),
+            named_resources: self.capabilities.named_resources.clone(),
+            exposes_the_node: self.capabilities.exposes_the_node,
+        }
+    }
+
+    pub fn cooldown_until(&self) -> Option<ClusterMs> {
+        self.more.trouble.as_ref().map(|trouble| trouble.rests_until).filter(|until| *until > ClusterMs(0))
+    }
+}
+
+/// A worker's reported resources, and whether the worker is a pool. A pool claims only jobs from its queues.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WorkerOffer {
+    pub is_pool: bool,
+    pub resources: Option<Free>,
+    /// See [`WorkerDetails::queues`].
+    pub queues: Vec<Arc<str>>,
+    pub named_resources: Supplies,
+    pub exposes_the_node: bool,
+}
+
+impl WorkerOffer {
+    /// Returns whether the worker's declared queues let it claim jobs of this kind and shape. A worker that lists
+    /// queues runs commands. As of feature level 8, a worker that declines all commands can claim any other job.
+    pub fn accepts(&self, rules: &Rules, kind: &str, shape: &JobShape) -> bool {
+        match &self.queues[..] {
+            [] => true,
+            queues if is_command(kind) || kind == KIND_SLEEP => queues.contains(&shape.queue),
+            [only] => **only == *NO_QUEUE && rules.workers_can_serve_no_queue,
+            _ => false,
+        }
+    }
+}
+
+/// A departed worker's resources and queues, and the time until which they are still considered.
+pub type DepartedWorker = (Option<Free>, Vec<Arc<str>>, ClusterMs);

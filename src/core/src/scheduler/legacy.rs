@@ -1,0 +1,78 @@
+//! Placement before feature level 11, which is needed to replay older logs.
+//!
+//! Each function has its own definition of the workers that count. Do not make them consistent.
+
+use raftq_types::{
+    job::{Job, JobShape, Needs},
+    needs::{self, ResourceSelector},
+};
+
+use crate::{
+    rows::{WorkerOffer, WorkerRecord},
+    state::State,
+};
+
+/// The number of consecutive start failures at which a worker is considered unhealthy.
+pub const UNHEALTHY_STREAK_MIN: u32 = 3;
+
+pub fn needs(state: &State, shape: &JobShape) -> Needs {
+    let learned = shape.resource_group.as_ref().and_then(|group| state.learned.get(group));
+    let serves = |offer: &&WorkerOffer| match offer.is_pool {
+        true => state.pool.queues.contains(&shape.queue),
+        false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
+    };
+    let has_less = |has: ResourceSelector, amount: u64| {
+        move |offer: &WorkerOffer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
+    };
+    let all_have_less = |has: ResourceSelector, amount: u64| {
+        let mut serving = state.workers.offers().filter(serves).peekable();
+        state.rules().learned_needs_have_ceiling && serving.peek().is_some() && serving.all(has_less(has, amount))
+    };
+    let is_out_of_reach = |has: ResourceSelector, amount: u64| {
+        let mut departed = state.looks.departed().filter(serves);
+        state.rules().unreachable_floors_lapse && all_have_less(has, amount) && departed.all(has_less(has, amount))
+    };
+    needs::effective(shape, learned, all_have_less, is_out_of_reach)
+}
+
+pub fn resource_ceiling(state: &State, job: &Job, has: ResourceSelector) -> Option<u64> {
+    if !state.rules().raised_needs_have_ceiling {
+        return None;
+    }
+    let (kind, shape) = (&job.current_op().kind, &job.shape);
+    let serves = |worker: &&WorkerRecord| match worker.is_pool() {
+        true => state.pool_accepts(kind, shape),
+        false => worker.more.queues.contains(&shape.queue) || worker.offer().accepts(state.rules(), kind, shape),
+    };
+    let serving = state.workers.all().values().filter(serves);
+    serving.map(|worker| has(worker.resources.as_ref()?)).collect::<Option<Vec<u64>>>()?.into_iter().max()
+}
+
+pub fn is_unschedulable(state: &State, kind: &str, shape: &JobShape) -> bool {
+    let is_for_pool = state.pool_accepts(kind, shape);
+    let has_slots = is_for_pool && state.pool.size > 0;
+    let with_pools = if state.rules().workers_declare_queues { is_for_pool } else { has_slots };
+    let needs = needs(state, shape);
+    let departed = state.looks.departed().filter(|offer| offer.accepts(state.rules(), kind, shape));
+    let pool_is_silent = has_slots && !state.workers.offers().any(|offer| offer.is_pool);
+    let is_too_small = |offer: &WorkerOffer| offer.resources.is_some_and(|resources| !resources.fits(&needs));
+    let mut known = offers(state, kind, shape, with_pools).peekable();
+    !pool_is_silent && known.peek().is_some() && known.chain(departed).all(is_too_small)
+}
+
+pub fn has_fitting_offer(state: &State, kind: &str, shape: &JobShape) -> bool {
+    let needs = needs(state, shape);
+    offers(state, kind, shape, state.pool_accepts(kind, shape))
+        .any(|offer| offer.resources.is_none_or(|free| free.fits(&needs)))
+}
+
+fn offers<'a>(
+    state: &'a State,
+    kind: &str,
+    shape: &JobShape,
+    with_pools: bool,
+) -> impl Iterator<Item = &'a WorkerOffer> {
+    let serves =
+        move |offer: &&WorkerOffer| if offer.is_pool { with_pools } else { offer.accepts(state.rules(), kind, shape) };
+    state.workers.offers().filter(serves)
+}

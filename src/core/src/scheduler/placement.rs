@@ -1,0 +1,264 @@
+//! Decides whether a worker can run a job.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{
+    command::{Claim, Free, pool_name},
+    job::{
+        ExcludedWorkers, Exclusion, Job, JobShape, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Needs,
+        is_command,
+    },
+    resources::Supplies,
+};
+
+use crate::{rows::WorkerOffer, scheduler::legacy, state::State};
+
+/// How a job compares with a worker that serves its queue and kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fit {
+    Fits,
+    TooSmall,
+    /// The worker failed to start the job.
+    Excluded,
+}
+
+/// Whether a known worker is claiming jobs, from most to least available.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Availability {
+    Active,
+    Paused,
+    /// The worker left a few minutes ago and may be restarting.
+    Departed,
+    /// The pool of a member that is not the leader.
+    Standby,
+    /// A pool that is inactive or has no slots, or that must not run commands.
+    Off,
+}
+
+/// The result for all known workers with the same offer. The most suitable of these workers determines the result.
+#[derive(Clone, Copy, Debug)]
+pub struct Placement<'a> {
+    pub offer: &'a WorkerOffer,
+    pub availability: Availability,
+    pub fit: Fit,
+}
+
+/// The resources that a claim has left.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Capacity {
+    pub free: Free,
+    pub named: Supplies,
+}
+
+/// The leader's pool before it has registered. Like any worker that does not report resources, it is assumed to fit.
+static UNREGISTERED_POOL: WorkerOffer = WorkerOffer {
+    is_pool: true,
+    resources: None,
+    queues: Vec::new(),
+    named_resources: Supplies(std::collections::BTreeMap::new()),
+    exposes_the_node: false,
+};
+
+impl Placement<'_> {
+    pub fn can_run_now(&self) -> bool {
+        self.fit == Fit::Fits && self.availability == Availability::Active
+    }
+
+    /// Returns whether the worker is expected to run a command that another worker failed to start. A worker that does
+    /// not list its queues might never claim the job.
+    pub fn can_take_over(&self) -> bool {
+        let lists_queues = self.offer.is_pool || !self.offer.queues.is_empty();
+        lists_queues && self.fit == Fit::Fits && self.availability <= Availability::Departed
+    }
+}
+
+impl Capacity {
+    pub fn of_claim(claim: &Claim) -> Self {
+        Self { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone() }
+    }
+
+    /// Subtracts the effective needs of a job, including learned and raised values.
+    pub fn take(&mut self, state: &State, job: &Job) {
+        self.free.take(&state.needs(job));
+        self.named.take(&job.shape.resources);
+    }
+
+    pub fn give(&mut self, state: &State, job: &Job) {
+        self.free.give(&state.needs(job));
+        self.named.give(&job.shape.resources);
+    }
+
+    pub fn fits(&self, state: &State, job: &Job) -> bool {
+        place(job, &state.needs(job), &self.free, &self.named, false) == Fit::Fits
+    }
+}
+
+/// Compares a job with the resources of a worker. Every placement decision ends here.
+fn place(job: &Job, needs: &Needs, free: &Free, named: &Supplies, is_excluded: bool) -> Fit {
+    if !free.fits(needs) || !named.fits(&job.shape.resources) {
+        Fit::TooSmall
+    } else if is_excluded {
+        Fit::Excluded
+    } else {
+        Fit::Fits
+    }
+}
+
+/// Returns whether the claim's kind and resource group filters match.
+pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
+    let is_in = |groups: &Vec<Arc<str>>| shape.resource_group.as_ref().is_some_and(|group| groups.contains(group));
+    claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind)) && claim.resource_groups.as_ref().is_none_or(is_in)
+}
+
+impl State {
+    /// Compares a job with a claim on its queue. Returns `None` if the claim does not accept the job.
+    pub fn place_on_claim(&self, job: &Job, claim: &Claim, capacity: &Capacity) -> Option<Fit> {
+        let is_excluded = self.is_excluded(job.excluded_workers(), &claim.worker, claim.pool);
+        claim_accepts(claim, &job.current_op().kind, &job.shape)
+            .then(|| place(job, &self.needs(job), &capacity.free, &capacity.named, is_excluded))
+    }
+
+    /// Compares a job with all known workers that serve its queue and kind.
+    pub fn placements<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = Placement<'a>> {
+        self.placements_excluding(job, job.excluded_workers())
+    }
+
+    /// Like [`Self::placements`], as if the job excluded these workers.
+    pub(crate) fn placements_excluding<'a>(
+        &'a self,
+        job: &'a Job,
+        excluded: &'a ExcludedWorkers,
+    ) -> impl Iterator<Item = Placement<'a>> {
+        let needs = self.needs(job);
+        self.serving_offers(job, excluded)
+            .map(move |(offer, is_excluded, availability)| placement(job, &needs, offer, is_excluded, availability))
+    }
+
+    /// Compares a job with one registered worker. Returns `None` if the worker does not serve the job.
+    pub fn worker_placement(&self, job: &Job, worker: &str) -> Option<Placement<'_>> {
+        let offer = self.workers.offer_of(worker).filter(|offer| self.serves(offer, job))?;
+        let is_excluded = self.is_excluded(job.excluded_workers(), worker, offer.is_pool);
+        Some(placement(job, &self.needs(job), offer, is_excluded, self.availability(offer, worker, job)))
+    }
+
+    /// Returns whether workers serve the job, but all of them are too small. The `bury_impossible` policy suspends
+    /// these jobs. Departed workers and standby pools can prevent that, because they may serve the job soon.
+    pub fn is_too_large(&self, job: &Job) -> bool {
+        if !self.rules().unified_placement {
+            return legacy::is_unschedulable(self, &job.current_op().kind, &job.shape);
+        }
+        let workers = || self.placements(job).filter(|placement| placement.availability != Availability::Off);
+        workers().any(|placement| placement.availability != Availability::Departed)
+            && workers().all(|placement| placement.fit == Fit::TooSmall)
+    }
+
+    /// Returns whether a present worker is large enough for a job that was suspended as unschedulable.
+    pub(crate) fn has_large_enough_worker(&self, job: &Job) -> bool {
+        if !self.rules().unified_placement {
+            return legacy::has_fitting_offer(self, &job.current_op().kind, &job.shape);
+        }
+        let is_present = |availability| !matches!(availability, Availability::Off | Availability::Departed);
+        self.placements(job).any(|placement| placement.fit != Fit::TooSmall && is_present(placement.availability))
+    }
+
+    /// Returns whether the built-in pool runs jobs of this kind and shape when it is on.
+    pub fn pool_accepts(&self, kind: &str, shape: &JobShape) -> bool {
+        let is_built_in = match kind {
+            KIND_EXEC | KIND_SLEEP => true,
+            KIND_EXEC_TO_FILES => self.rules().pool_runs_exec_to_files,
+            KIND_EXEC_AS => self.rules().pool_runs_exec_as,
+            _ => false,
+        };
+        is_built_in && self.pool.queues.contains(&shape.queue)
+    }
+
+    pub fn is_pool_on(&self) -> bool {
+        self.pool.active && self.pool.size > 0
+    }
+
+    /// Identifies the current process of a worker. A worker that is not registered has no known identity.
+    pub(crate) fn worker_instance(&self, worker: &str, is_pool: bool) -> u64 {
+        if is_pool {
+            return self.position().leader_term.incarnation;
+        }
+        self.workers.all().get(worker).map_or(0, |record| record.capabilities.instance)
+    }
+
+    pub(crate) fn is_excluded(&self, excluded: &ExcludedWorkers, worker: &str, is_pool: bool) -> bool {
+        excluded.get(worker).is_some_and(|exclusion| match exclusion {
+            Exclusion::Backoff => true,
+            Exclusion::Instance(instance) => *instance == self.worker_instance(worker, is_pool),
+        })
+    }
+
+    /// Returns each offer that serves the job, whether all of its workers are excluded, and their availability.
+    pub(super) fn serving_offers<'a>(
+        &'a self,
+        job: &'a Job,
+        excluded: &'a ExcludedWorkers,
+    ) -> impl Iterator<Item = (&'a WorkerOffer, bool, Availability)> {
+        let serving = self.workers.by_offer().filter(|(offer, _)| self.serves(offer, job));
+        let registered = serving.map(|(offer, workers)| {
+            let (is_excluded, availability) = self.best_worker(offer, workers, job, excluded);
+            (offer, is_excluded, availability)
+        });
+        let leading_pool = self.serves(&UNREGISTERED_POOL, job).then(|| self.leading_pool());
+        let unregistered = leading_pool.filter(|pool| !self.workers.all().contains_key(pool)).map(|pool| {
+            let offer = &UNREGISTERED_POOL;
+            (offer, self.is_excluded(excluded, &pool, true), self.availability(offer, &pool, job))
+        });
+        let departed = self.looks.departed().filter(|offer| self.serves(offer, job));
+        registered.chain(unregistered).chain(departed.map(|offer| (offer, false, Availability::Departed)))
+    }
+
+    fn best_worker(
+        &self,
+        offer: &WorkerOffer,
+        workers: &BTreeSet<Arc<str>>,
+        job: &Job,
+        excluded: &ExcludedWorkers,
+    ) -> (bool, Availability) {
+        let mut best = (true, Availability::Off);
+        for worker in workers {
+            best = best.min((self.is_excluded(excluded, worker, offer.is_pool), self.availability(offer, worker, job)));
+            if best == (false, Availability::Active) {
+                break;
+            }
+        }
+        best
+    }
+
+    fn serves(&self, offer: &WorkerOffer, job: &Job) -> bool {
+        let kind = &job.current_op().kind;
+        if offer.is_pool { self.pool_accepts(kind, &job.shape) } else { offer.accepts(self.rules(), kind, &job.shape) }
+    }
+
+    fn availability(&self, offer: &WorkerOffer, worker: &str, job: &Job) -> Availability {
+        let must_not_run =
+            || offer.exposes_the_node && self.access.requires_command_isolation() && is_command(&job.current_op().kind);
+        if offer.is_pool && (!self.is_pool_on() || must_not_run()) {
+            Availability::Off
+        } else if offer.is_pool && *self.leading_pool() != *worker {
+            Availability::Standby
+        } else if self.is_worker_paused(worker) {
+            Availability::Paused
+        } else {
+            Availability::Active
+        }
+    }
+
+    fn leading_pool(&self) -> Arc<str> {
+        pool_name(self.position().leader_term.node)
+    }
+}
+
+fn placement<'a>(
+    job: &Job,
+    needs: &Needs,
+    offer: &'a WorkerOffer,
+    is_excluded: bool,
+    availability: Availability,
+) -> Placement<'a> {
+    let fit = place(job, needs, &offer.resources.unwrap_or_default(), &offer.named_resources, is_excluded);
+    Placement { offer, availability, fit }
+}

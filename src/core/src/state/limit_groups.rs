@@ -1,0 +1,153 @@
+//! The limit groups, and how many more jobs each of them admits.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use raftq_types::{
+    ids::{ClusterMs, JobId},
+    job::JobShape,
+};
+
+use crate::{
+    rows::{LimitGroup, Row, RowKey, RowReader, load},
+    state::State,
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LimitTable {
+    groups: BTreeMap<Arc<str>, LimitGroup>,
+    implicit: usize,
+    /// When a tick must expire the delay or the recent claims of each group.
+    deadlines: BTreeSet<(ClusterMs, Arc<str>)>,
+}
+
+impl LimitGroup {
+    /// Returns whether the group has a concurrency limit or a rate. Otherwise, the group exists only for its delay.
+    pub fn is_defined(&self) -> bool {
+        self.max.is_some() || self.rate.is_some()
+    }
+
+    /// Returns how many more claims the delay and the rate allow, or `None` if neither applies.
+    pub fn remaining_claims(&self) -> Option<u32> {
+        if self.delayed_until.is_some() { Some(0) } else { self.rate.map(|rate| self.window.remaining(rate)) }
+    }
+
+    /// Returns the time until which the delay or the rate blocks the group.
+    pub fn blocked_until(&self) -> Option<ClusterMs> {
+        let exhausted = self.rate.filter(|rate| self.window.remaining(*rate) == 0);
+        self.delayed_until.max(exhausted.and_then(|rate| self.window.first_expiry(rate)))
+    }
+
+    pub fn deadline(&self) -> Option<ClusterMs> {
+        self.blocked_until().or_else(|| self.window.last_expiry(self.rate?))
+    }
+
+    pub fn expire(&mut self, now: ClusterMs) {
+        self.delayed_until.take_if(|until| *until <= now);
+        if let Some(rate) = self.rate {
+            self.window.expire(rate, now);
+        }
+    }
+
+    fn to_row(&self) -> Row {
+        match self {
+            Self { max: Some(max), rate: None, delayed_until: None, is_implicit: true, .. } => Row::LimitOfJobs(*max),
+            Self { max: Some(max), rate: None, delayed_until: None, .. } => Row::Limit(*max),
+            _ => Row::LimitGroup(Box::new(self.clone())),
+        }
+    }
+}
+
+impl LimitTable {
+    pub fn load(rows: &dyn RowReader) -> Self {
+        let mut table = Self::default();
+        let with_max = |max, is_implicit| LimitGroup { max: Some(max), is_implicit, ..LimitGroup::default() };
+        load!(
+            rows,
+            RowKey::Limit("".into()),
+            RowKey::Limit(name), Row::Limit(max) => table.insert(name, with_max(max, false)),
+            RowKey::Limit(name), Row::LimitOfJobs(max) => table.insert(name, with_max(max, true)),
+            RowKey::Limit(name), Row::LimitGroup(group) => table.insert(name, *group),
+        );
+        table
+    }
+
+    pub fn all(&self) -> &BTreeMap<Arc<str>, LimitGroup> {
+        &self.groups
+    }
+
+    pub fn get(&self, name: &str) -> Option<&LimitGroup> {
+        self.groups.get(name)
+    }
+
+    pub fn implicit_count(&self) -> usize {
+        self.implicit
+    }
+
+    pub fn explicit_count(&self) -> usize {
+        self.groups.len() - self.implicit
+    }
+
+    pub fn first_deadline(&self) -> Option<&(ClusterMs, Arc<str>)> {
+        self.deadlines.first()
+    }
+
+    fn insert(&mut self, name: Arc<str>, group: LimitGroup) {
+        self.implicit += usize::from(group.is_implicit);
+        self.deadlines.extend(group.deadline().map(|deadline| (deadline, name.clone())));
+        self.groups.insert(name, group);
+    }
+
+    fn remove(&mut self, name: &Arc<str>) -> Option<LimitGroup> {
+        let group = self.groups.remove(name)?;
+        self.implicit -= usize::from(group.is_implicit);
+        if let Some(deadline) = group.deadline() {
+            self.deadlines.remove(&(deadline, name.clone()));
+        }
+        Some(group)
+    }
+}
+
+impl State {
+    /// Changes and stores a limit group. A missing group starts without limits, and a group without limits is removed.
+    pub(crate) fn edit_limit(&mut self, name: &Arc<str>, edit: impl FnOnce(&mut LimitGroup)) {
+        let before = self.limits.remove(name);
+        let mut group = before.clone().unwrap_or_default();
+        edit(&mut group);
+        let after = (group.is_defined() || group.delayed_until.is_some()).then_some(group);
+        if after != before {
+            self.changes.rows.insert(RowKey::Limit(name.clone()), after.as_ref().map(LimitGroup::to_row));
+            self.indexes.mark_limit_changed(name);
+        }
+        if let Some(group) = after {
+            self.limits.insert(name.clone(), group);
+        }
+    }
+
+    /// Returns how many more jobs of a limit group can be claimed now, or `None` if the group has no limit.
+    pub fn free_limit_slots(&self, limit: &str) -> Option<u32> {
+        let group = self.limits.get(limit)?;
+        let by_concurrency = group.max.map(|max| max.saturating_sub(self.indexes.running(limit)));
+        by_concurrency.into_iter().chain(group.remaining_claims()).min()
+    }
+
+    pub(crate) fn is_limit_closed(&self, limit: &str) -> bool {
+        self.free_limit_slots(limit) == Some(0)
+    }
+
+    /// Returns whether a limit group has no slot for this job. A slot that is reserved for another job is unavailable,
+    /// unless that job's queue is paused.
+    pub fn is_limit_full(&self, limit: &str, id: JobId) -> bool {
+        let Some(free) = self.free_limit_slots(limit) else { return false };
+        let others = self.indexes.reserved_for(limit).filter(|other| *other != id);
+        let reserved = others.filter(|other| !self.is_paused(&self.live[other].shape.queue)).count();
+        reserved as u64 >= u64::from(free)
+    }
+
+    /// Returns the shape's first limit group that has no slot for this job.
+    pub fn first_full_limit<'a>(&self, shape: &'a JobShape, id: JobId) -> Option<&'a Arc<str>> {
+        shape.limits.iter().find(|limit| self.is_limit_full(limit, id))
+    }
+}

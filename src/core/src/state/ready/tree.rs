@@ -1,0 +1,191 @@
+//! An ordered map that can skip entries by size.
+//!
+//! This is an AVL tree in which each node records the range of sizes in its subtree. The standard maps cannot store
+//! such a summary.
+
+use std::{cmp::Ordering, ops::ControlFlow};
+
+use crate::state::ready::size::SizeRange;
+
+#[derive(Clone, Debug)]
+pub struct SizeTree<K, V>(Option<Box<Node<K, V>>>);
+
+#[derive(Clone, Debug)]
+struct Node<K, V> {
+    key: K,
+    value: V,
+    sizes: SizeRange,
+    subtree_sizes: SizeRange,
+    height: u8,
+    children: [SizeTree<K, V>; 2],
+}
+
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
+
+impl<K, V> Default for SizeTree<K, V> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<K: Ord + Copy, V> SizeTree<K, V> {
+    /// Inserts an entry. Panics if the key is present.
+    pub fn insert(&mut self, key: K, sizes: SizeRange, value: V) {
+        let Some(node) = &mut self.0 else {
+            let children = Default::default();
+            self.0 = Some(Box::new(Node { key, value, sizes, subtree_sizes: sizes, height: 1, children }));
+            return;
+        };
+        assert!(key != node.key, "each key is inserted once");
+        node.children[usize::from(key > node.key)].insert(key, sizes, value);
+        self.rebalance();
+    }
+
+    /// Removes an entry. Panics if the key is absent.
+    pub fn remove(&mut self, key: K) {
+        let node = self.0.as_mut().expect("a removed key is in the tree");
+        match key.cmp(&node.key) {
+            Ordering::Less => node.children[LEFT].remove(key),
+            Ordering::Greater => node.children[RIGHT].remove(key),
+            Ordering::Equal => match node.children[RIGHT].pop_first() {
+                Some(next) => (node.key, node.sizes, node.value) = (next.key, next.sizes, next.value),
+                None => *self = std::mem::take(&mut node.children[LEFT]),
+            },
+        }
+        self.rebalance();
+    }
+
+    pub fn first(&self) -> Option<K> {
+        let node = self.0.as_ref()?;
+        node.children[LEFT].first().or(Some(node.key))
+    }
+
+    /// Returns the range of all sizes, or `None` if the tree is empty.
+    pub fn sizes(&self) -> Option<SizeRange> {
+        self.0.as_ref().map(|node| node.subtree_sizes)
+    }
+
+    /// Visits the entries whose sizes `accepts`, in key order. `accepts` must hold for any range that contains an
+    /// accepted range.
+    pub fn visit(
+        &self,
+        accepts: &impl Fn(&SizeRange) -> bool,
+        each: &mut impl FnMut(K, &V) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let Some(node) = self.0.as_ref().filter(|node| accepts(&node.subtree_sizes)) else {
+            return ControlFlow::Continue(());
+        };
+        node.children[LEFT].visit(accepts, each)?;
+        if accepts(&node.sizes) {
+            each(node.key, &node.value)?;
+        }
+        node.children[RIGHT].visit(accepts, each)
+    }
+
+    fn pop_first(&mut self) -> Option<Box<Node<K, V>>> {
+        let node = self.0.as_mut()?;
+        if let Some(first) = node.children[LEFT].pop_first() {
+            self.rebalance();
+            return Some(first);
+        }
+        let rest = std::mem::take(&mut node.children[RIGHT]);
+        std::mem::replace(self, rest).0
+    }
+
+    fn height(&self) -> u8 {
+        self.0.as_ref().map_or(0, |node| node.height)
+    }
+
+    /// Restores the balance and the summary of the root after one of its subtrees has changed.
+    fn rebalance(&mut self) {
+        let Some(node) = &mut self.0 else { return };
+        let [left, right] = node.children.each_ref().map(Self::height);
+        if left.abs_diff(right) < 2 {
+            return node.update();
+        }
+        let (heavy, light) = if left > right { (LEFT, RIGHT) } else { (RIGHT, LEFT) };
+        let child = node.children[heavy].0.as_ref().expect("the heavy side has a node");
+        if child.children[light].height() > child.children[heavy].height() {
+            node.children[heavy].lift(light);
+        }
+        self.lift(heavy);
+    }
+
+    /// Rotates the child on this side into the root.
+    fn lift(&mut self, side: usize) {
+        let mut root = self.0.take().expect("a rotated tree has a root");
+        let mut child = root.children[side].0.take().expect("a lifted child exists");
+        root.children[side] = std::mem::take(&mut child.children[1 - side]);
+        root.update();
+        child.children[1 - side] = Self(Some(root));
+        child.update();
+        self.0 = Some(child);
+    }
+}
+
+impl<K: Ord + Copy, V> Node<K, V> {
+    fn update(&mut self) {
+        self.height = 1 + self.children[LEFT].height().max(self.children[RIGHT].height());
+        let below = self.children.iter().filter_map(SizeTree::sizes);
+        self.subtree_sizes = below.fold(self.sizes, |sizes, child| sizes.union(&child));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, collections::BTreeMap};
+
+    use proptest::prelude::*;
+    use raftq_types::job::{JobShape, Needs};
+
+    use super::*;
+
+    fn sizes(ram_mb: u64) -> SizeRange {
+        SizeRange::of_shape(&JobShape { needs: Needs { ram_mb, ..Needs::default() }, ..JobShape::default() })
+    }
+
+    /// Returns the keys whose size is at most `ram_mb`, and the number of size comparisons.
+    fn fitting(tree: &SizeTree<u64, ()>, ram_mb: u64) -> (Vec<u64>, usize) {
+        let (mut keys, comparisons) = (Vec::new(), Cell::new(0));
+        let accepts = |sizes: &SizeRange| {
+            comparisons.set(comparisons.get() + 1);
+            sizes.min.ram_mb <= ram_mb
+        };
+        let _ = tree.visit(&accepts, &mut |key, ()| {
+            keys.push(key);
+            ControlFlow::Continue(())
+        });
+        (keys, comparisons.get())
+    }
+
+    proptest! {
+        #[test]
+        fn visit_after_random_changes_matches_a_filtered_map(
+            changes in prop::collection::vec((0..60_u64, 0..10_u64), 0..200),
+        ) {
+            let (mut tree, mut map) = (SizeTree::default(), BTreeMap::new());
+            for (key, ram_mb) in changes {
+                if map.remove(&key).is_some() {
+                    tree.remove(key);
+                } else {
+                    map.insert(key, ram_mb);
+                    tree.insert(key, sizes(ram_mb), ());
+                }
+                let expected: Vec<u64> = map.iter().filter(|(_, size)| **size <= ram_mb).map(|(key, _)| *key).collect();
+                prop_assert_eq!(fitting(&tree, ram_mb).0, expected);
+                prop_assert_eq!(tree.first(), map.keys().next().copied());
+            }
+        }
+    }
+
+    #[test]
+    fn visit_behind_many_large_entries_compares_few_sizes() {
+        let mut tree = SizeTree::default();
+        (0..10_000).for_each(|key| tree.insert(key, sizes(100 + key), ()));
+        tree.insert(10_000, sizes(1), ());
+        let (keys, comparisons) = fitting(&tree, 50);
+        assert_eq!(keys, [10_000]);
+        assert!(comparisons < 60, "{comparisons}");
+    }
+}

@@ -1,0 +1,147 @@
+//! Prepares a command for the log, so that every member can decode the command at the current feature level.
+
+use crate::{
+    access::AuthMode,
+    command::{
+        AttemptFacts, BatchItem, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange,
+        WorkerChange,
+    },
+    feature_level::{FeatureLevel, Rules},
+    refusal::Refusal,
+    resources::Supplies,
+    spec::validate::require,
+};
+
+impl Command {
+    /// Drops the hints that an older member cannot decode. Workers and pools always send the newest form, because no
+    /// job can depend on these hints until the level allows them.
+    pub fn downgrade(&mut self, rules: &Rules) {
+        match self {
+            Self::Claim(claim) => claim.downgrade(rules),
+            Self::Leases { items, claim } => {
+                claim.iter_mut().for_each(|claim| claim.downgrade(rules));
+                if !rules.attempt_facts {
+                    let reports = items.iter_mut().filter_map(|item| item.action.report_mut());
+                    reports.for_each(|report| report.facts = AttemptFacts::default());
+                }
+            }
+            Self::Worker(WorkerChange::Register(registration)) => {
+                *self = Self::Worker(registration.clone().into_change(rules));
+            }
+            Self::As(_, command) => command.downgrade(rules),
+            _ => {}
+        }
+    }
+
+    /// Rejects the jobs that an older member cannot decode, because that member would stop.
+    pub fn refuse_newer(&mut self, level: FeatureLevel) {
+        let refuse = |job: &mut BatchItem| {
+            if let Some(refusal) = job.as_ref().ok().and_then(|spec| spec.check_level(level).err()) {
+                *job = Err(refusal);
+            }
+        };
+        match self {
+            Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } | Self::SubmitAgain { jobs, .. } => {
+                jobs.iter_mut().for_each(refuse);
+            }
+            Self::Leases { items, .. } => items.iter_mut().flat_map(|item| item.action.jobs_mut()).for_each(refuse),
+            Self::Edit { edit, .. } | Self::EditNeeds { edit, .. } => {
+                if let Ok(Some(spec)) = &edit.spec
+                    && let Err(refusal) = spec.check_level(level)
+                {
+                    edit.spec = Err(refusal);
+                }
+            }
+            Self::IfVersion { command, .. } | Self::As(_, command) => command.refuse_newer(level),
+            _ => {}
+        }
+    }
+
+    /// Rejects a command that an older member cannot decode, because that member would stop. [`Command::refuse_newer`]
+    /// does the same for individual jobs.
+    pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
+        let rules = level.rules();
+        match self {
+            Self::PauseFor { .. } => require(rules.timed_pauses, "for_ms"),
+            Self::SubmitOnce { .. } => require(rules.submit_once, "once"),
+            Self::SubmitAgain { .. } => require(rules.list_replacement, "this command"),
+            Self::EditNeeds { .. } => require(rules.explicit_needs_edits, "this command"),
+            Self::EditLimit { .. } => require(rules.rate_limits, "a rate limit"),
+            Self::Fair { .. } => require(rules.tenants, "fair"),
+            Self::PauseWorker { .. } | Self::Worker(WorkerChange::Evict { .. }) => {
+                require(rules.worker_controls, "this command")
+            }
+            Self::Claim(claim) => claim.check_level(rules),
+            Self::Leases { items, claim } => {
+                items.iter().try_for_each(|item| item.action.check_level(rules))?;
+                claim.as_ref().map_or(Ok(()), |claim| claim.check_level(rules))
+            }
+            Self::PolicyAndFailureCommand(..) | Self::Tell(_) => require(rules.failure_hooks, "on_failure_run"),
+            Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
+            Self::As(_, command) => require(rules.tokens, "tokens").and_then(|()| command.check_level(level)),
+            Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
+                require(rules.command_isolation, "this mode")
+            }
+            Self::Token(_) | Self::AuthMode(_) => require(rules.tokens, "tokens"),
+            Self::Chunk { command, .. } | Self::IfVersion { command, .. } => command.check_level(level),
+            Self::Tick { .. }
+            | Self::Submit { .. }
+            | Self::Cancel { .. }
+            | Self::Kick { .. }
+            | Self::Bury { .. }
+            | Self::Priority { .. }
+            | Self::Archive { .. }
+            | Self::Autoarchive(_)
+            | Self::Delete { .. }
+            | Self::Edit { .. }
+            | Self::Drain { .. }
+            | Self::Pause { .. }
+            | Self::Pool(_)
+            | Self::Limit { .. }
+            | Self::Policy(_)
+            | Self::Worker(_)
+            | Self::Environment { .. }
+            | Self::Schedule(_)
+            | Self::Forget { .. }
+            | Self::ForgetQueue { .. } => Ok(()),
+        }
+    }
+}
+
+impl Claim {
+    fn downgrade(&mut self, rules: &Rules) {
+        if !rules.named_resources {
+            (self.named_resources, self.largest_first) = (Supplies::default(), false);
+        }
+    }
+
+    fn check_level(&self, rules: &Rules) -> Result<(), Refusal> {
+        match self.wanted {
+            ClaimTarget::AnyState(_) => require(rules.claim_any_state, "any_state"),
+            ClaimTarget::Ahead { .. } => require(rules.prefetch, "a claim ahead of free slots"),
+            ClaimTarget::Queues(_) | ClaimTarget::Ids(_) => Ok(()),
+        }
+    }
+}
+
+impl LeaseAction {
+    fn check_level(&self, rules: &Rules) -> Result<(), Refusal> {
+        match self {
+            Self::With(action, modifier) => {
+                match modifier {
+                    LeaseActionModifier::Remove => require(rules.lease_modifiers, "remove"),
+                    LeaseActionModifier::Priority(_) => require(rules.lease_modifiers, "priority"),
+                    LeaseActionModifier::DelayLimit { .. } => require(rules.rate_limits, "delay_limit"),
+                }?;
+                action.check_level(rules)
+            }
+            Self::SuccessKeepingJobs { .. } => require(rules.deferred_children, "jobs that are kept"),
+            Self::Start { .. }
+            | Self::Touch { .. }
+            | Self::Success { .. }
+            | Self::Failure { .. }
+            | Self::Release { .. }
+            | Self::Bury { .. } => Ok(()),
+        }
+    }
+}
