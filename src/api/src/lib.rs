@@ -17,9 +17,11 @@
 //! - `spec` has the job spec as a submitter writes it, and its conversions.
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
+//! - `inferred_facts` interprets the reports of older workers.
 
 mod error;
 mod filter;
+mod inferred_facts;
 pub mod json;
 mod messages;
 pub mod spec;
@@ -31,6 +33,7 @@ pub use crate::spec::exec_args::{ExecArgs, SleepArgs};
 pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
 pub use filter::text_search::Words;
 pub use filter::{Filter, Times};
+pub use inferred_facts::{attempt_process_started, attempt_signal};
 #[doc(hidden)]
 pub use json::decode::FieldNameError;
 pub use json::decode::decode;
@@ -57,41 +60,51 @@ pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };
 pub use messages::demand::{DemandAnswer, DemandView};
+pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
+pub use messages::groups::{GroupCountsView, GroupListResponse, GroupView};
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, Field, JobDoc, JobParts, Source, last_line};
 pub use messages::job_actions::{
-    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
-    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
-    RerunRequest, StatusName, parse_status, statuses_meant,
+    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, CancelResponse, DrainRequest, DrainView,
+    JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
+    QueueView, RerunRequest, StatusName, parse_status, statuses_meant,
 };
 pub use messages::job_view::{
-    AttemptView, BlockerView, EffectiveNeedsView, FailureGroupView, FailuresResponse, JobActionResponse, JobView,
-    OpView, OutputView, WhyResponse,
+    AttemptView, BlockerView, EffectiveNeedsView, JobActionResponse, JobView, OpView, OutputView, RootCauseView,
+    WhyResponse,
 };
 pub use messages::leases::{
-    LeaseCalls, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail, decode_leases,
+    DelayLimit, LeaseCalls, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail, decode_leases,
 };
+pub use messages::limit_groups::{EditLimitRequest, LimitGroupView, LimitListResponse};
 pub use messages::log::LogDoc;
 pub use messages::op::result_value;
 pub use messages::output::Written;
 pub use messages::queue_admin::{
-    LimitListResponse, NoticeView, PauseResponse, PolicyResponse, ResetResponse, ScheduleDueView, ScheduleListResponse,
+    NoticeView, PauseResponse, PolicyResponse, ResetResponse, ScheduleDueView, ScheduleListResponse,
     ScheduleRemovedResponse,
 };
+pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
-pub use messages::submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission};
+pub use messages::submit::{
+    LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
+};
+pub use messages::wait_reason::{WaitCause, WaitReasonView};
 pub use messages::workers::{
-    UploadResponse, WorkerListResponse, WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView,
-    WorkerView,
+    EvictRequest, EvictResponse, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
+    WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
 };
 pub use raftq_types::applied::KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;
 pub use raftq_types::{
+    applied::SubmitOutcome,
     ids::{JobId, LeaseId, WallMs},
-    job::{FinalStatuses, JobRef, OnFailure, PRECEDING_OP},
+    job::{FinalStatuses, JobRef, LeasePhase, OnConflict, OnFailure, PRECEDING_OP, Suspension},
+    rate::Rate,
+    resources::{Supplies, Supply},
     schedule::{Missed, Overlap},
     totals::Ends as QueueTotals,
 };
@@ -99,5 +112,6 @@ pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;
 pub use spec::redact::{hidden, hide_values};
+pub use spec::resources::{Amount, NamedResources, ResourceAmounts, to_amounts, to_requests};
 pub use spec::run_as::run_as;
 pub use spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil};

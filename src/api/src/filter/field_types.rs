@@ -57,7 +57,18 @@ static REASONS: [(&str, FieldType); 3] =
     [("source", required(ValueKind::Text)), ("text", required(ValueKind::Text)), ("at_ms", required(ValueKind::Time))];
 static BLOCKED_BY: [(&str, FieldType); 2] =
     [("id", required(ValueKind::Number)), ("status", nullable(ValueKind::Status))];
-static OPS: [(&str, FieldType); 19] = [
+static WAIT_REASONS: [(&str, FieldType); 9] = [
+    ("code", required(ValueKind::Text)),
+    ("message", required(ValueKind::Text)),
+    ("worker", nullable(ValueKind::Text)),
+    ("until", nullable(ValueKind::Time)),
+    ("job", nullable(ValueKind::Number)),
+    ("group", nullable(ValueKind::Text)),
+    ("limit", nullable(ValueKind::Text)),
+    ("max", nullable(ValueKind::Number)),
+    ("rate", nullable(ValueKind::Text)),
+];
+static OPS: [(&str, FieldType); 21] = [
     ("index", required(ValueKind::Number)),
     ("kind", required(ValueKind::Text)),
     ("args", nullable(ValueKind::Any)),
@@ -76,9 +87,11 @@ static OPS: [(&str, FieldType); 19] = [
     ("worker", nullable(ValueKind::Text)),
     ("host", nullable(ValueKind::Text)),
     ("pid", nullable(ValueKind::Number)),
+    ("signal", nullable(ValueKind::Number)),
+    ("process_started", nullable(ValueKind::Bool)),
     ("history", required(ValueKind::Object(&HISTORY))),
 ];
-static HISTORY: [(&str, FieldType); 16] = [
+static HISTORY: [(&str, FieldType); 18] = [
     ("attempt", required(ValueKind::Number)),
     ("lease", nullable(ValueKind::Number)),
     ("worker", nullable(ValueKind::Text)),
@@ -95,6 +108,8 @@ static HISTORY: [(&str, FieldType); 16] = [
     ("stdout", nullable(ValueKind::Text)),
     ("stderr", nullable(ValueKind::Text)),
     ("shell", nullable(ValueKind::Text)),
+    ("signal", nullable(ValueKind::Number)),
+    ("process_started", nullable(ValueKind::Bool)),
 ];
 
 /// Returns the shape of a field. Shapes are not in the field table in `job.rs`, because many fields share one match arm
@@ -115,11 +130,18 @@ fn field_type(field: Field) -> FieldType {
         | Field::Releases
         | Field::Buries
         | Field::Kicks => required(ValueKind::Number),
-        Field::NoRetryAfterMs | Field::Parent | Field::ExitCode | Field::RunMs | Field::PeakRamMb => {
-            nullable(ValueKind::Number)
-        }
+        Field::NoRetryAfterMs
+        | Field::Parent
+        | Field::ExitCode
+        | Field::RunMs
+        | Field::PeakRamMb
+        | Field::MaxFails
+        | Field::ReplacedBy
+        | Field::Signal => nullable(ValueKind::Number),
         Field::ReceivedAt | Field::ChangedAt => required(ValueKind::Time),
-        Field::StartedAt | Field::RunStartedAt | Field::EndedAt | Field::ReadyAt => nullable(ValueKind::Time),
+        Field::StartedAt | Field::RunStartedAt | Field::EndedAt | Field::FailedAt | Field::ReadyAt => {
+            nullable(ValueKind::Time)
+        }
         Field::Priority => required(ValueKind::Priority),
         Field::RerunOnLoss | Field::KeepOutput | Field::Archived => required(ValueKind::Bool),
         Field::Queue | Field::Kind | Field::Groups | Field::Limits | Field::HeldBy => required(ValueKind::Text),
@@ -131,6 +153,7 @@ fn field_type(field: Field) -> FieldType {
         | Field::FailReason
         | Field::ErrorLine
         | Field::OnFailureRun
+        | Field::Tenant
         | Field::Worker => nullable(ValueKind::Text),
         Field::Status => required(ValueKind::Status),
         Field::OnFailure => required(ValueKind::Keyword(&["bury", "error"])),
@@ -140,6 +163,11 @@ fn field_type(field: Field) -> FieldType {
         Field::Reasons => required(ValueKind::Object(&REASONS)),
         Field::Ops => required(ValueKind::Object(&OPS)),
         Field::BlockedBy => required(ValueKind::Object(&BLOCKED_BY)),
+        Field::WaitReasons => required(ValueKind::Object(&WAIT_REASONS)),
+        Field::Suspended => nullable(ValueKind::Keyword(&["failed", "on_hold", "unschedulable"])),
+        Field::LeasePhase => nullable(ValueKind::Keyword(&["prefetched", "reserved", "running", "canceling"])),
+        Field::ProcessStarted => nullable(ValueKind::Bool),
+        Field::Resources => required(ValueKind::UserObject),
         Field::Meta => nullable(ValueKind::UserObject),
         Field::Progress | Field::Checkpoint => nullable(ValueKind::Any),
     }
@@ -170,7 +198,8 @@ impl<'n> TypedField<'n> {
 
     /// Returns whether the field refers to the future, or `None` if it is not a time.
     pub fn is_future_time(&self) -> Option<bool> {
-        matches!(self.shape.kind, ValueKind::Time).then(|| self.name == Field::ReadyAt.name())
+        matches!(self.shape.kind, ValueKind::Time)
+            .then(|| [Field::ReadyAt.name(), "wait_reasons.until"].contains(&self.name))
     }
 
     /// Returns the statuses that a word matches, if the field is a status.

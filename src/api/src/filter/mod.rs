@@ -14,6 +14,8 @@
 //!
 //! A timestamp can be compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]). `=` matches
 //! within the span, `>` matches starting at its beginning, and `<=` matches up to its end.
+//!
+//! A failed job that waits for a retry has no `ended_at`, so a comparison with `ended_at` uses the job's `failed_at`.
 
 mod field_types;
 mod grammar;
@@ -118,6 +120,7 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
                 None => build_predicate(&named, operator, &literals)?,
             };
             fields.insert(field);
+            fields.extend((field == Field::EndedAt).then_some(Field::FailedAt));
             Ok(Expression::Compare(Comparison { path, test }))
         }
     }
@@ -196,22 +199,28 @@ impl Expression {
 
 impl Comparison {
     fn matches(&self, job: &Value) -> bool {
+        let (job, path) = match self.path.as_slice() {
+            [name] if name == Field::EndedAt.name() && job[name.as_str()].is_null() => {
+                (&job[Field::FailedAt.name()], &[][..])
+            }
+            path => (job, path),
+        };
         match &self.test {
-            Predicate::Is(value) => any_at_path(job, &self.path, &|found| values_equal(found, value)),
-            Predicate::IsNot(value) => !any_at_path(job, &self.path, &|found| values_equal(found, value)),
+            Predicate::Is(value) => any_at_path(job, path, &|found| values_equal(found, value)),
+            Predicate::IsNot(value) => !any_at_path(job, path, &|found| values_equal(found, value)),
             Predicate::In(values) => {
-                any_at_path(job, &self.path, &|found| values.iter().any(|value| values_equal(found, value)))
+                any_at_path(job, path, &|found| values.iter().any(|value| values_equal(found, value)))
             }
             Predicate::NotIn(values) => {
-                !any_at_path(job, &self.path, &|found| values.iter().any(|value| values_equal(found, value)))
+                !any_at_path(job, path, &|found| values.iter().any(|value| values_equal(found, value)))
             }
-            Predicate::Within(spans) => any_at_path(job, &self.path, &|found| is_within(found, spans)),
-            Predicate::Outside(spans) => !any_at_path(job, &self.path, &|found| is_within(found, spans)),
-            Predicate::Order(orders, value) => any_at_path(job, &self.path, &|found| {
+            Predicate::Within(spans) => any_at_path(job, path, &|found| is_within(found, spans)),
+            Predicate::Outside(spans) => !any_at_path(job, path, &|found| is_within(found, spans)),
+            Predicate::Order(orders, value) => any_at_path(job, path, &|found| {
                 compare_values(found, value).is_some_and(|order| orders.contains(&order))
             }),
-            Predicate::Matches(regex) => any_at_path(job, &self.path, &|found| matches(found, regex)),
-            Predicate::NotMatches(regex) => !any_at_path(job, &self.path, &|found| matches(found, regex)),
+            Predicate::Matches(regex) => any_at_path(job, path, &|found| matches(found, regex)),
+            Predicate::NotMatches(regex) => !any_at_path(job, path, &|found| matches(found, regex)),
         }
     }
 }
@@ -347,6 +356,24 @@ mod tests {
         for text in ["ended_at > soon", "ended_at =~ yesterday", "attempts > yesterday"] {
             assert!(Filter::parse_at(text, &times).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn filter_on_ended_at_uses_failed_at_for_failed_job() {
+        let filter = Filter::parse("ended_at > 100").unwrap();
+        assert_eq!(filter.fields(), [Field::EndedAt, Field::FailedAt]);
+        assert!(filter.fits(&json!({ "ended_at": null, "failed_at": 150 })));
+        assert!(!filter.fits(&json!({ "ended_at": null, "failed_at": null })));
+    }
+
+    #[test]
+    fn filter_on_typed_facts_selects_job() {
+        let job =
+            json!({ "suspended": "on_hold", "resources": { "gpu": 0.5 }, "wait_reasons": [{ "code": "on_hold" }] });
+        let filter =
+            Filter::parse("suspended = on_hold and resources.gpu > 0 and wait_reasons.code = on_hold").unwrap();
+        assert!(filter.fits(&job));
+        assert!(Filter::parse("suspended = paused").is_err());
     }
 
     #[test]

@@ -32,11 +32,18 @@ fn decode_lenient<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
         let field = error_field_path(&error.path().to_string(), named);
         let message = if inner.is_syntax() || inner.is_eof() {
             format!("this is not JSON: {message}")
+        } else if is_gpu_in_needs(&field) {
+            "there is no such field; request GPUs with `resources.gpu`, as in \"resources\": {\"gpu\": 1}".to_owned()
         } else {
             rewrite_message(&message)
         };
         Refusal::invalid(field, message)
     })
+}
+
+/// GPUs are a named resource, but users look for them beside cores and memory.
+fn is_gpu_in_needs(field: &str) -> bool {
+    field.ends_with("needs.gpus") || field.ends_with("needs.gpu")
 }
 
 fn invalid_json(error: &serde_json::Error) -> Refusal {

@@ -9,6 +9,7 @@ pub mod big_numbers;
 pub mod decode;
 mod diagnostics;
 pub mod lenient_integers;
+pub(crate) mod lossy_text;
 pub mod number;
 pub mod object;
 pub mod raw;

@@ -2,7 +2,7 @@
 
 /// Maps names from other queues, shells and everyday use to raftq's equivalents. An equivalent is suggested only if it
 /// is among the known fields.
-const SYNONYMS: [(&[&str], &[&str]); 17] = [
+const SYNONYMS: [(&[&str], &[&str]); 18] = [
     (&["command", "cmd", "exec", "run", "program", "script"], &["argv", "shell"]),
     (&["arguments", "params", "parameters", "payload", "data", "input"], &["args", "body"]),
     (&["dir", "directory", "workdir", "working_directory", "chdir"], &["cwd"]),
@@ -20,6 +20,7 @@ const SYNONYMS: [(&[&str], &[&str]); 17] = [
     (&["cpu", "cpus", "threads"], &["cores", "needs"]),
     (&["memory", "mem"], &["ram_mb", "needs"]),
     (&["cores", "ram", "ram_mb", "disk", "disk_mb", "resources"], &["needs"]),
+    (&["gpu", "gpus", "gres"], &["resources"]),
 ];
 
 /// No field has a longer name. The limit matters because a comparison costs the product of both lengths.

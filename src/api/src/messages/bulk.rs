@@ -68,6 +68,14 @@ impl BulkDo {
         }
     }
 
+    /// Returns the action's name. `kick`, `retry` and `unhold` have the same command, but select different jobs.
+    pub fn verb(&self) -> Option<&str> {
+        match self {
+            BulkDo::Verb(verb) | BulkDo::Beside(verb, _) => Some(verb),
+            BulkDo::With(fields) => fields.get("verb")?.as_str(),
+        }
+    }
+
     /// The command that applies the verb to these jobs.
     pub fn command(&self, ids: Vec<JobId>) -> Result<Command, Refusal> {
         match self {
@@ -107,9 +115,9 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
             let request: CancelRequest = decode(fields)?;
             Command::Cancel { ids, how: request.how()?, reason: request.reason }
         }
-        "bury" => Command::Bury { ids, reason: decode::<BuryRequest>(fields)?.reason },
+        "bury" | "hold" => Command::Bury { ids, reason: decode::<BuryRequest>(fields)?.reason },
         "priority" => Command::Priority { ids, priority: decode::<PriorityRequest>(fields)?.priority.into() },
-        "kick" => decode::<Nothing>(fields).map(|_| Command::Kick { ids })?,
+        "kick" | "retry" | "unhold" => decode::<Nothing>(fields).map(|_| Command::Kick { ids })?,
         "archive" => decode::<Nothing>(fields).map(|_| Command::Archive { ids })?,
         "delete" => decode::<Nothing>(fields).map(|_| Command::Delete { ids })?,
         other => {
@@ -128,6 +136,12 @@ pub struct BulkAnswer {
     pub unchanged: u64,
     pub refused: u64,
     pub refusals: Vec<BulkRefusal>,
+    /// For `retry`: the number of selected jobs that were skipped because they are on hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_on_hold: Option<u64>,
+    /// For `cancel` and its dry run: the other jobs that the cancel also ends, because they depend on these jobs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<JobId>,
     pub next: Option<String>,
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{self, Claim, ClaimTarget},
-    ids::{JobId, LeaseId},
+    ids::{JobId, LeaseId, WallMs},
     limits,
     refusal::Refusal,
 };
@@ -17,7 +17,10 @@ use crate::{
         number::{Cores, Priority},
         object,
     },
-    spec::{Body, NeedsSpec},
+    spec::{
+        Body, NeedsSpec,
+        resources::{NamedResources, ResourceAmounts},
+    },
 };
 
 /// The longest time that a request can wait for work or for a change (docs/workers.md, Claim). Proxies and clients drop
@@ -51,6 +54,12 @@ pub struct ClaimRequest {
     pub start: bool,
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub free: Option<FreeSpec>,
+    /// The named resources that are available now. Older nodes reject this field and `largest_first`.
+    #[serde(default, skip_serializing_if = "NamedResources::is_empty")]
+    pub named_resources: NamedResources,
+    /// Prefers jobs that use a large part of `free` over jobs that are earlier in the queue.
+    #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    pub largest_first: bool,
 }
 
 /// The worker that claims.
@@ -119,6 +128,8 @@ impl ClaimRequest {
             lease_ms: self.lease_ms,
             start: self.start,
             free: self.free.map(Into::into),
+            named_resources: self.named_resources.0,
+            largest_first: self.largest_first,
         })
     }
 }
@@ -214,6 +225,19 @@ pub struct ClaimedSummary {
     /// The variables that the command inherits. Its own `env` overrides them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<Box<RawValue>>,
+    #[serde(default, skip_serializing_if = "ResourceAmounts::is_empty")]
+    pub resources: ResourceAmounts,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Arc<str>>,
+    /// The failed attempts of the current op so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
+    /// The retry limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+    /// When the job was meant to start: its schedule's occurrence, its start time, or its submission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled_at: Option<WallMs>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]

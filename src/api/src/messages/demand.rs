@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::demand::Demand;
 use serde::{Deserialize, Serialize};
 
-use crate::spec::NeedsSpec;
+use crate::{NeedsSpec, ResourceAmounts, to_amounts};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemandAnswer {
@@ -23,6 +23,9 @@ pub struct DemandView {
     pub limits: Vec<Arc<str>>,
     /// Rounded up to whole cores, to GB of memory and disk, and to half hours.
     pub needs: NeedsSpec,
+    /// The named resources that each job requests.
+    #[serde(default, skip_serializing_if = "ResourceAmounts::is_empty")]
+    pub resources: ResourceAmounts,
     pub jobs: u64,
     /// How long the jobs would take if run sequentially.
     pub work_s: u64,
@@ -30,7 +33,14 @@ pub struct DemandView {
 
 impl From<Demand> for DemandView {
     fn from(demand: Demand) -> Self {
-        let Demand { queue, limits, needs, jobs, work_s } = demand;
-        Self { queue, limits: limits.into_iter().collect(), needs: needs.into(), jobs, work_s }
+        let Demand { queue, limits, needs, resources, jobs, work_s } = demand;
+        Self {
+            queue,
+            limits: limits.into_iter().collect(),
+            needs: needs.into(),
+            resources: to_amounts(&resources),
+            jobs,
+            work_s,
+        }
     }
 }

@@ -17,8 +17,9 @@ use serde::{
 
 use super::{job_actions::StatusName, op::OpDoc};
 use crate::{
-    NeedsSpec,
+    NeedsSpec, WaitReasonView, attempt_process_started, attempt_signal,
     json::{raw::RawJson, suggest::near},
+    to_amounts,
 };
 
 /// The data of one job, limited to what the client requested and what has been read so far.
@@ -41,6 +42,8 @@ pub struct JobParts {
     pub blocked_by: Vec<Blocker>,
     /// Human-readable reasons why the job is waiting.
     pub held_by: Vec<String>,
+    /// The same reasons as typed facts.
+    pub wait_reasons: Vec<WaitReasonView>,
     pub ready_at: Option<WallMs>,
     /// When the job's worker was last heard from.
     pub heard_at: Option<WallMs>,
@@ -70,6 +73,7 @@ impl JobParts {
             checkpoint: None,
             blocked_by: Vec::new(),
             held_by: Vec::new(),
+            wait_reasons: Vec::new(),
             ready_at: None,
             heard_at: None,
             counts: JobCounts::default(),
@@ -174,6 +178,16 @@ fields! {
     "releases" Releases Counts;
     "buries" Buries Counts;
     "kicks" Kicks Counts;
+    "tenant" Tenant Job;
+    "resources" Resources Job;
+    "max_fails" MaxFails Job;
+    "wait_reasons" WaitReasons State;
+    "suspended" Suspended Job;
+    "failed_at" FailedAt Job;
+    "replaced_by" ReplacedBy Job;
+    "lease_phase" LeasePhase Job;
+    "signal" Signal Ops;
+    "process_started" ProcessStarted Ops;
 }
 
 impl Field {
@@ -284,6 +298,16 @@ impl JobParts {
             Field::ErrorLine => map.serialize_value(&self.error_line()),
             Field::BlockedBy => map.serialize_value(&self.blocked_by),
             Field::HeldBy => map.serialize_value(&self.held_by),
+            Field::Tenant => map.serialize_value(&job.shape.tenant),
+            Field::Resources => map.serialize_value(&to_amounts(&job.shape.resources)),
+            Field::MaxFails => map.serialize_value(&policy.max_fails),
+            Field::WaitReasons => map.serialize_value(&self.wait_reasons),
+            Field::Suspended => map.serialize_value(&job.wait.suspension),
+            Field::FailedAt => map.serialize_value(&job.failed_at()),
+            Field::ReplacedBy => map.serialize_value(&job.extras().replaced_by),
+            Field::LeasePhase => map.serialize_value(&job.lease_phase()),
+            Field::Signal => map.serialize_value(&self.last_attempt().and_then(attempt_signal)),
+            Field::ProcessStarted => map.serialize_value(&self.last_attempt().and_then(attempt_process_started)),
             Field::ReadyAt => map.serialize_value(&self.ready_at),
             Field::Releases | Field::Buries | Field::Kicks => map.serialize_value(&self.count(field)),
             Field::Name

@@ -74,6 +74,16 @@ pub struct JobAnswer {
     pub changed: bool,
 }
 
+/// The response of `POST /v1/jobs/{id}/cancel`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CancelResponse {
+    #[serde(flatten)]
+    pub answer: JobAnswer,
+    /// The other jobs that the cancel also ends, because they depend on this job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<JobId>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobBrief {
     pub id: JobId,
@@ -296,7 +306,7 @@ pub struct QueueRequest {
     pub paused: bool,
 }
 
-/// Extends [`QueueRequest`] with a timed pause. Nodes before feature level 4 accept only `QueueRequest`.
+/// Extends [`QueueRequest`] with a timed pause and fairness. Nodes before feature level 4 accept only `QueueRequest`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PauseRequest {
@@ -305,10 +315,23 @@ pub struct PauseRequest {
     pub paused: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
+    /// Whether the queue's tenants take turns. `paused` is optional if this field is set. Requires feature level 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
 }
 
 impl PauseRequest {
-    /// Converts the request to a command. A `queue` of `None` means all queues.
+    /// Converts the request to its commands, of which there is at least one. A `queue` of `None` means all queues.
+    pub fn into_commands(self, queue: Option<Arc<str>>) -> Result<Vec<Command>, Refusal> {
+        let Some(fair) = self.fair else { return Ok(vec![self.into_queue(queue)?]) };
+        let Some(name) = queue.clone() else {
+            return Err(Refusal::invalid("fair", "cannot set fairness for all queues: specify one queue"));
+        };
+        let pause = (self.paused.is_some() || self.for_ms.is_some()).then(|| self.into_queue(queue)).transpose()?;
+        Ok(pause.into_iter().chain([Command::Fair { queue: name, fair }]).collect())
+    }
+
+    /// Converts the request's pause to a command. A `queue` of `None` means all queues.
     pub fn into_queue(self, queue: Option<Arc<str>>) -> Result<Command, Refusal> {
         match (self.paused, self.for_ms) {
             (Some(true) | None, Some(for_ms)) => Ok(Command::PauseFor { queue, for_ms }),
@@ -341,6 +364,9 @@ pub struct QueueView {
     /// When the pause expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMs>,
+    /// Whether the queue's tenants take turns.
+    #[serde(default)]
+    pub fair: bool,
     /// Live jobs by status.
     pub counts: BTreeMap<Box<str>, u64>,
     /// The number of buried jobs that did not fail: a user put them on hold, or no worker has the resources they

@@ -3,9 +3,11 @@
 //! A response contains only the requested fields, and nodes of other releases have other fields. Every field therefore
 //! has a default, and statuses are strings, so that an unknown status still decodes.
 
-use raftq_types::job::PRECEDING_OP;
+use raftq_types::job::{LeasePhase, PRECEDING_OP, Suspension};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+
+use crate::{ResourceAmounts, WaitReasonView, inferred_facts};
 
 /// The commonly used fields of a job (docs/http.md). Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -40,6 +42,23 @@ pub struct JobView {
     pub held_by: Vec<String>,
     /// The number of similar jobs that this job represents in a list.
     pub similar: Option<u64>,
+    pub tenant: Option<String>,
+    #[serde(deserialize_with = "null_as_default")]
+    pub resources: ResourceAmounts,
+    pub max_fails: Option<u32>,
+    /// Older nodes send only `held_by`, and omit this field and the following fields.
+    #[serde(deserialize_with = "null_as_default")]
+    pub wait_reasons: Vec<WaitReasonView>,
+    /// Why the status is `buried`.
+    pub suspended: Option<Suspension>,
+    pub failed_at: Option<u64>,
+    /// The job that took over this job's work when its list was resubmitted.
+    pub replaced_by: Option<u64>,
+    pub lease_phase: Option<LeasePhase>,
+    /// The signal that terminated the last attempt.
+    pub signal: Option<i32>,
+    /// Whether the last attempt started a process.
+    pub process_started: Option<bool>,
 }
 
 /// The resources that the scheduler assumes for a job.
@@ -71,6 +90,10 @@ pub struct OpView {
     pub host: Option<String>,
     /// When the worker claimed the op or last renewed the lease.
     pub heard_at: Option<u64>,
+    /// The signal that terminated the last attempt.
+    pub signal: Option<i32>,
+    /// Whether the last attempt started a process.
+    pub process_started: Option<bool>,
     /// The retained attempts, oldest first.
     #[serde(deserialize_with = "null_as_default")]
     pub history: Vec<AttemptView>,
@@ -95,6 +118,9 @@ pub struct AttemptView {
     pub peak_ram_mb: Option<u64>,
     pub stdout: Option<String>,
     pub stderr: Option<String>,
+    /// Older nodes omit this field. [`Self::terminating_signal`] works with every node.
+    pub signal: Option<i32>,
+    pub process_started: Option<bool>,
 }
 
 /// A job that another job waits for.
@@ -118,6 +144,19 @@ pub struct WhyResponse {
     pub version: u64,
     /// Human-readable reasons, most important first.
     pub why: Vec<String>,
+    pub wait_reasons: Vec<WaitReasonView>,
+    /// The jobs at the ends of the dependency chains that this job waits for.
+    pub root_causes: Vec<RootCauseView>,
+}
+
+/// A job that another job waits for, directly or indirectly, and that does not itself wait for a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RootCauseView {
+    pub id: u64,
+    pub status: String,
+    pub suspended: Option<Suspension>,
+    pub wait_reasons: Vec<WaitReasonView>,
 }
 
 /// The text and attempt number in the response of `GET /v1/jobs/{id}/output`.
@@ -136,22 +175,8 @@ pub struct OutputView {
 pub struct JobActionResponse {
     pub job: Option<JobView>,
     pub changed: Option<bool>,
-}
-
-/// The groups in the response of `GET /v1/failures`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub struct FailuresResponse {
-    pub groups: Vec<FailureGroupView>,
-}
-
-/// Jobs that failed in the same way.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub struct FailureGroupView {
-    pub count: u64,
-    /// The ID of one job in the group.
-    pub example: u64,
+    /// The other jobs that a cancel also ended.
+    pub dependents: Vec<u64>,
 }
 
 impl JobView {
@@ -162,6 +187,11 @@ impl JobView {
 }
 
 impl AttemptView {
+    /// Returns the signal that terminated the process, also if an older node sent the attempt.
+    pub fn terminating_signal(&self) -> Option<i32> {
+        self.signal.or_else(|| inferred_facts::signal(self.fail_reason.as_deref(), self.error.as_deref()))
+    }
+
     /// Returns false for the attempt of an op after a failed op, which only copies the failure.
     pub fn has_run(&self) -> bool {
         self.fail_reason.as_deref() != Some(PRECEDING_OP)

@@ -1,14 +1,15 @@
 //! Lease operations: start, touch, finish, release and bury. One request can carry many.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     applied::LeaseState,
-    command::{self, FinishReport, LeaseAction, LeaseActionModifier},
+    command::{self, AttemptFacts, FinishReport, LeaseAction, LeaseActionModifier},
     cycles::reject_in_request as refuse_circles,
     fail_reason,
     ids::{JobId, LeaseId},
     job::{CancelSignal, Json},
+    limits,
     refusal::Refusal,
 };
 use serde::{Deserialize, Serialize, de::IgnoredAny};
@@ -20,8 +21,10 @@ use super::{
 };
 use crate::{
     error::ErrorBody,
+    inferred_facts,
     json::{
         decode::decode,
+        lossy_text,
         number::Priority,
         object,
         raw::{raw_value, validate_json},
@@ -48,7 +51,7 @@ pub struct LeaseItem {
     /// `start`, `touch`, `finish`, `release`, `bury`.
     #[serde(rename = "do")]
     pub verb: Box<str>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub host: Option<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
@@ -61,7 +64,7 @@ pub struct LeaseItem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<RawValue>>,
     /// The tail of the command's output so far. The leader serves it while the command runs, but does not replicate it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub output: Option<OutputTail>,
     /// `success` or `failure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +78,7 @@ pub struct LeaseItem {
     /// On success, deletes the job if this call finishes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub remove: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub fail_reason: Option<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
@@ -84,13 +87,13 @@ pub struct LeaseItem {
     /// With a release or bury: the job's new priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<Priority>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub error: Option<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub stdout: Option<Box<str>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub stderr: Option<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wall_ms: Option<u64>,
@@ -99,17 +102,43 @@ pub struct LeaseItem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peak_ram_mb: Option<u64>,
     /// The shell that ran the command, if there was one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub shell: Option<Box<str>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub reason: Option<Box<str>>,
+    /// The signal that terminated the process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<i32>,
+    /// `false` if the attempt failed before any of the work ran.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process_started: Option<bool>,
+    /// Whether the attempt failed while the worker's scratch disk was full.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub disk_full: bool,
+    /// Whether the attempt was interrupted because the worker's lifetime ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub worker_expired: bool,
+    /// With a release or a failure: also delays the other jobs of a limit group.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
+    pub delay_limit: Option<DelayLimit>,
+}
+
+/// Blocks a limit group, for example after an HTTP 429 response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DelayLimit {
+    /// One of the job's limit groups. `None` delays all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Arc<str>>,
+    pub delay_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogEntry {
-    #[serde(rename = "type", default = "message")]
+    #[serde(rename = "type", default = "message", deserialize_with = "lossy_text::deserialize")]
     pub kind: Box<str>,
+    #[serde(deserialize_with = "lossy_text::deserialize")]
     pub text: Box<str>,
 }
 
@@ -155,6 +184,9 @@ impl From<LeaseAction> for LeaseItem {
             LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 Self { priority: Some(priority.into()), ..(*action).into() }
             }
+            LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {
+                Self { delay_limit: Some(DelayLimit { name, delay_ms }), ..(*action).into() }
+            }
         }
     }
 }
@@ -173,6 +205,10 @@ impl LeaseItem {
             shell: report.shell,
             log: entries(report.log),
             log_seq: report.log_seq,
+            signal: report.facts.signal,
+            process_started: report.facts.process_started,
+            disk_full: report.facts.disk_full,
+            worker_expired: report.facts.worker_expired,
             ..Self::default()
         }
     }
@@ -313,9 +349,10 @@ impl LeasesRequest {
 
 impl LeaseItem {
     /// Converts the item to the core's type. An error identifies the invalid field.
-    pub fn into_call(self) -> Result<command::LeaseItem, Refusal> {
+    pub fn into_call(mut self) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
-        let (job, lease, extra) = (self.job, self.lease, self.extra());
+        self.truncate_texts();
+        let (job, lease, modifiers) = (self.job, self.lease, self.take_modifiers());
         let action = match &*self.verb {
             "start" => LeaseAction::Start { host: self.host, pid: self.pid },
             "touch" => LeaseAction::Touch {
@@ -334,20 +371,44 @@ impl LeaseItem {
                 ));
             }
         };
-        let action = match extra {
-            Some(extra) => LeaseAction::With(Box::new(action), extra),
-            None => action,
-        };
+        let action = modifiers.fold(action, |action, modifier| LeaseAction::With(Box::new(action), modifier));
         Ok(command::LeaseItem { job, lease, action })
     }
 
-    fn extra(&self) -> Option<LeaseActionModifier> {
+    /// Removes the facts of a finish, which nodes of older releases reject as unknown fields.
+    pub fn without_facts(self) -> Self {
+        Self { signal: None, process_started: None, disk_full: false, worker_expired: false, ..self }
+    }
+
+    /// Fits the texts that are meant for people into the core's limits, because a rejected report would be lost.
+    fn truncate_texts(&mut self) {
+        if let Some(reason) = self.fail_reason.as_mut().filter(|reason| reason.contains(char::is_control)) {
+            *reason = reason.replace(char::is_control, " ").into();
+        }
+        for text in [&mut self.host, &mut self.shell, &mut self.fail_reason].into_iter().flatten() {
+            lossy_text::keep_start(text, limits::NAME_BYTES_MAX);
+        }
+        for text in [&mut self.error, &mut self.reason].into_iter().flatten() {
+            lossy_text::keep_start(text, limits::TEXT_BYTES_MAX);
+        }
+        for text in [&mut self.stdout, &mut self.stderr].into_iter().flatten() {
+            lossy_text::keep_end(text, limits::OUTPUT_BYTES_MAX);
+        }
+        for line in &mut self.log {
+            lossy_text::keep_start(&mut line.kind, limits::NAME_BYTES_MAX);
+            lossy_text::keep_start(&mut line.text, limits::LOG_LINE_BYTES_MAX);
+        }
+    }
+
+    fn take_modifiers(&mut self) -> impl Iterator<Item = LeaseActionModifier> + use<> {
         let priority = self.priority.map(|priority| LeaseActionModifier::Priority(priority.into()));
-        priority.or(self.remove.then_some(LeaseActionModifier::Remove))
+        let delay = self.delay_limit.take();
+        let delay = delay.map(|DelayLimit { name, delay_ms }| LeaseActionModifier::DelayLimit { name, delay_ms });
+        [priority, self.remove.then_some(LeaseActionModifier::Remove), delay].into_iter().flatten()
     }
 
     fn finish(mut self) -> Result<LeaseAction, Refusal> {
-        let report = Box::new(self.take_report());
+        let mut report = Box::new(self.take_report());
         match self.outcome.as_deref() {
             Some("success") => {
                 let mut jobs: Vec<_> = self.jobs.iter().map(|raw| decode_spec(raw.get().as_bytes())).collect();
@@ -355,17 +416,15 @@ impl LeaseItem {
                 let (result, atomic_children) = (json("result", self.result)?, self.atomic_children);
                 Ok(LeaseAction::Success { result, jobs, atomic_children, report })
             }
-            Some("failure") => Ok(LeaseAction::Failure {
-                fail_reason: self
-                    .fail_reason
-                    .or_else(|| self.exit_code.filter(|code| *code != 0).map(|_| fail_reason::EXIT_NONZERO.into()))
-                    .ok_or_else(|| {
-                        Refusal::invalid("fail_reason", "say why it failed, or give an exit_code that is not 0")
-                    })?,
-                retryable: self.retryable,
-                delay_ms: self.delay_ms,
-                report,
-            }),
+            Some("failure") => {
+                let by_exit_code = self.exit_code.filter(|code| *code != 0).map(|_| fail_reason::EXIT_NONZERO.into());
+                let by_signal = self.signal.map(|_| fail_reason::SIGNAL.into());
+                let Some(fail_reason) = self.fail_reason.or(by_exit_code).or(by_signal) else {
+                    return Err(Refusal::invalid("fail_reason", "expected a reason, a nonzero exit_code or a signal"));
+                };
+                inferred_facts::complete_report(&fail_reason, &mut report);
+                Ok(LeaseAction::Failure { fail_reason, retryable: self.retryable, delay_ms: self.delay_ms, report })
+            }
             Some(other) => Err(Refusal::invalid("outcome", format!("`{other}` is not one of success, failure"))),
             None => Err(Refusal::invalid("outcome", "say success or failure")),
         }
@@ -383,6 +442,13 @@ impl LeaseItem {
             shell: self.shell.take(),
             log: lines(std::mem::take(&mut self.log)),
             log_seq: self.log_seq,
+            facts: AttemptFacts {
+                process_started: self.process_started,
+                signal: self.signal,
+                disk_full: self.disk_full,
+                available_on_peer: false,
+                worker_expired: self.worker_expired,
+            },
         }
     }
 
@@ -419,6 +485,11 @@ impl LeaseItem {
             ("cpu_ms", self.cpu_ms.is_some(), finish),
             ("peak_ram_mb", self.peak_ram_mb.is_some(), finish),
             ("shell", self.shell.is_some(), finish),
+            ("signal", self.signal.is_some(), finish),
+            ("process_started", self.process_started.is_some(), finish),
+            ("disk_full", self.disk_full, finish),
+            ("worker_expired", self.worker_expired, finish),
+            ("delay_limit", self.delay_limit.is_some(), failure || verb == "release"),
         ];
         match fields.into_iter().find(|(_, present, allowed)| *present && !allowed) {
             Some((field, ..)) if finish => {

@@ -14,7 +14,7 @@ use serde::{
 use serde_json::{json, value::RawValue};
 
 use super::{job::JobParts, job_actions::StatusName};
-use crate::{Depends, json::raw::RawJson};
+use crate::{Depends, attempt_process_started, attempt_signal, json::raw::RawJson};
 
 pub(crate) struct OpDoc<'a> {
     pub parts: &'a JobParts,
@@ -49,6 +49,8 @@ impl Serialize for OpDoc<'_> {
             }
         }
         let attempts = self.parts.attempts.get(&number).map_or(&[][..], Vec::as_slice);
+        map.serialize_entry("signal", &attempts.last().and_then(attempt_signal))?;
+        map.serialize_entry("process_started", &attempts.last().and_then(attempt_process_started))?;
         map.serialize_entry("history", &HistoryDoc(attempts))?;
         map.end()
     }
@@ -144,6 +146,8 @@ struct AttemptDoc<'a> {
     stdout: Option<&'a str>,
     stderr: Option<&'a str>,
     shell: Option<&'a str>,
+    signal: Option<i32>,
+    process_started: Option<bool>,
 }
 
 impl Serialize for HistoryDoc<'_> {
@@ -167,6 +171,8 @@ impl Serialize for HistoryDoc<'_> {
                 stdout: attempt.stdout.as_deref(),
                 stderr: attempt.stderr.as_deref(),
                 shell: attempt.shell.as_deref(),
+                signal: attempt_signal(attempt),
+                process_started: attempt_process_started(attempt),
             })?;
         }
         list.end()

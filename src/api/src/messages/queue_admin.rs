@@ -1,16 +1,9 @@
-//! The responses of the routes that manage queues, limit groups, resource groups, schedules and the policy.
+//! The responses of the routes that manage queues, resource groups, schedules and the policy.
 
 use raftq_types::ids::WallMs;
 use serde::{Deserialize, Serialize};
 
-use crate::{LimitView, PolicyView, ScheduleView};
-
-/// The response of `GET /v1/limits`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LimitListResponse {
-    pub limits: Vec<LimitView>,
-}
+use crate::{PolicyView, ScheduleView};
 
 /// The response of `PUT /v1/queues/{name}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +15,9 @@ pub struct PauseResponse {
     /// When the pause ends. Omitted unless the request had a duration, and null if the pause has no end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Option<WallMs>>,
+    /// Omitted unless the request set the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
 }
 
 /// The response of resetting a queue's counters or a resource group's measurements.
@@ -80,7 +76,7 @@ mod tests {
 
     #[test]
     fn serialize_pause_without_duration_omits_until() {
-        let response = |until| json!(PauseResponse { name: "mail".into(), paused: true, until });
+        let response = |until| json!(PauseResponse { name: "mail".into(), paused: true, until, fair: None });
         assert_eq!(response(None), json!({ "name": "mail", "paused": true }));
         assert_eq!(response(Some(None)), json!({ "name": "mail", "paused": true, "until": null }));
         assert_eq!(response(Some(Some(WallMs(5))))["until"], 5);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::settings::PolicySource;
 use raftq_types::{
-    command::{Command, NO_QUEUE, PolicyChange, WorkerChange},
+    command::{Command, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration},
     feature_level::FeatureLevel,
     job::{Json, KIND_SLEEP, is_command},
     limits::CLAIM_MAX,
@@ -12,9 +12,13 @@ use raftq_types::{
 };
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::claim::{FreeSpec, check_worker};
-use crate::json::{self, object};
+use crate::{
+    NamedResources,
+    json::{self, object},
+};
 
 /// PUT /v1/limits/{name}; `null` removes the limit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -118,6 +122,22 @@ pub struct WorkerRequest {
     pub metadata: Option<Map<String, Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// A random value per process, so that a restart lifts the worker's exclusions. Older nodes reject this field and
+    /// `named_resources`.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "string_or_number")]
+    pub instance: Option<String>,
+    /// The worker's entire capacity, including the part that is in use.
+    #[serde(skip_serializing_if = "NamedResources::is_empty")]
+    pub named_resources: NamedResources,
+}
+
+fn string_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        Value::Number(number) => Ok(Some(number.to_string())),
+        _ => Err(serde::de::Error::custom("expected a string or a number")),
+    }
 }
 
 /// A key in the `metadata` of a `raftq worker` that recently failed to store some command output.
@@ -131,16 +151,25 @@ impl WorkerRequest {
         check_worker("id", &id)?;
         let ttl_ms = self.ttl_ms.take().unwrap_or(WORKER_TTL_MS_DEFAULT);
         let resources = self.resources.map(Into::into);
+        let capabilities = self.take_capabilities();
+        capabilities.named_resources.check()?;
         let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
-        let info = Json(info.into());
-        let none =
-            || (level.rules().workers_can_serve_no_queue && self.excludes_commands()).then(|| vec![NO_QUEUE.into()]);
-        match self.command_queues().or_else(none) {
-            Some(queues) if level.rules().workers_declare_queues => {
-                Ok(WorkerChange::Serving { id, info, ttl_ms, resources, queues })
-            }
-            _ => Ok(WorkerChange::Put { id, info, ttl_ms, resources }),
+        let queues = self.command_queues().or_else(|| self.excludes_commands().then(|| vec![NO_QUEUE.into()]));
+        let (info, ttl_ms, queues) = (Json(info.into()), Some(ttl_ms), queues.unwrap_or_default());
+        Ok(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities }.into_change(level.rules()))
+    }
+
+    /// Removes the fields that the registry stores as typed facts. Without an `instance`, the host and the process ID
+    /// identify the process.
+    fn take_capabilities(&mut self) -> WorkerCapabilities {
+        let instance = self.instance.take().unwrap_or_else(|| {
+            format!("{}:{}", self.host.as_deref().unwrap_or_default(), self.pid.unwrap_or_default())
+        });
+        WorkerCapabilities {
+            named_resources: std::mem::take(&mut self.named_resources).0,
+            instance: xxh3_64(instance.as_bytes()),
+            exposes_the_node: false,
         }
     }
 

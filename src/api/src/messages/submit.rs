@@ -2,15 +2,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     sync::Arc,
 };
 
 use raftq_types::{
-    applied::Submitted,
+    applied::{SubmitOutcome, Submitted},
     command::Command,
     cycles::reject_in_request as refuse_circles,
     ids::JobId,
-    job::{self, JobRef, Json},
+    job::{self, Json, OnConflict},
     limits,
     refusal::Refusal,
 };
@@ -24,7 +25,7 @@ use crate::{
         decode::{decode, is_object},
         object::{self, Object},
     },
-    spec::{Depends, Spec, UniqueUntil, exec_args::check_lengths},
+    spec::{Spec, exec_args::check_lengths},
 };
 
 /// A batch of specs.
@@ -74,6 +75,8 @@ pub(crate) struct DecodedBatch<S> {
     #[serde(default, deserialize_with = "object::or_absent")]
     once: bool,
     earlier: Option<JobId>,
+    /// The default for the jobs of the batch.
+    on_conflict: Option<OnConflict>,
     environment: Option<Environment>,
 }
 
@@ -142,7 +145,9 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
 
 impl Submission {
     fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<Spec, Refusal>, submitter: &str) -> Self {
-        let submission = Self::of(batch.jobs.into_iter().map(read), batch.environment, submitter);
+        let specs =
+            batch.jobs.into_iter().map(|job| read(job).map(|spec| with_default_policy(spec, batch.on_conflict)));
+        let submission = Self::of(specs, batch.environment, submitter);
         Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }.once(batch.once)
     }
 
@@ -159,12 +164,8 @@ impl Submission {
         };
         let mut digest_of = |environment: Option<Environment>| environment.as_ref().map(&mut keep).transpose();
         let common = digest_of(environment);
-        let mut until_start = BTreeSet::new();
-        let jobs = specs.enumerate().map(|(at, spec)| {
+        let jobs = specs.map(|spec| {
             let mut spec = spec?;
-            if take_until_start(&mut spec)? {
-                until_start.insert(at);
-            }
             let environment = match digest_of(spec.environment.take())? {
                 None => common.clone()?,
                 own => own,
@@ -174,6 +175,8 @@ impl Submission {
         });
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
         refuse_circles(&mut jobs);
+        let is_until_start = |at: &usize| jobs[*at].as_ref().is_ok_and(|spec| spec.unique_until_start);
+        let until_start = (0..jobs.len()).filter(is_until_start).collect();
         Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false, until_start }
     }
 
@@ -194,18 +197,13 @@ impl Submission {
     }
 }
 
-/// Returns whether the job's unique key applies only until its holder starts.
-fn take_until_start(spec: &mut Spec) -> Result<bool, Refusal> {
-    if spec.unique_until.take() != Some(UniqueUntil::Start) {
-        return Ok(false);
+/// Applies the batch's conflict policy to a job that has no policy. A batch can mix jobs with and without unique keys,
+/// except with `skip_succeeded`, which promises that repeating the request runs nothing twice.
+fn with_default_policy(mut spec: Spec, default: Option<OnConflict>) -> Spec {
+    if spec.unique.is_some() || default == Some(OnConflict::SkipSucceeded) {
+        spec.on_conflict = spec.on_conflict.or(default);
     }
-    let ops = spec.ops.iter().flatten().flat_map(|op| &op.depends);
-    let is_relative = |depends: &Depends| matches!(depends.on, JobRef::Back(_) | JobRef::Named(_));
-    match spec.depends.iter().chain(ops).any(is_relative) {
-        _ if spec.unique.is_none() => Err(Refusal::invalid("unique_until", "it needs a `unique` key")),
-        true => Err(Refusal::invalid("unique_until", "such a job can't wait for jobs of the same request")),
-        false => Ok(true),
-    }
+    spec
 }
 
 /// Returns the digest and stored text of an environment. Variables are sorted, so equal environments have equal text.
@@ -219,7 +217,6 @@ impl Spec {
     /// Checks whatever does not depend on the cluster's state.
     pub fn check(mut self) -> Result<(), Refusal> {
         self.environment.take().as_ref().map(encode_environment).transpose()?;
-        take_until_start(&mut self)?;
         self.into_queue()?.check()
     }
 }
@@ -238,7 +235,7 @@ pub struct SubmitAnswer {
     pub error: Option<ErrorBody>,
 }
 
-/// `{"ok": true, "id", "existed", "differs"}` or `{"ok": false, "error"}`.
+/// `{"ok": true, "id", "existed", "outcome", "differs", "limit_differences"}` or `{"ok": false, "error"}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SubmitResult {
     pub ok: bool,
@@ -246,17 +243,49 @@ pub struct SubmitResult {
     pub id: Option<JobId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existed: Option<bool>,
+    /// Older nodes omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<SubmitOutcome>,
     /// The fields in which the existing job differs from this spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<Box<str>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limit_differences: Vec<LimitDifference>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
+}
+
+/// A limit that a spec requested for an existing group with another limit. A submission never changes such a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LimitDifference {
+    pub name: Arc<str>,
+    /// A concurrency limit such as `"3"`, or a rate such as `"5/s"`.
+    pub requested: String,
+    /// The group's limit of the same type. Null if the group has no such limit.
+    pub actual: Option<String>,
+}
+
+impl fmt::Display for LimitDifference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, requested, actual } = self;
+        match actual {
+            Some(actual) => write!(f, "limit group '{name}' keeps its limit of {actual} instead of {requested}"),
+            None => write!(f, "limit group '{name}' already exists, so the limit of {requested} does not apply"),
+        }
+    }
 }
 
 impl From<Result<Submitted, Refusal>> for SubmitResult {
     fn from(result: Result<Submitted, Refusal>) -> Self {
         match result {
-            Ok(done) => Self { ok: true, id: Some(done.id), existed: Some(done.existed), ..Self::default() },
+            Ok(done) => Self {
+                ok: true,
+                id: Some(done.id),
+                existed: Some(done.existed()),
+                outcome: Some(done.outcome),
+                ..Self::default()
+            },
             Err(refusal) => Self { error: Some(refusal.into()), ..Self::default() },
         }
     }

@@ -1,8 +1,8 @@
-//! The responses of the worker registry and of output uploads.
+//! The requests and responses of the worker registry and of output uploads.
 
 use serde::{Deserialize, Serialize};
 
-use crate::Cores;
+use crate::{Cores, JobId, NamedResources, json::object};
 
 /// The response of `GET /v1/workers`. Nodes use JSON objects for `W`, because an entry extends a stored registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,64 @@ pub struct WorkerView {
     pub expires_in_ms: Option<u64>,
     /// Why the worker is unhealthy.
     pub trouble: Option<String>,
+    pub slots: Option<u32>,
+    /// The number of jobs that the worker holds.
+    pub held: u64,
+    /// Older nodes omit this field and the following fields.
+    #[serde(rename = "type")]
+    pub worker_type: Option<WorkerType>,
+    pub paused: bool,
+    pub named_resources: NamedResources,
+    pub unhealthy: Option<UnhealthyView>,
+}
+
+/// Where a worker runs. Unlike the worker's `kind`, the node determines this fact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkerType {
+    Pool,
+    Remote,
+}
+
+/// The jobs that failed to start on a worker and then started elsewhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnhealthyView {
+    pub jobs: u64,
+    /// The last of the jobs. `reason` and `error` describe this job's failure.
+    pub job: u64,
+    pub reason: String,
+    pub error: Option<String>,
+    /// In milliseconds since the Unix epoch.
+    pub since: u64,
+}
+
+/// The response of `POST /v1/workers/{id}/pause` and `/resume`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkerPauseResponse {
+    pub id: String,
+    pub paused: bool,
+}
+
+/// The body of `POST /v1/workers/{id}/evict`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct EvictRequest {
+    /// Evicts the worker even if it holds jobs and may still be alive.
+    #[serde(deserialize_with = "object::or_absent")]
+    pub force: bool,
+}
+
+/// The response of `POST /v1/workers/{id}/evict`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EvictResponse {
+    pub id: String,
+    /// Whether the worker was registered.
+    pub removed: bool,
+    /// The jobs whose leases expired.
+    pub lost: Vec<JobId>,
 }
 
 /// The capacity in a worker's registry entry. Null means that the worker did not report the resource.

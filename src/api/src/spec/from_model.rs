@@ -10,8 +10,10 @@ use raftq_types::{
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
-    Backoff, Body, Depends, NeedsSpec, OpSpec, Spec,
+    Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
     command_key::{Inherited, append_work_digest, split_key, stored_spec_key},
+    limit_groups,
+    resources::to_amounts,
 };
 use crate::json::{
     self,
@@ -84,13 +86,18 @@ impl Patch {
 }
 
 /// Returns the names of the fields that differ between two jobs with the same unique key. Groups are ignored because
-/// they are added to the existing job, and dependencies because they can be written in several ways.
+/// they are added to the existing job, and dependencies because they can be written in several ways. The tenant is
+/// compared only if the new spec sets a tenant, because the core fills in the default.
 pub fn differences(new: &job::Spec, old: &job::Spec) -> Vec<Box<str>> {
+    let sets_tenant = new.tenant.is_some();
     let [new, old] = [new, old].map(|spec| {
         let mut spec = spec.clone();
         spec.ops.iter_mut().for_each(|op| op.depends.clear());
+        spec.tenant.take_if(|_| !sets_tenant);
         let mut fields = stored_fields(&spec);
-        ["groups", "comment", "unique"].iter().for_each(|field| drop(fields.remove(*field)));
+        ["groups", "comment", "unique", "unique_until", "on_conflict"]
+            .iter()
+            .for_each(|field| drop(fields.remove(*field)));
         fields.into_iter().map(|(name, value)| (name, value.get().to_owned())).collect::<BTreeMap<_, _>>()
     });
     let names = new.keys().chain(old.keys()).collect::<BTreeSet<_>>();
@@ -120,7 +127,7 @@ fn update_command_key(
 }
 
 /// These fields belong to the submission, not to the job.
-const IMMUTABLE_FIELDS: [&str; 3] = ["as", "environment", "unique_until"];
+const IMMUTABLE_FIELDS: [&str; 4] = ["as", "environment", "on_conflict", "unique_until"];
 
 fn immutable_field_error(field: &str) -> Refusal {
     Refusal::invalid(field, "cannot be edited; submit a new job, or kick this one to run it now")
@@ -202,7 +209,12 @@ impl From<&job::Spec> for Spec {
             resource_group: policy.resource_group.clone(),
             priority: spec.priority.map(Into::into),
             unique: spec.unique.clone(),
-            limits: spec.limits.iter().map(limit).collect(),
+            unique_until: spec.unique_until_start.then_some(UniqueUntil::Start),
+            on_conflict: spec.on_conflict,
+            tenant: spec.tenant.clone(),
+            max_fails: policy.max_fails,
+            limits: limit_groups::format(spec),
+            resources: to_amounts(&spec.resources),
             needs: spec.needs.map(NeedsSpec::from),
             needs_override: Some(policy.needs_override),
             lease_ms: Some(policy.lease_ms),
@@ -221,13 +233,6 @@ impl From<&job::Spec> for Spec {
             ops: Some(spec.ops.iter().map(OpSpec::from).collect()),
             ..Self::default()
         }
-    }
-}
-
-fn limit((name, max): &(std::sync::Arc<str>, Option<u32>)) -> Box<str> {
-    match max {
-        Some(max) => format!("{name}:{max}").into(),
-        None => (**name).into(),
     }
 }
 
@@ -281,6 +286,8 @@ mod tests {
     fn spec_round_trips() {
         for text in [
             r#"{"argv": ["a", "b"], "cwd": "/srv", "env": {"A": "b"}, "needs": {"cores": 0.5}, "limits": ["x:2", "y"]}"#,
+            r#"{"sleep": 1, "limits": ["a:5/s", "b:2", "b:1/h", "c"], "resources": {"gpu": 0.5}, "tenant": "acme"}"#,
+            r#"{"sleep": 1, "groups": ["sweep"], "max_fails": 3}"#,
             r#"{"sleep": 0.5, "run_at_ms": 7, "priority": "low", "unique": "u"}"#,
             r#"{"body": {"base64": "AP8="}, "delay_ms": 5, "meta": {"a": 1}}"#,
             r#"{"ops": [{"kind": "x", "args": [1]}, {"shell": "true", "priority": 3, "depends": [[4, ["error"]]]}]}"#,
@@ -335,6 +342,14 @@ mod tests {
             stored(r#"{"argv": ["a"], "timeout_s": 20, "groups": ["y"], "depends": [[-1, []]], "env": {"A": "1"}}"#);
         assert_eq!(differences(&new, &old), ["env", "retries", "timeout_s"].map(Into::into));
         assert_eq!(differences(&old, &old), []);
+    }
+
+    #[test]
+    fn differences_ignore_default_tenant_and_submission_options() {
+        let old = stored(r#"{"sleep": 1, "unique": "u", "tenant": "ann"}"#);
+        let new = stored(r#"{"sleep": 1, "unique": "u", "on_conflict": "keep", "unique_until": "start"}"#);
+        assert_eq!(differences(&new, &old), []);
+        assert_eq!(differences(&stored(r#"{"sleep": 1, "tenant": "bob"}"#), &old), ["tenant".into()]);
     }
 
     #[test]

@@ -9,8 +9,10 @@ pub mod command_key;
 pub mod exec_args;
 pub mod from_model;
 pub mod inline_environment;
+mod limit_groups;
 mod op_args;
 pub mod redact;
+pub mod resources;
 pub mod run_as;
 mod submit_dir;
 mod to_model;
@@ -19,11 +21,12 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
-    job::{FinalStatuses, JobRef, OnFailure},
+    job::{FinalStatuses, JobRef, OnConflict, OnFailure},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq};
 use serde_json::{Number, value::RawValue};
 
+use self::resources::ResourceAmounts;
 use super::json::{
     number::{Cores, Priority, float_to_integer},
     object,
@@ -47,11 +50,23 @@ pub struct Spec {
     pub unique: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unique_until: Option<UniqueUntil>,
-    /// `"etl:5"` creates the group if it is absent.
+    /// What happens if another job has the unique key. Like `unique_until`, this option is not stored with the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_conflict: Option<OnConflict>,
+    /// The party on whose behalf the job runs. The default is the submitting user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Arc<str>>,
+    /// Puts the job on hold once this many jobs of one of its groups have failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_fails: Option<u32>,
+    /// `"etl:5"` and `"smtp:5/s"` create the group if it is absent.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
     pub limits: Vec<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub needs: Option<NeedsSpec>,
+    /// Named resources, such as `gpu`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "object::or_absent")]
+    pub resources: ResourceAmounts,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needs_override: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raftq_types::{
     ids::WallMs,
     job::{
-        self, FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Needs, Payload,
+        self, FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Needs, OnConflict, Payload,
         QUEUE_DEFAULT, Reason, RunPolicy, StartTime, is_command,
     },
     limits,
@@ -18,7 +18,12 @@ use raftq_types::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
-use super::{Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil, op_args::encode_args};
+use super::{
+    Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
+    limit_groups::{self, LimitGroups},
+    op_args::encode_args,
+    resources::to_requests,
+};
 use crate::{
     json::raw::validate_json,
     spec::exec_args::{ExecArgs, SleepArgs},
@@ -44,12 +49,7 @@ impl Spec {
         if self.environment.is_some() {
             return Err(Refusal::invalid("environment", "only a submission brings an environment along"));
         }
-        if self.unique_until == Some(UniqueUntil::Start) {
-            return Err(Refusal::invalid(
-                "unique_until",
-                "only a job that is submitted by itself can free its key at its start",
-            ));
-        }
+        let (on_conflict, unique_until_start) = self.conflict_options()?;
         let SubmittedOps { ops: written, is_list } = self.take_ops()?;
         let mut ops = Vec::with_capacity(written.len());
         for (index, op) in written.into_iter().enumerate() {
@@ -68,7 +68,7 @@ impl Spec {
         }
         let policy = self.policy(ops.len());
         let when = self.when()?;
-        let limits = self.limits.iter().map(|text| parse_limit(text)).collect::<Result<_, _>>()?;
+        let LimitGroups { limits, rates } = limit_groups::parse(&self.limits)?;
         Ok(job::Spec {
             queue: self.queue.unwrap_or_else(|| QUEUE_DEFAULT.into()),
             name: self.name,
@@ -88,7 +88,25 @@ impl Spec {
             ops,
             submitted_by: None,
             parent: None,
+            tenant: self.tenant,
+            resources: to_requests(&self.resources),
+            rates,
+            on_conflict,
+            unique_until_start,
         })
+    }
+
+    /// Returns the conflict policy, and whether the unique key applies only until its holder starts. Without a key, an
+    /// option that is meant to prevent duplicates would silently create them.
+    fn conflict_options(&self) -> Result<(Option<OnConflict>, bool), Refusal> {
+        let until_start = self.unique_until == Some(UniqueUntil::Start);
+        let requires_key = |field| Err(Refusal::invalid(field, "this option requires a `unique` key"));
+        match self.on_conflict {
+            on_conflict if self.unique.is_some() => Ok((on_conflict, until_start)),
+            _ if until_start => requires_key("unique_until"),
+            Some(OnConflict::Replace | OnConflict::SkipSucceeded) => requires_key("on_conflict"),
+            Some(OnConflict::Keep | OnConflict::RetryFailed | OnConflict::AddIfFailed) | None => Ok((None, false)),
+        }
     }
 
     fn take_ops(&mut self) -> Result<SubmittedOps, Refusal> {
@@ -157,6 +175,7 @@ impl Spec {
             lease_ms: self.lease_ms.unwrap_or(default.lease_ms),
             needs_override: self.needs_override.unwrap_or(default.needs_override),
             resource_group: self.resource_group.clone(),
+            max_fails: self.max_fails,
         }
     }
 
@@ -190,21 +209,6 @@ fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
         return Err(Refusal::invalid("needs.cores", format!("must be from 0 to {}", most / 1000)));
     }
     Ok(needs)
-}
-
-/// Parses a limit group. `"etl:5"` is the group etl, created with a limit of 5 if it does not exist. The last colon
-/// always starts the limit, because a mistyped limit would otherwise create a new, unlimited group. A name that
-/// contains a colon therefore requires a limit.
-fn parse_limit(text: &str) -> Result<(std::sync::Arc<str>, Option<u32>), Refusal> {
-    let Some((name, max)) = text.rsplit_once(':') else { return Ok((text.into(), None)) };
-    match max.parse() {
-        Ok(max) => Ok((name.into(), Some(max))),
-        Err(_) => {
-            let (text, max) = (limits::truncate_for_quote(text), limits::truncate_for_quote(max));
-            let message = format!("`{text}`: a limit is NAME or NAME:MAX, and `{max}` is no whole number from 0");
-            Err(Refusal::invalid("limits", message))
-        }
-    }
 }
 
 fn meta(raw: Box<RawValue>) -> Result<Json, Refusal> {

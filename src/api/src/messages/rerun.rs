@@ -1,0 +1,36 @@
+//! The request and response of `POST /v1/jobs/rerun`.
+
+use raftq_types::ids::JobId;
+use serde::{Deserialize, Serialize};
+
+use crate::{ErrorBody, json::object};
+
+/// Submits copies of several jobs in one log entry. Dependencies among the jobs also apply to the copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RerunJobsRequest {
+    /// A job that is listed twice runs twice.
+    #[serde(deserialize_with = "object::short_list")]
+    pub ids: Vec<JobId>,
+}
+
+/// One result per requested ID, in the order of the request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RerunJobsResponse {
+    pub results: Vec<RerunResult>,
+}
+
+/// `{"of", "ok": true, "id"}` or `{"of", "ok": false, "error"}`. A job that depends on a rejected job is also rejected.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RerunResult {
+    /// The original job.
+    pub of: JobId,
+    pub ok: bool,
+    /// The copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<JobId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorBody>,
+}

@@ -1,0 +1,156 @@
+//! The typed reasons why a job is not running.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// One entry of `wait_reasons`. Programs branch on the cause, and people read the message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitReasonView {
+    #[serde(flatten)]
+    pub cause: WaitCause,
+    #[serde(default)]
+    pub message: String,
+}
+
+/// What keeps a job from running. Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", rename_all = "snake_case")]
+pub enum WaitCause {
+    /// This worker holds the job.
+    Worker {
+        worker: String,
+    },
+    /// A delay or a retry backoff has not expired.
+    Delay {
+        until: Option<u64>,
+    },
+    StartTime {
+        until: Option<u64>,
+    },
+    Dependency {
+        job: u64,
+    },
+    Group {
+        group: String,
+    },
+    Failed,
+    OnHold,
+    /// The job is suspended because no known worker has the requested resources.
+    Unschedulable,
+    /// This worker failed to start the job.
+    ExcludedWorker {
+        worker: String,
+    },
+    QueuePaused,
+    AllPaused,
+    LimitFull {
+        limit: String,
+        max: u32,
+    },
+    /// `rate` is null if the group has no rate and was delayed.
+    RateLimited {
+        limit: String,
+        rate: Option<String>,
+        until: u64,
+    },
+    /// The next slot of this limit group is reserved for another job.
+    LimitReserved {
+        limit: String,
+    },
+    /// This worker reserves capacity for the job.
+    WorkerReserved {
+        worker: String,
+    },
+    WorkerPaused,
+    PoolInactive,
+    NoWorker,
+    NoFittingWorker,
+    /// Other jobs come first. Only `why` reports this cause and the following causes.
+    QueuePosition {
+        ahead: u64,
+    },
+    /// All slots that could run the job are in use.
+    SlotsBusy {
+        slots: u32,
+    },
+    /// No known worker has enough of this resource.
+    InsufficientResource {
+        resource: String,
+    },
+    /// The pool is not allowed to run commands.
+    ExecDisabled,
+    /// `raftq runners` reports the status of its batch system.
+    BatchSystem {
+        status: String,
+    },
+    /// A newer release sent the cause. Nodes never send this value.
+    #[serde(other)]
+    Unknown,
+}
+
+impl From<WaitCause> for WaitReasonView {
+    fn from(cause: WaitCause) -> Self {
+        Self { message: cause.to_string(), cause }
+    }
+}
+
+/// The default message. Messages contain no times, because only the client knows its time zone.
+impl fmt::Display for WaitCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Worker { worker } => write!(f, "running on worker {worker}"),
+            Self::Delay { .. } => f.write_str("waiting for a delay to expire"),
+            Self::StartTime { .. } => f.write_str("waiting for the start time"),
+            Self::Dependency { job } => write!(f, "waiting for job {job}"),
+            Self::Group { group } => write!(f, "waiting for group {group}"),
+            Self::Failed => f.write_str("failed with no retries left"),
+            Self::OnHold => f.write_str("on hold"),
+            Self::Unschedulable => f.write_str("no known worker has the requested resources"),
+            Self::ExcludedWorker { worker } => write!(f, "worker {worker} failed to start the job"),
+            Self::QueuePaused => f.write_str("the queue is paused"),
+            Self::AllPaused => f.write_str("all queues are paused"),
+            Self::LimitFull { limit, max } => write!(f, "limit group {limit} is full (limit: {max})"),
+            Self::RateLimited { limit, rate: Some(rate), .. } => {
+                write!(f, "limit group {limit} is rate limited (rate: {rate})")
+            }
+            Self::RateLimited { limit, rate: None, .. } => write!(f, "limit group {limit} is delayed"),
+            Self::LimitReserved { limit } => {
+                write!(f, "the next slot of limit group {limit} is reserved for another job")
+            }
+            Self::WorkerReserved { worker } => write!(f, "worker {worker} is reserving capacity for the job"),
+            Self::WorkerPaused => f.write_str("the workers that can run the job are paused"),
+            Self::PoolInactive => f.write_str("the pool is paused"),
+            Self::NoWorker => f.write_str("no known worker serves the job's queue and kind"),
+            Self::NoFittingWorker => f.write_str("no active worker has the requested resources"),
+            Self::QueuePosition { ahead: 1 } => f.write_str("1 job is ahead in the queue"),
+            Self::QueuePosition { ahead } => write!(f, "{ahead} jobs are ahead in the queue"),
+            Self::SlotsBusy { slots: 1 } => f.write_str("the only slot is busy"),
+            Self::SlotsBusy { slots } => write!(f, "all {slots} slots are busy"),
+            Self::InsufficientResource { resource } => write!(f, "no known worker has enough {resource}"),
+            Self::ExecDisabled => f.write_str("the pool is not allowed to run commands"),
+            Self::BatchSystem { status } => write!(f, "batch system: {status}"),
+            Self::Unknown => f.write_str("waiting"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn serialize_reason_puts_code_beside_fields() {
+        let reason = WaitReasonView::from(WaitCause::Dependency { job: 7 });
+        assert_eq!(json!(reason), json!({ "code": "dependency", "job": 7, "message": "waiting for job 7" }));
+        assert_eq!(WaitReasonView::deserialize(json!(reason)).expect("a reason"), reason);
+    }
+
+    #[test]
+    fn decode_code_of_newer_release_keeps_message() {
+        let reason = WaitReasonView::deserialize(json!({ "code": "later", "x": 1, "message": "m" })).expect("a reason");
+        assert_eq!((reason.cause, &*reason.message), (WaitCause::Unknown, "m"));
+    }
+}
