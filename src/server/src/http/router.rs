@@ -87,6 +87,7 @@ fn job_routes() -> GuardedRouter {
     };
     GuardedRouter::default()
         .route("/v1/jobs/bulk", requires(CHANGE_JOBS, post(bulk::bulk)).audited())
+        .route("/v1/jobs/rerun", requires(CHANGE_JOBS, post(rerun::rerun_jobs)))
         .route("/v1/jobs/{id}", requires(CHANGE_JOBS, delete(actions::delete).patch(edit::edit)))
         .route("/v1/jobs/{id}/why", requires(SEE_JOBS, get(why::why)))
         .route("/v1/jobs/{id}/cancel", requires(CHANGE_JOBS, post(actions::cancel)))
@@ -168,9 +169,13 @@ fn fast_routes() -> GuardedRouter {
 }
 
 async fn unknown_path() -> ApiError {
-    ApiError::new("not_found", "there is nothing at this path; /v1/openapi.json lists what there is")
+    ApiError::new("not_found", "no such route; /v1/openapi.json lists all routes")
 }
 
 async fn wrong_method(method: Method) -> Response {
-    ApiError::new("method_not_allowed", format!("{method} is not possible here; see the allow header")).into_response()
+    ApiError::new(
+        "method_not_allowed",
+        format!("this route does not support {method}; the Allow header lists its methods"),
+    )
+    .into_response()
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use raftq_api::{LimitListResponse, LimitRequest, LimitView};
-use raftq_core::State;
+use raftq_api::{EditLimitRequest, LimitGroupView, LimitListResponse};
+use raftq_core::{State, query::limits::LimitStatus};
 use raftq_raft::Consistency;
-use raftq_types::command::Command;
+use raftq_types::command::{Command, LimitChange};
 
 use crate::{
     http::{
@@ -19,7 +19,7 @@ pub async fn limits(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let seen = query_state(&view, |state| {
         let limits = state.limits().into_iter();
-        limits.map(|(name, (max, running))| LimitView { name: Arc::clone(name), max, running }).collect::<Vec<_>>()
+        limits.map(|(name, status)| limit_view(Arc::clone(name), &status)).collect::<Vec<_>>()
     });
     Ok(JsonResponse::json(&LimitListResponse { limits: seen.value }).at_index(seen.index))
 }
@@ -27,20 +27,34 @@ pub async fn limits(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 /// An unknown group is unlimited and has nothing running.
 pub async fn limit(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
-    let seen = query_state(&view, |state| limit_view(state, &name));
+    let seen = query_state(&view, |state| limit_view(name.as_str().into(), &state.limit(&name)));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
 pub async fn set_limit(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let LimitRequest { max } = call.decode().await?;
-    let committed = call.propose(Command::Limit { name: name.as_str().into(), max }).await?;
+    let request: EditLimitRequest = call.decode().await?;
+    let max = request.max;
+    let command = request.into_command(name.as_str().into())?;
+    let change = match &command {
+        Command::EditLimit { change, .. } => *change,
+        _ => LimitChange { max, ..LimitChange::default() },
+    };
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    // Use this call's `max`, so that a retry with the same idempotency key gets the original response.
-    let seen = query_state(&view, |state| LimitView { max, ..limit_view(state, &name) });
+    let seen = query_state(&view, |state| changed_view(state, &name, change));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-fn limit_view(state: &State, name: &str) -> LimitView {
-    let (max, running) = state.limits().get(&Arc::from(name)).copied().unwrap_or_default();
-    LimitView { name: name.into(), max, running }
+/// Shows the request's own settings, so that a retry with the same idempotency key gets the original response.
+fn changed_view(state: &State, name: &str, change: LimitChange) -> LimitGroupView {
+    let mut status = state.limit(name);
+    status.max = change.max.unwrap_or(status.max);
+    status.rate = change.rate.unwrap_or(status.rate);
+    limit_view(name.into(), &status)
+}
+
+fn limit_view(name: Arc<str>, status: &LimitStatus) -> LimitGroupView {
+    let rate = status.rate.map(|rate| rate.to_string());
+    LimitGroupView { name, max: status.max, running: status.running, rate, blocked_until: status.blocked_until }
 }

@@ -123,7 +123,7 @@ pub async fn run(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonRespo
     match committed.answer {
         CommandResponse::Submitted(results) => match results.into_iter().next() {
             Some(Ok(job)) => {
-                Ok(JsonResponse::json(&RunAnswer { id: job.id, existed: job.existed }).at_index(committed.index))
+                Ok(JsonResponse::json(&RunAnswer { id: job.id, existed: job.existed() }).at_index(committed.index))
             }
             Some(Err(refusal)) => Err(refusal.into()),
             None => Err(ApiError::unexpected_result()),

@@ -64,15 +64,29 @@ pub async fn queues(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 pub async fn set_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: PauseRequest = call.decode().await?;
     let queue = (name != ALL_QUEUES).then(|| Arc::from(name.as_str()));
-    let command = request.into_queue(queue.clone())?;
-    call.check_level(&command)?;
-    let committed = call.propose(command).await?;
-    let mut answer = PauseResponse { name, paused: request.paused.unwrap_or(true), until: None };
-    if request.for_ms.is_some() {
-        let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-        answer.until = Some(query_state(&view, |state| state.pause_end(queue.as_deref().unwrap_or(""))).value);
+    let commands = request.into_commands(queue.clone())?;
+    commands.iter().try_for_each(|command| call.check_level(command))?;
+    let mut index = 0;
+    for (part, command) in (0..).zip(commands) {
+        index = match part {
+            0 => call.propose(command).await?.index,
+            // The first setting has already changed, so the overall outcome of a failure is unknown.
+            _ => {
+                let committed = call.propose_with_key(call.context.key_for_part(part, &call.body), command).await;
+                committed.map_err(|_| ApiError::outcome_unknown())?.index
+            }
+        };
     }
-    Ok(JsonResponse::json(&answer).at_index(committed.index))
+    let paused = request.paused.or(request.for_ms.map(|_| true));
+    let mut answer = PauseResponse { name, paused: paused.unwrap_or_default(), until: None, fair: request.fair };
+    if paused.is_none() || request.for_ms.is_some() {
+        let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
+        let queue = queue.as_deref().unwrap_or("");
+        let (is_paused, end) = query_state(&view, |state| (state.is_paused(queue), state.pause_end(queue))).value;
+        answer.paused = paused.unwrap_or(is_paused);
+        answer.until = request.for_ms.map(|_| end);
+    }
+    Ok(JsonResponse::json(&answer).at_index(index))
 }
 
 /// Removes a queue's counters. The totals of the cluster stay; a queue that is used again starts at zero.

@@ -1,60 +1,122 @@
-//! POST /v1/jobs/{id}/rerun: submits a copy of a job, regardless of the original's outcome.
+//! POST /v1/jobs/{id}/rerun and POST /v1/jobs/rerun: submit copies of jobs, regardless of the originals' outcomes.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use raftq_api::{Depends, RerunRequest, SubmitResult};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_api::{ErrorBody, RerunJobsRequest, RerunJobsResponse, RerunRequest, RerunResult, SubmitResult};
+use raftq_core::{
+    State,
+    rows::{Row, RowKey, RowReader},
+};
+use raftq_raft::StateView;
 use raftq_types::{
     access::{Role, denial::Denial},
-    applied::CommandResponse,
-    command::Command,
+    applied::{CommandResponse, Submitted},
+    command::{BatchItem, Command},
     ids::JobId,
-    job::{Spec, StartTime},
+    job::{Depends, OpSpec, Spec, StartTime},
     refusal::Refusal,
 };
 
-use super::read::find;
-use crate::http::{
-    auth::audit,
-    error::ApiError,
-    request::{ApiRequest, params::JobPath, response::JsonResponse},
+use super::{
+    read::find,
+    rerun_dependencies::{RerunSet, batch_name},
+};
+use crate::{
+    http::{
+        auth::audit,
+        error::ApiError,
+        request::{ApiRequest, params::JobPath, response::JsonResponse, run_blocking},
+    },
+    views::jobs::read,
 };
 
+/// Reruns one job. The copy waits only for the request's `depends`, because the original dependencies no longer apply.
 pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let RerunRequest { depends } = call.decode_or_empty().await?;
+    let RerunRequest { mut depends } = call.decode_or_empty().await?;
     call.leader_only().await?;
-    let view = call.view().await?;
-    let seen = find(&call, &view, id, &[])?;
-    let Some((spec, _)) = seen.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec) else {
-        return Err(call.job_not_found(id));
-    };
-    check_submitter(&call, id, &spec)?;
-    let jobs = vec![Ok(Arc::new(rerun_spec(Arc::unwrap_or_clone(spec), depends)))];
-    let committed = call.propose(Command::Submit { jobs, atomic: false }).await?;
+    let original = read_original(&call, &call.view().await?, id).map_err(|refusal| api_error(&call, refusal))?;
+    let copy = copy_spec(&original, |_| depends.drain(..).map(Into::into).collect());
+    let committed = call.propose(Command::Submit { jobs: vec![Ok(Arc::new(copy))], atomic: false }).await?;
     let CommandResponse::Submitted(mut submitted) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    match submitted.pop() {
-        Some(Ok(new)) if new.existed => {
-            let message = format!("job {} has its unique key, and has not ended: kick or cancel that one", new.id);
-            Err(Refusal::Conflict { message: message.into() }.into())
-        }
-        Some(Ok(new)) => Ok(JsonResponse::json(&SubmitResult::from(Ok(new))).at_index(committed.index)),
-        Some(Err(refusal)) => Err(refusal.into()),
-        None => Err(ApiError::unexpected_result()),
+    let copy = submitted.pop().ok_or_else(ApiError::unexpected_result)?.and_then(require_new)?;
+    Ok(JsonResponse::json(&SubmitResult::from(Ok(copy))).at_index(committed.index))
+}
+
+/// Reruns several jobs in one log entry, so that a crash cannot leave a pipeline half resubmitted.
+pub async fn rerun_jobs(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    let RerunJobsRequest { ids } = call.decode().await?;
+    if ids.is_empty() {
+        return Err(ApiError::invalid("ids", "expected at least one job ID"));
     }
+    call.leader_only().await?;
+    // A job waits only for the members of a group that precede it, so the copies keep the order of the originals. The
+    // order depends only on the request, because a retry with the same idempotency key gets the stored results.
+    let mut order: Vec<(JobId, usize)> = ids.iter().copied().zip(0..).collect();
+    order.sort_unstable();
+    let sorted: Vec<JobId> = order.iter().map(|(id, _)| *id).collect();
+    let view = call.view().await?;
+    let (call, jobs) = run_blocking(move || {
+        let jobs = build_copies(&call, &view, &sorted);
+        Ok((call, jobs))
+    })
+    .await?;
+    let committed = call.propose(Command::Submit { jobs, atomic: false }).await?;
+    let CommandResponse::Submitted(submitted) = committed.answer else { return Err(ApiError::unexpected_result()) };
+    let mut results = vec![RerunResult::default(); ids.len()];
+    for ((of, at), submitted) in order.into_iter().zip(submitted) {
+        results[at] = match submitted.and_then(require_new) {
+            Ok(copy) => RerunResult { of, ok: true, id: Some(copy.id), error: None },
+            Err(refusal) => RerunResult { of, ok: false, id: None, error: Some(error_body(&call, refusal)) },
+        };
+    }
+    Ok(JsonResponse::json(&RerunJobsResponse { results }).at_index(committed.index))
+}
+
+/// Builds one batch item per ID. `ids` is sorted. The core rejects the copies that depend on a rejected item.
+fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> Vec<BatchItem> {
+    let mut set = RerunSet::default();
+    let mut originals = BTreeMap::new();
+    for id in ids.iter().copied().collect::<BTreeSet<_>>() {
+        let original = read_original(call, view, id);
+        original.iter().for_each(|spec| set.insert(id, spec));
+        originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, &spec).map(|()| spec)));
+    }
+    let copy = |(at, id): (usize, &JobId)| {
+        let original = originals[id].clone()?;
+        let mut targets = original.awaited().flat_map(|on| set.targets(*id, on));
+        if let Some(rejected) = targets.find(|target| originals[target].is_err()) {
+            let message = format!("cannot rerun job {id}: it depends on job {rejected}, which cannot be rerun");
+            return Err(Refusal::Conflict { message: message.into() });
+        }
+        let is_first_copy = at == 0 || ids[at - 1] != *id;
+        let batch_name = is_first_copy.then(|| batch_name(*id));
+        Ok(Arc::new(Spec { batch_name, ..copy_spec(&original, |op| set.translate(*id, op)) }))
+    };
+    ids.iter().enumerate().map(copy).collect()
+}
+
+fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<Spec>, Refusal> {
+    let row = find(call, view, id, &[]).ok().and_then(|seen| seen.rows.get(&RowKey::Spec(id)));
+    let (spec, _) = row.and_then(Row::into_spec).ok_or(Refusal::NotFound { id })?;
+    check_submitter(call, id, &spec)?;
+    Ok(spec)
 }
 
 /// Checks that the requester is the submitter or an operator, because the requester owns the copy and can read its
 /// variables.
-fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), ApiError> {
+fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refusal> {
     let is_own = spec.submitted_by.as_deref() == Some(&*call.context.principal);
     let Some(known) = call.who.verified_token().filter(|known| !is_own && !known.token.roles.allows(Role::Operate))
     else {
         return Ok(());
     };
     if known.is_required {
-        let refused = ApiError::from(Refusal::Denied(Denial::OtherSubmitter { id }));
-        audit::log_denial(&call.http, &call.context, call.caller.address(), &refused);
-        return Err(refused);
+        let refusal = Refusal::Denied(Denial::OtherSubmitter { id });
+        audit::log_denial(&call.http, &call.context, call.caller.address(), &refusal.clone().into());
+        return Err(refusal);
     }
     // If the token cannot see the job, the denial was already recorded when the job was read.
     if known.token.roles.allows(Role::Read) && known.token.reaches(&spec.queue) {
@@ -63,9 +125,43 @@ fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), ApiE
     Ok(())
 }
 
-/// Builds the spec of the copy, which belongs to the requester. The copy has no delay and waits only for `depends`,
-/// because the original dependencies no longer apply.
-fn rerun_spec(mut spec: Spec, mut depends: Vec<Depends>) -> Spec {
-    spec.ops.iter_mut().for_each(|op| op.depends = depends.drain(..).map(Into::into).collect());
+/// Rejects a copy whose unique key is taken. The core would instead let the copy's dependents wait for the key's holder.
+/// A holder outside the token's scope is left to the core, which does not reveal that job.
+fn check_key_is_free(call: &ApiRequest, view: &StateView, spec: &Spec) -> Result<(), Refusal> {
+    let Some(key) = &spec.unique else { return Ok(()) };
+    let holder = |state: &State| state.job(state.job_with_unique_key(key)?).map(|job| job.id);
+    let holder = read::query_state(view, holder).value.filter(|id| find(call, view, *id, &[]).is_ok());
+    holder.map_or(Ok(()), |id| Err(key_is_taken(id)))
+}
+
+/// Builds the spec of a copy, which belongs to the requester, keeps the tenant and has no delay.
+fn copy_spec(original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> Vec<Depends>) -> Spec {
+    let mut spec = original.clone();
+    spec.ops.iter_mut().for_each(|op| op.depends = depends_of(op));
     Spec { submitted_by: None, parent: None, batch_name: None, reasons: Vec::new(), when: StartTime::Now, ..spec }
+}
+
+fn require_new(submitted: Submitted) -> Result<Submitted, Refusal> {
+    if submitted.existed() { Err(key_is_taken(submitted.id)) } else { Ok(submitted) }
+}
+
+fn key_is_taken(holder: JobId) -> Refusal {
+    let message = format!(
+        "cannot rerun the job: job {holder} has its unique key and has not finished; retry or cancel job {holder}"
+    );
+    Refusal::Conflict { message: message.into() }
+}
+
+fn api_error(call: &ApiRequest, refusal: Refusal) -> ApiError {
+    match refusal {
+        Refusal::NotFound { id } => call.job_not_found(id),
+        refusal => refusal.into(),
+    }
+}
+
+fn error_body(call: &ApiRequest, refusal: Refusal) -> ErrorBody {
+    match (refusal, call.read_scope()) {
+        (Refusal::NotFound { id }, Some(scope)) => scope.not_found_error(id),
+        (refusal, _) => refusal.into(),
+    }
 }

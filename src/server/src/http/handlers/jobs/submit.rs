@@ -5,11 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::future::join_all;
 use raftq_api::{Submission, SubmitAnswer, SubmitResult, decode_submission, status_of};
 use raftq_raft::CommittedResponse;
-use raftq_types::{
-    applied::CommandResponse, command::Command, feature_level::FeatureLevel, job::Json, refusal::Refusal,
-};
+use raftq_types::{applied::CommandResponse, command::Command, job::Json, refusal::Refusal};
 
-use super::{resubmit_legacy, unique_keys, unique_until_start::submit_next};
+use super::{legacy, limit_differences::RequestedLimits, unique_keys};
 use crate::http::{
     error::ApiError,
     request::{ApiRequest, params, response::JsonResponse, run_blocking},
@@ -90,19 +88,21 @@ pub(crate) async fn store_environment(call: &ApiRequest, digest: u128, value: Js
 pub async fn submit(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     params::reject_any(&call.context.path)?;
     let submitter = Arc::clone(&call.context.principal);
-    let submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
+    let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
+    let until_start = legacy::until_start::take_positions(&call, &mut submission);
     let submission = unique_keys::expand_keys(&call, submission).await?;
     let submission = store_environments(&call, submission).await?;
     if submission.once && !supports_atomic_resubmit(&call) {
-        resubmit_legacy::resubmit(&call, &submission).await?;
+        legacy::resubmit::resubmit(&call, &submission).await?;
     }
     let (lone, specs) = (submission.lone, unique_keys::with_unique_keys(&submission));
-    let until_start = submission.until_start.clone();
+    let limits = RequestedLimits::of(&submission);
     let committed = propose(&call, submission).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let mut results: Vec<SubmitResult> = results.into_iter().map(Into::into).collect();
-    let index = submit_next(&call, committed.index, &until_start, &specs, &mut results).await?;
+    let index = legacy::until_start::submit_next(&call, committed.index, &until_start, &specs, &mut results).await?;
     unique_keys::report_differences(&call, index, specs, &mut results).await;
+    limits.report(&call, index, &mut results).await;
     let error = results.first().and_then(|result| result.error.clone()).filter(|_| lone);
     let status = error.as_ref().map_or(200, |error| status_of(&error.code));
     Ok(JsonResponse::json(&SubmitAnswer { results, error }).with_status_code(status).at_index(index))

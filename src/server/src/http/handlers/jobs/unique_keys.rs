@@ -9,8 +9,8 @@ use std::{
 };
 
 use raftq_api::{
-    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, run_as,
-    whole_key,
+    Inherited, Submission, SubmitOutcome, SubmitResult, differences, does_the_same, hide_values, inherited,
+    is_first_part, run_as, whole_key,
 };
 use raftq_core::{
     State,
@@ -19,9 +19,8 @@ use raftq_core::{
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{JobRef, Spec},
+    job::{JobRef, OnConflict, Spec},
 };
 
 use crate::{
@@ -47,9 +46,9 @@ pub async fn expand_keys(call: &ApiRequest, mut submission: Submission) -> Resul
         submission.jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
     }
     let has_first_part = |spec: &Arc<Spec>| spec.unique.as_deref().is_some_and(is_first_part);
-    if !call.http.node.feature_level().rules().nodes_complete_unique_keys
-        || !submission.jobs.iter().flatten().any(has_first_part)
-    {
+    // Members running older versions would submit a duplicate of a job that has a completed key.
+    let completes_keys = call.http.node.feature_level().rules().nodes_complete_unique_keys;
+    if !completes_keys || !submission.jobs.iter().flatten().any(has_first_part) {
         return Ok(submission);
     }
     let (submission, keys) = run_blocking(move || {
@@ -84,7 +83,8 @@ fn with_keys(view: &StateView, mut submission: Submission, keys: Vec<FullKey>) -
     for (key, live) in keys.into_iter().zip(seen.value) {
         let Ok(spec) = &mut submission.jobs[key.at] else { continue };
         let Some(first) = &spec.unique else { continue };
-        let ended = || once::find_succeeded(&RowChanges::default(), &*seen.rows, first).filter(|_| submission.once);
+        let skips_succeeded = submission.once || spec.on_conflict == Some(OnConflict::SkipSucceeded);
+        let ended = || once::find_succeeded(&RowChanges::default(), &*seen.rows, first).filter(|_| skips_succeeded);
         let old = live.or_else(ended).and_then(|id| stored_spec(&*seen.rows, id));
         let is_same = |old: Arc<Spec>| {
             does_the_same((&**spec, key.inherited), (&*old, read::inherited_digest(&*seen.rows, &old)))
@@ -169,7 +169,11 @@ pub async fn report_differences(
         });
         Ok(compared.collect::<Vec<_>>())
     });
-    for (at, differs) in compared.await.unwrap_or_default() {
+    for (at, mut differs) in compared.await.unwrap_or_default() {
+        // A job that was retried or replaced has taken the new start time, however its spec stores that time.
+        if matches!(results[at].outcome, Some(SubmitOutcome::Retried | SubmitOutcome::Replaced)) {
+            differs.retain(|field| !matches!(&**field, "delay_ms" | "run_at_ms"));
+        }
         results[at].differs = differs;
     }
 }

@@ -1,4 +1,4 @@
-//! `"unique_until": "start"`: a unique key that applies only until the job with that key starts. For example, a worker
+//! `"unique_until": "start"` below feature level 11: a unique key that applies only until the job with that key starts. For example, a worker
 //! that has started to index a page may miss later changes, so one more job has to be queued.
 //!
 //! The queue retains a key until the job finishes. A job submitted while the key's holder is running therefore gets the
@@ -7,10 +7,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::SubmitResult;
+use raftq_api::{Submission, SubmitResult};
 use raftq_core::State;
 use raftq_raft::Consistency;
-use raftq_types::{applied::CommandResponse, command::Command, job::Spec};
+use raftq_types::{
+    applied::CommandResponse,
+    command::Command,
+    job::{JobRef, Spec},
+    refusal::Refusal,
+};
 
 use crate::{
     http::{error::ApiError, request::ApiRequest},
@@ -19,6 +24,24 @@ use crate::{
 
 /// The number of forms of a key. More jobs with the same key are unlikely to run concurrently.
 const KEY_VARIANTS_MAX: u64 = 9;
+
+/// Removes the option from the specs if the core does not support it yet, and returns the positions of those specs.
+pub fn take_positions(call: &ApiRequest, submission: &mut Submission) -> BTreeSet<usize> {
+    if call.http.node.feature_level().rules().conflict_policies {
+        return BTreeSet::new();
+    }
+    for at in &submission.until_start {
+        let job = &mut submission.jobs[*at];
+        let Ok(spec) = job else { continue };
+        Arc::make_mut(spec).unique_until_start = false;
+        // The job may be resubmitted in a later entry, in which positions and names of this request mean nothing.
+        if spec.awaited().any(|on| matches!(on, JobRef::Back(_) | JobRef::Named(_))) {
+            let message = "cannot depend on jobs of the same request until all members of the cluster run this version";
+            *job = Err(Refusal::invalid("unique_until", message));
+        }
+    }
+    submission.until_start.clone()
+}
 
 /// Resubmits each job whose key holder has started, using the next form of the key. Returns the log index of the last
 /// result.

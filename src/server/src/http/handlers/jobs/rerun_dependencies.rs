@@ -1,0 +1,76 @@
+//! Translates the dependencies among jobs that are rerun together into dependencies among their copies.
+//!
+//! Dependencies on other jobs are dropped, because a rerun does not repeat those jobs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use raftq_types::{
+    ids::JobId,
+    job::{Depends, FinalStatuses, JobRef, OpSpec, Spec},
+    limits::DEPENDS_MAX,
+};
+
+const ANY_STATUS: FinalStatuses = FinalStatuses { success: true, error: true, canceled: true };
+const ONLY_SUCCESS: FinalStatuses = FinalStatuses { success: true, error: false, canceled: false };
+
+/// The original jobs of one rerun.
+#[derive(Default)]
+pub struct RerunSet {
+    ids: BTreeSet<JobId>,
+    members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
+}
+
+/// Returns the name by which other jobs of the submission refer to the copy of a job.
+pub fn batch_name(original: JobId) -> Box<str> {
+    format!("copy-of-{original}").into()
+}
+
+impl RerunSet {
+    pub fn insert(&mut self, id: JobId, spec: &Spec) {
+        self.ids.insert(id);
+        for group in &spec.groups {
+            self.members.entry(Arc::clone(group)).or_default().insert(id);
+        }
+    }
+
+    /// Returns the jobs of the set that job `id` waits for through this dependency.
+    pub fn targets(&self, id: JobId, on: &JobRef) -> impl Iterator<Item = JobId> {
+        let (job, members) = match on {
+            JobRef::Id(on) => (self.ids.get(on), None),
+            JobRef::Group(group) => (None, self.members.get(group)),
+            // A stored spec refers to the other jobs of its batch by ID.
+            JobRef::Back(_) | JobRef::Named(_) => (None, None),
+        };
+        job.into_iter().chain(members.into_iter().flat_map(move |members| members.range(..id))).copied()
+    }
+
+    /// Returns the dependencies for the copy of an op of job `id`.
+    pub fn translate(&self, id: JobId, op: &OpSpec) -> Vec<Depends> {
+        let mut targets = op.depends.iter().flat_map(|depends| self.targets(id, &depends.on));
+        let can_list_all = targets.nth(DEPENDS_MAX).is_none();
+        let mut translated = Vec::new();
+        for depends in &op.depends {
+            let mut copies = self.targets(id, &depends.on).map(|target| JobRef::Named(batch_name(target)));
+            // A group also contains the failed originals, so its copies are listed individually where possible.
+            let accept = match depends.on {
+                JobRef::Group(_) => member_statuses(depends.accept).filter(|_| can_list_all),
+                _ => Some(depends.accept),
+            };
+            match accept {
+                Some(accept) => translated.extend(copies.map(|on| Depends { on, accept })),
+                None => translated.extend(copies.next().map(|_| depends.clone())),
+            }
+        }
+        translated
+    }
+}
+
+/// Returns the statuses that each member must have for a group to have an accepted outcome. Returns `None` if the
+/// outcome cannot be expressed per member, such as "at least one member failed".
+fn member_statuses(outcomes: FinalStatuses) -> Option<FinalStatuses> {
+    let accepts_any = outcomes.is_empty() || outcomes == ANY_STATUS;
+    accepts_any.then_some(ANY_STATUS).or((outcomes == ONLY_SUCCESS).then_some(ONLY_SUCCESS))
+}
