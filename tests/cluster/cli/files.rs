@@ -38,7 +38,7 @@ const TABLE: &[Typed] = &[
     typed("sed 's/$/\\r/' two.jsonl | raftq submit --file -", 0, 2, ""),
     typed("printf '\\xef\\xbb\\xbf' | cat - two.jsonl | raftq submit --file -", 0, 2, ""),
     // A file is validated before anything is submitted. For a stream, the error shows where to resume.
-    typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: there is a comma"),
+    typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: trailing comma"),
     typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
     typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were submitted before this"),
     typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "fix it and submit the rest"),

@@ -69,7 +69,7 @@ fn errors_refer_to_flags_and_values_as_typed() {
         (&["submit", "--ram", "99T", "--", "true"], 2, "--ram: must be from 0 to 64T"),
         (&["policy", "--delete-after", "4000d"], 2, "--delete-after: must be from 0 to 3660d"),
         (&["list", "-o", "bogus"], 2, ", error"),
-        (&["list", "-o", "prority"], 2, "perhaps `priority` is meant"),
+        (&["list", "-o", "prority"], 2, "did you mean `priority`?"),
         (&["list", "1000"], 1, "there is no job 1000"),
     ] {
         let (ended, said) = Process::said(&cluster, arguments);

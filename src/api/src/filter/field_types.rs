@@ -216,10 +216,10 @@ impl<'n> TypedField<'n> {
         }
         let is_null = matches!(literal, Literal::Bare(word) if word == "null");
         match (is_order(operator), is_null) {
-            (true, true) => Err(format!("nothing is less or more than null; `{name}` is compared with it by = and !=")),
+            (true, true) => Err(format!("cannot order by null; compare `{name}` with null by using = or !=")),
             (true, false) if !self.is_ordered() => Err(self.unordered_message()),
             (false, true) if self.shape.optional => Ok(Value::Null),
-            (false, true) => Err(format!("`{name}` can't be null; {}", self.expected_values())),
+            (false, true) => Err(format!("`{name}` is never null; {}", self.expected_values())),
             (_, false) => self.interpret(literal).ok_or_else(|| self.type_mismatch_message(literal)),
         }
     }
@@ -263,42 +263,44 @@ impl<'n> TypedField<'n> {
             Literal::Quoted(text) => format!("\"{text}\""),
             Literal::Bare(text) => text.clone(),
         };
-        format!("`{}` can't be `{typed}`; {}", self.name, self.expected_values())
+        format!("`{}` cannot be `{typed}`; {}", self.name, self.expected_values())
     }
 
     fn unordered_message(&self) -> String {
-        format!("nothing is less or more than `{}`; {}", self.name, self.expected_values())
+        format!("cannot order by `{}`; {}", self.name, self.expected_values())
     }
 
     pub fn no_pattern_message(&self) -> String {
-        format!("=~ and !~ are for text; `{}`: {}", self.name, self.expected_values())
+        format!("=~ and !~ apply only to text; `{}`: {}", self.name, self.expected_values())
     }
 
     /// What the field can be compared with, for messages.
     fn expected_values(&self) -> String {
         let name = self.name;
         match self.shape.kind {
-            ValueKind::Number => "it is a number: compare it with numbers by = != < <= > >= or in".to_owned(),
+            ValueKind::Number => "expected a number, with = != < <= > >= or in".to_owned(),
             ValueKind::Time => {
-                "it is a time: write yesterday, 06:10, 2h, 2026-12-24, or milliseconds since 1970".to_owned()
+                "expected a time, such as yesterday, 06:10, 2h, 2026-12-24, or milliseconds since 1970".to_owned()
             }
             ValueKind::Priority => {
-                "it is a number, or one of very-high, high, normal, low, very-low: compare it by = != < <= > >= or in"
+                "expected a number or one of very-high, high, normal, low, very-low, with = != < <= > >= or in"
                     .to_owned()
             }
-            ValueKind::Bool => "it is true or false: compare it with one of them by = or !=".to_owned(),
-            ValueKind::Text => "compare it with words or \"text\"".to_owned(),
+            ValueKind::Bool => "expected true or false, with = or !=".to_owned(),
+            ValueKind::Text => "expected a word or \"text\"".to_owned(),
             ValueKind::Status => one_of(&Status::ALL.map(Status::name)),
             ValueKind::Keyword(words) => one_of(words),
-            ValueKind::Object(parts) => format!("compare what is in it: {}", inside(name, parts)),
-            ValueKind::UserObject => format!("compare what is in it, as in {name}.team = x, or its JSON by =~"),
-            ValueKind::Any => "compare it with a number, a word or \"text\"".to_owned(),
+            ValueKind::Object(parts) => format!("expected a nested field: {}", inside(name, parts)),
+            ValueKind::UserObject => {
+                format!("expected a nested field, as in {name}.NAME = x, or a match on the JSON text with =~")
+            }
+            ValueKind::Any => "expected a number, a word or \"text\"".to_owned(),
         }
     }
 }
 
 fn one_of(words: &[&str]) -> String {
-    format!("it is one of {}: compare it by = != =~ !~ or in", words.join(", "))
+    format!("expected one of {}, with = != =~ !~ or in", words.join(", "))
 }
 
 fn inside(name: &str, parts: &[(&str, FieldType)]) -> String {
@@ -309,7 +311,7 @@ fn unknown_subfield_message(name: &str, depth: usize, part: &str, around: FieldT
     let outer = name.split('.').take(depth + 1).collect::<Vec<_>>().join(".");
     match around.kind {
         ValueKind::Object(parts) => format!("there is no `{part}` in `{outer}`; there are {}", inside(&outer, parts)),
-        _ => format!("there is nothing inside `{outer}`; leave `.{part}` out"),
+        _ => format!("`{outer}` has no nested fields; remove `.{part}`"),
     }
 }
 

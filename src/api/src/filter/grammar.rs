@@ -55,7 +55,7 @@ impl Literal {
 /// Returns a message with the position of the error and what is allowed there.
 pub fn parse(text: &str) -> Result<ParsedExpression, String> {
     if text.len() > BYTES_MAX {
-        return Err(format!("a filter has at most {BYTES_MAX} bytes"));
+        return Err(format!("a filter must have at most {BYTES_MAX} bytes"));
     }
     let whole = |input: &mut &str| or(0, input);
     terminated(whole, multispace0).parse(text).map_err(|error| {
@@ -71,7 +71,7 @@ fn expectation(error: &ContextError) -> String {
         _ => None,
     });
     match expected {
-        None => "this does not belong here; join comparisons with `and` or `or`".to_owned(),
+        None => "extra text; join comparisons with `and` or `or`".to_owned(),
         Some(what) => format!("expected {what}"),
     }
 }
@@ -107,7 +107,9 @@ fn join_operands(
 
 fn term(depth: usize, input: &mut &str) -> ModalResult<ParsedExpression> {
     if depth > DEPTH_MAX {
-        return fail.context(expected("fewer parentheses and nots; this is too deep")).parse_next(input);
+        return fail
+            .context(expected("fewer parentheses and negations; the filter is nested too deeply"))
+            .parse_next(input);
     }
     let inner_term = |input: &mut &str| term(depth + 1, input);
     let inner_or = |input: &mut &str| or(depth + 1, input);

@@ -183,7 +183,7 @@ fn build_predicate(named: &TypedField, operator: Operator, literals: &[Literal])
 fn compile_regex(pattern: &Value) -> Result<Regex, String> {
     let text = pattern.as_str().unwrap_or_default();
     let built = RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build();
-    built.map_err(|_| format!("`{text}` is no regular expression that can be used here"))
+    built.map_err(|_| format!("invalid regular expression `{text}`: check its syntax and size"))
 }
 
 impl Expression {
@@ -406,11 +406,11 @@ mod tests {
             ("status in queued", "at character 11: expected a list"),
             ("(queue = a", "at character 11: expected `)`"),
             ("name = \"a", "at character 10: expected the closing quote"),
-            ("queue = a queue = b", "at character 11: this does not belong here"),
+            ("queue = a queue = b", "at character 11: extra text"),
             ("queue = a and", "at character 14: expected a comparison"),
             ("colour = red", "`colour` is no field of a job"),
-            ("prority = 3", "perhaps `priority` is meant"),
-            ("name =~ \"(\"", "is no regular expression"),
+            ("prority = 3", "did you mean `priority`?"),
+            ("name =~ \"(\"", "invalid regular expression"),
         ] {
             let error = Filter::parse(text).map(|_| ()).expect_err(text);
             assert_eq!(error.matches("expected").count(), message.matches("expected").count(), "{text}: {error}");
@@ -436,31 +436,31 @@ mod tests {
     #[test]
     fn unsatisfiable_comparison_is_rejected_with_valid_values() {
         for (text, message) in [
-            ("attempts > many", "`attempts` can't be `many`; it is a number: compare it with numbers by = "),
-            ("attempts = \"3\"", "`attempts` can't be `\"3\"`; it is a number"),
-            ("exit_code in (1, fail)", "`exit_code` can't be `fail`; it is a number"),
-            ("id = null", "`id` can't be null; it is a number"),
-            ("exit_code < null", "nothing is less or more than null; `exit_code` is compared with it by = and !="),
+            ("attempts > many", "`attempts` cannot be `many`; expected a number, with = "),
+            ("attempts = \"3\"", "`attempts` cannot be `\"3\"`; expected a number"),
+            ("exit_code in (1, fail)", "`exit_code` cannot be `fail`; expected a number"),
+            ("id = null", "`id` is never null; expected a number"),
+            ("exit_code < null", "cannot order by null; compare `exit_code` with null by using = or !="),
             (
                 "received_at > 2026-11-20",
-                "`received_at` can't be `2026-11-20`; it is a time: write yesterday, 06:10, 2h",
+                "`received_at` cannot be `2026-11-20`; expected a time, such as yesterday, 06:10, 2h",
             ),
-            ("needs.cores = all", "`needs.cores` can't be `all`; it is a number"),
-            ("needs = 3", "`needs` can't be `3`; compare what is in it: needs.cores, needs.ram_mb, "),
+            ("needs.cores = all", "`needs.cores` cannot be `all`; expected a number"),
+            ("needs = 3", "`needs` cannot be `3`; expected a nested field: needs.cores, needs.ram_mb, "),
             ("needs.gpus > 1", "there is no `gpus` in `needs`; there are needs.cores, "),
             ("ops.history.code = 1", "there is no `code` in `ops.history`; there are ops.history.attempt, "),
-            ("queue.name = x", "there is nothing inside `queue`; leave `.name` out"),
-            ("meta = etl", "`meta` can't be `etl`; compare what is in it, as in meta.team = x"),
-            ("priority < urgent", "`priority` can't be `urgent`; it is a number, or one of very-high, high, "),
-            ("archived = yes", "`archived` can't be `yes`; it is true or false"),
-            ("archived > false", "nothing is less or more than `archived`; it is true or false"),
-            ("status = bogus", "`bogus`; it is one of queued, "),
-            ("name = x or status in (running, Running)", "`status` can't be `Running`; it is one of "),
-            ("status != 5", "`status` can't be `5`; it is one of "),
-            ("status < running", "nothing is less or more than `status`; it is one of "),
-            ("on_failure = retry", "`on_failure` can't be `retry`; it is one of bury, error"),
-            ("attempts =~ 1", "=~ and !~ are for text; `attempts`: it is a number"),
-            ("not archived !~ t", "=~ and !~ are for text; `archived`: it is true or false"),
+            ("queue.name = x", "`queue` has no nested fields; remove `.name`"),
+            ("meta = etl", "`meta` cannot be `etl`; expected a nested field, as in meta.NAME = x"),
+            ("priority < urgent", "`priority` cannot be `urgent`; expected a number or one of very-high, high, "),
+            ("archived = yes", "`archived` cannot be `yes`; expected true or false"),
+            ("archived > false", "cannot order by `archived`; expected true or false"),
+            ("status = bogus", "`bogus`; expected one of queued, "),
+            ("name = x or status in (running, Running)", "`status` cannot be `Running`; expected one of "),
+            ("status != 5", "`status` cannot be `5`; expected one of "),
+            ("status < running", "cannot order by `status`; expected one of "),
+            ("on_failure = retry", "`on_failure` cannot be `retry`; expected one of bury, error"),
+            ("attempts =~ 1", "=~ and !~ apply only to text; `attempts`: expected a number"),
+            ("not archived !~ t", "=~ and !~ apply only to text; `archived`: expected true or false"),
         ] {
             let error = Filter::parse(text).map(|_| ()).expect_err(text);
             assert!(error.contains(message), "{text}: {error}");

@@ -17,7 +17,7 @@ impl Words {
     pub fn parse(text: &str) -> Result<Self, String> {
         let words: Vec<&str> = text.split_whitespace().collect();
         if words.is_empty() || words.len() > WORDS_MAX {
-            return Err(format!("give 1 to {WORDS_MAX} words"));
+            return Err(format!("expected 1 to {WORDS_MAX} words"));
         }
         let literal = |word: &&str| RegexBuilder::new(&regex::escape(word)).case_insensitive(true).build();
         words.iter().map(literal).collect::<Result<_, _>>().map(Self).map_err(|error| error.to_string())

@@ -13,7 +13,7 @@ use super::{lenient_integers::LenientIntegers, suggest::near};
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     // serde would accept an array as the struct's fields in order, which no client intends.
     if !is_object(body) {
-        return Err(Refusal::invalid("body", "send a JSON object"));
+        return Err(Refusal::invalid("body", "expected a JSON object"));
     }
     serde_json::from_slice(body).or_else(|_| decode_lenient(body)).map_err(Refusal::short)
 }
@@ -31,7 +31,7 @@ fn decode_lenient<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
         let named = FieldNameError::parse(&message).map(|problem| problem.name());
         let field = error_field_path(&error.path().to_string(), named);
         let message = if inner.is_syntax() || inner.is_eof() {
-            format!("this is not JSON: {message}")
+            format!("invalid JSON: {message}")
         } else if is_gpu_in_needs(&field) {
             "there is no such field; request GPUs with `resources.gpu`, as in \"resources\": {\"gpu\": 1}".to_owned()
         } else {
@@ -49,9 +49,9 @@ fn is_gpu_in_needs(field: &str) -> bool {
 fn invalid_json(error: &serde_json::Error) -> Refusal {
     let message = error.to_string();
     if message.starts_with("trailing characters") {
-        return Refusal::invalid("body", "there is something after the end of the JSON value; send one value");
+        return Refusal::invalid("body", "invalid JSON: unexpected text after the value; send one value");
     }
-    Refusal::invalid("body", format!("this is not JSON: {message}"))
+    Refusal::invalid("body", format!("invalid JSON: {message}"))
 }
 
 /// A serde error about a field name.
@@ -86,32 +86,34 @@ impl<'m> FieldNameError<'m> {
 fn rewrite_message(message: &str) -> String {
     match FieldNameError::parse(message) {
         Some(FieldNameError::Unknown { name, known }) => return unknown_field_message(name, &known),
-        Some(FieldNameError::Missing { .. }) => return "this field is needed".to_owned(),
-        Some(FieldNameError::Duplicate { .. }) => return "this field stands here twice; say it once".to_owned(),
+        Some(FieldNameError::Missing { .. }) => return "this field is required".to_owned(),
+        Some(FieldNameError::Duplicate { .. }) => return "duplicate field".to_owned(),
         None => {}
     }
     let wrong = ["invalid type: ", "invalid value: ", "unknown variant "];
     let wrong = wrong.iter().find_map(|prefix| message.strip_prefix(prefix)?.split_once(", expected "));
     wrong.map_or_else(
         || message.to_owned(),
-        |(found, expected)| format!("give {}, not {}", expected_json(expected), truncate_for_quote(found_value(found))),
+        |(found, expected)| {
+            format!("expected {}, not {}", expected_json(expected), truncate_for_quote(found_value(found)))
+        },
     )
 }
 
 /// Suggests a similar field, if there is one. A list of all known fields would be too long.
 fn unknown_field_message(unknown: &str, known: &[&str]) -> String {
     match near(unknown, known) {
-        Some(meant) => format!("there is no such field; perhaps {meant} is meant"),
-        None => "there is no such field; look at the contract for its name".to_owned(),
+        Some(meant) => format!("there is no such field; did you mean {meant}?"),
+        None => "there is no such field; /v1/openapi.json lists the valid fields".to_owned(),
     }
 }
 
 fn expected_json(expected: &str) -> &str {
     match expected {
-        "u8" | "u16" | "u64" | "usize" => "a whole number from 0",
-        "u32" => "a whole number from 0 to 4294967295",
-        "i32" => "a whole number from -2147483648 to 2147483647",
-        "i64" => "a whole number",
+        "u8" | "u16" | "u64" | "usize" => "a nonnegative integer",
+        "u32" => "an integer from 0 to 4294967295",
+        "i32" => "an integer from -2147483648 to 2147483647",
+        "i64" => "an integer",
         "f64" | "a JSON number" => "a number",
         "a boolean" => "true or false",
         "a sequence" => "a list",
@@ -161,24 +163,24 @@ mod tests {
     #[test]
     fn decode_errors_use_json_terminology() {
         for (text, message) in [
-            (r#"{"retries": 1.5}"#, "retries: give a whole number from 0 to 4294967295, not `1.5`"),
-            (r#"{"retries": -1}"#, "retries: give a whole number from 0 to 4294967295, not `-1`"),
-            (r#"{"delay_ms": "5"}"#, "delay_ms: give a whole number from 0, not \"5\""),
-            (r#"{"delay_ms": {}}"#, "delay_ms: give a whole number from 0, not an object"),
-            (r#"{"argv": "ls"}"#, "argv: give a list, not \"ls\""),
-            (r#"{"keep_output": 1}"#, "keep_output: give true or false, not `1`"),
-            (r#"{"needs": 1}"#, "needs: give an object, not `1`"),
-            (r#"{"sleep": "1"}"#, "sleep: give a number, not \"1\""),
-            (r#"{"name": null, "name": "a"}"#, "name: this field stands here twice; say it once"),
-            (r#"{"ops": [{"env": {"A": 1}}]}"#, "ops[0].env.A: give a string, not `1`"),
-            (r#"{"colour": 1}"#, "colour: there is no such field; look at the contract for its name"),
-            (r#"{"priority": "urgent"}"#, "priority: `urgent` is no priority; give a number or "),
+            (r#"{"retries": 1.5}"#, "retries: expected an integer from 0 to 4294967295, not `1.5`"),
+            (r#"{"retries": -1}"#, "retries: expected an integer from 0 to 4294967295, not `-1`"),
+            (r#"{"delay_ms": "5"}"#, "delay_ms: expected a nonnegative integer, not \"5\""),
+            (r#"{"delay_ms": {}}"#, "delay_ms: expected a nonnegative integer, not an object"),
+            (r#"{"argv": "ls"}"#, "argv: expected a list, not \"ls\""),
+            (r#"{"keep_output": 1}"#, "keep_output: expected true or false, not `1`"),
+            (r#"{"needs": 1}"#, "needs: expected an object, not `1`"),
+            (r#"{"sleep": "1"}"#, "sleep: expected a number, not \"1\""),
+            (r#"{"name": null, "name": "a"}"#, "name: duplicate field"),
+            (r#"{"ops": [{"env": {"A": 1}}]}"#, "ops[0].env.A: expected a string, not `1`"),
+            (r#"{"colour": 1}"#, "colour: there is no such field; /v1/openapi.json lists the valid fields"),
+            (r#"{"priority": "urgent"}"#, "priority: invalid priority 'urgent': expected an integer or "),
         ] {
             let refusal = refused::<Spec>(text);
             assert!(refusal.starts_with(message), "{text}: {refusal}");
         }
-        assert_eq!(refused::<ClaimRequest>(r#"{"worker": "w"}"#), "worker: give an object, not \"w\"");
-        assert_eq!(refused::<ClaimRequest>("{}"), "worker: this field is needed");
+        assert_eq!(refused::<ClaimRequest>(r#"{"worker": "w"}"#), "worker: expected an object, not \"w\"");
+        assert_eq!(refused::<ClaimRequest>("{}"), "worker: this field is required");
     }
 
     #[test]
@@ -193,25 +195,25 @@ mod tests {
     #[test]
     fn decode_array_in_place_of_object_fails() {
         for text in [r#"{"needs": []}"#, r#"{"backoff": [1, 2]}"#, r#"{"ops": [["x"]]}"#] {
-            assert!(refused::<Spec>(text).ends_with("give an object, not a list"), "{text}");
+            assert!(refused::<Spec>(text).ends_with("expected an object, not a list"), "{text}");
         }
         for text in [r#"{"worker": ["w", "", 1]}"#, r#"{"worker": {"id": "w"}, "free": []}"#] {
-            assert!(refused::<ClaimRequest>(text).ends_with("give an object, not a list"), "{text}");
+            assert!(refused::<ClaimRequest>(text).ends_with("expected an object, not a list"), "{text}");
         }
         for (text, refusal) in [
-            (r#"{"items": [[1, 2, "start"]]}"#, "items[0]: give an object, not a list"),
+            (r#"{"items": [[1, 2, "start"]]}"#, "items[0]: expected an object, not a list"),
             (
                 r#"{"items": [{"job": 1, "lease": 2, "do": "touch", "log": [["a", "b"]]}]}"#,
-                "items[0].log[0]: give an object, not a list",
+                "items[0].log[0]: expected an object, not a list",
             ),
-            (r#"{"claim": [["w"]]}"#, "claim: give an object, not a list"),
-            (r#"{"items": [{"job": 1, "lease": 2, "do": 5}]}"#, "items[0].do: give a string, not `5`"),
+            (r#"{"claim": [["w"]]}"#, "claim: expected an object, not a list"),
+            (r#"{"items": [{"job": 1, "lease": 2, "do": 5}]}"#, "items[0].do: expected a string, not `5`"),
         ] {
             assert_eq!(refused::<LeasesRequest>(text), refusal);
         }
-        assert_eq!(refused::<WorkerRequest>(r#"{"resources": []}"#), "resources: give an object, not a list");
-        assert_eq!(refused::<ScheduleRequest>(r#"{"spec": []}"#), "spec: give an object, not a list");
-        assert_eq!(refused::<SubmitRequest>(r#"{"jobs": [["q"]]}"#), "jobs[0]: give an object, not a list");
-        assert!(refused::<BulkRequest>(r#"{"do": 5, "select": {}}"#).starts_with("do: name a verb, "));
+        assert_eq!(refused::<WorkerRequest>(r#"{"resources": []}"#), "resources: expected an object, not a list");
+        assert_eq!(refused::<ScheduleRequest>(r#"{"spec": []}"#), "spec: expected an object, not a list");
+        assert_eq!(refused::<SubmitRequest>(r#"{"jobs": [["q"]]}"#), "jobs[0]: expected an object, not a list");
+        assert!(refused::<BulkRequest>(r#"{"do": 5, "select": {}}"#).starts_with("do: expected an action "));
     }
 }

@@ -13,13 +13,16 @@ pub fn explain(text: &str, error: &serde_json::Error) -> Mistake {
     let message = error.to_string();
     let message = message.split(" at line ").next().unwrap_or(&message);
     if error.is_eof() {
-        return Mistake { line: place.line(), what: "it ends too early: a `\"`, `]` or `}` is missing".to_owned() };
+        return Mistake {
+            line: place.line(),
+            what: "unexpected end of input: a `\"`, `]` or `}` is missing".to_owned(),
+        };
     }
     // For an extra or missing comma, serde_json reports a position after the mistake, often on the next line.
     let before = place.before.trim_end();
     let line_before = line_at_end(before);
     if before.ends_with(',') && place.rest.starts_with(['}', ']']) {
-        return Mistake { line: line_before, what: "there is a comma behind the last entry; leave it out".to_owned() };
+        return Mistake { line: line_before, what: "trailing comma after the last entry; remove the comma".to_owned() };
     }
     let misses_comma = message.starts_with("expected `,` or ") && place.rest.starts_with(['"', '{', '[']);
     if misses_comma && line_before < place.line() {
@@ -64,24 +67,22 @@ impl<'t> ErrorLocation<'t> {
         if message.starts_with("control character") {
             // serde_json stops at or just after the control character.
             return match self.rest.chars().take(2).find(|letter| *letter == '\t') {
-                Some(_) => "a tab inside of a text is written `\\t`".to_owned(),
-                None => {
-                    "a text is not closed with `\"` in its line; a line break inside of it is written `\\n`".to_owned()
-                }
+                Some(_) => "write a tab in a string as `\\t`".to_owned(),
+                None => "unterminated string; close it with `\"`, and write a line break as `\\n`".to_owned(),
             };
         }
         if message.contains("escape") {
-            return "a `\\` inside of a text is written `\\\\`".to_owned();
+            return "write a `\\` in a string as `\\\\`".to_owned();
         }
         match found {
-            Some('\'' | '`') => "texts and names stand in double quotes (`\"`)".to_owned(),
+            Some('\'' | '`') => "strings and field names require double quotes (`\"`)".to_owned(),
             Some(quote @ '\u{2018}'..='\u{201f}') => format!("write `\"` in place of the quotation mark `{quote}`"),
             Some('#') => NO_COMMENTS.to_owned(),
             Some('/') if self.rest.starts_with("//") || self.rest.starts_with("/*") => NO_COMMENTS.to_owned(),
             Some(odd) if odd.is_whitespace() && !odd.is_ascii() => {
-                "there is a space of another kind (such as a no-break space); type an ordinary one".to_owned()
+                "unsupported whitespace, such as a no-break space; use an ordinary space".to_owned()
             }
-            Some('\0') => "there are zero bytes in it, as in UTF-16; save it as UTF-8".to_owned(),
+            Some('\0') => "the text contains NUL bytes, as UTF-16 does; save it as UTF-8".to_owned(),
             _ => self.describe_bare_word(message),
         }
     }
@@ -100,12 +101,12 @@ impl<'t> ErrorLocation<'t> {
         match meant {
             Some(meant) => format!("write `{meant}` in place of `{word}`"),
             None if message.starts_with("key must be a string") => {
-                format!("the name of a field stands in double quotes, as in `\"{word}\"`")
+                format!("a field name requires double quotes, as in `\"{word}\"`")
             }
             None if (message.starts_with("expected value") || message.starts_with("expected ident"))
                 && !word.is_empty() =>
             {
-                format!("`{word}` is no value; a text stands in double quotes")
+                format!("invalid value `{word}`; a string requires double quotes")
             }
             None if message.starts_with("expected value") => "a value is missing".to_owned(),
             None if message.starts_with("expected `,` or ") => {
@@ -120,7 +121,7 @@ impl<'t> ErrorLocation<'t> {
     }
 }
 
-const NO_COMMENTS: &str = "JSON has no comments; leave it out";
+const NO_COMMENTS: &str = "JSON does not allow comments; remove the comment";
 
 #[cfg(test)]
 mod tests {
@@ -131,26 +132,26 @@ mod tests {
     #[test]
     fn syntax_errors_include_a_hint() {
         for (text, line, what) in [
-            (r#"{"sleep": 1,}"#, 1, "there is a comma behind the last entry"),
-            ("[{\"sleep\": 1},\n]", 1, "there is a comma behind the last entry"),
-            ("{'sleep': 1}", 1, "texts and names stand in double quotes"),
+            (r#"{"sleep": 1,}"#, 1, "trailing comma after the last entry"),
+            ("[{\"sleep\": 1},\n]", 1, "trailing comma after the last entry"),
+            ("{'sleep': 1}", 1, "strings and field names require double quotes"),
             ("{\u{201c}sleep\u{201d}: 1}", 1, "write `\"` in place of the quotation mark `\u{201c}`"),
-            ("{\"sleep\": 1 # a second\n}", 1, "JSON has no comments"),
-            ("{\n  // a second\n\"sleep\": 1}", 2, "JSON has no comments"),
-            ("{sleep: 1}", 1, "the name of a field stands in double quotes, as in `\"sleep\"`"),
+            ("{\"sleep\": 1 # a second\n}", 1, "JSON does not allow comments"),
+            ("{\n  // a second\n\"sleep\": 1}", 2, "JSON does not allow comments"),
+            ("{sleep: 1}", 1, "a field name requires double quotes, as in `\"sleep\"`"),
             (r#"{"keep_output": True}"#, 1, "write `true` in place of `True`"),
             (r#"{"name": None}"#, 1, "write `null` in place of `None`"),
-            (r#"{"name": nightly}"#, 1, "`nightly` is no value; a text stands in double quotes"),
+            (r#"{"name": nightly}"#, 1, "invalid value `nightly`; a string requires double quotes"),
             (r#"{"name": }"#, 1, "a value is missing"),
-            (r#"{"shell": "grep \d x"}"#, 1, "a `\\` inside of a text is written `\\\\`"),
-            ("{\"shell\": \"a\tb\"}", 1, "a tab inside of a text is written `\\t`"),
-            ("{\"shell\": \"ls}\n", 1, "a text is not closed"),
+            (r#"{"shell": "grep \d x"}"#, 1, "write a `\\` in a string as `\\\\`"),
+            ("{\"shell\": \"a\tb\"}", 1, "write a tab in a string as `\\t`"),
+            ("{\"shell\": \"ls}\n", 1, "unterminated string"),
             ("{\"a\": 1\n\n\"b\": 2}", 1, "`,` or `}` is missing at the end of the line"),
             ("{\"argv\": [\"a\"]\n{\"argv\": []}", 1, "`,` or `}` is missing at the end of the line"),
             (r#"{"argv": ["a" "b"]}"#, 1, "`,` or `]` is missing before `\"b\"]}`"),
-            ("{\"a\":\n[1", 2, "it ends too early"),
-            ("{\"a\":\u{a0}1}", 1, "there is a space of another kind"),
-            ("{\0\"\0", 1, "there are zero bytes in it"),
+            ("{\"a\":\n[1", 2, "unexpected end of input"),
+            ("{\"a\":\u{a0}1}", 1, "unsupported whitespace"),
+            ("{\0\"\0", 1, "the text contains NUL bytes"),
         ] {
             let error = serde_json::from_str::<&RawValue>(text).expect_err(text);
             let mistake = explain(text, &error);

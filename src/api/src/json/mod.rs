@@ -51,7 +51,7 @@ impl DepthLimit {
     fn descend<E: de::Error>(self) -> Result<Self, E> {
         match self.levels_left.checked_sub(1) {
             Some(levels_left) => Ok(Self { levels_left }),
-            None => Err(E::custom(format!("lists and objects go at most {NESTING_MAX} deep"))),
+            None => Err(E::custom(format!("lists and objects can be nested at most {NESTING_MAX} deep"))),
         }
     }
 }

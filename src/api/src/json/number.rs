@@ -20,7 +20,9 @@ pub fn parse_priority(text: &str) -> Result<Priority, String> {
     let name = text.to_ascii_lowercase().replace('_', "-");
     match PRIORITY_NAMES.iter().find(|(known, _)| *known == name) {
         Some((_, number)) => Ok(Priority(*number)),
-        None => Err(format!("`{text}` is no priority; give a number or one of very-high, high, normal, low, very-low")),
+        None => Err(format!(
+            "invalid priority '{text}': expected an integer or one of very-high, high, normal, low, very-low"
+        )),
     }
 }
 
@@ -54,7 +56,7 @@ impl de::Visitor<'_> for PriorityVisitor {
     type Value = Priority;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a whole number or one of very-high, high, normal, low, very-low")
+        f.write_str("an integer or one of very-high, high, normal, low, very-low")
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<Priority, E> {
@@ -62,7 +64,7 @@ impl de::Visitor<'_> for PriorityVisitor {
     }
 
     fn visit_u64<E: de::Error>(self, number: u64) -> Result<Priority, E> {
-        i64::try_from(number).map(Priority).map_err(|_| E::custom("a priority is a signed number of 64 bits"))
+        i64::try_from(number).map(Priority).map_err(|_| E::custom("expected a signed 64-bit integer"))
     }
 
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<Priority, E> {
@@ -103,11 +105,11 @@ impl<'de> Deserialize<'de> for Cores {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let cores = f64::deserialize(deserializer)?;
         if !(0.0..=CORES_MAX).contains(&cores) {
-            return Err(de::Error::custom("cores is a number from 0 to 4000000"));
+            return Err(de::Error::custom("expected a number of cores from 0 to 4000000"));
         }
         let milli = (cores * 1000.0).round();
         if (cores * 1000.0 - milli).abs() > 1e-6 {
-            return Err(de::Error::custom("cores has at most three decimals"));
+            return Err(de::Error::custom("expected a number of cores with at most three decimals"));
         }
         Ok(Self { milli: milli as u64 })
     }
@@ -132,7 +134,10 @@ mod tests {
             assert_eq!(serde_json::from_str::<Priority>(text).unwrap(), Priority(number), "{text}");
         }
         assert!(
-            serde_json::from_str::<Priority>("\"urgent\"").unwrap_err().to_string().contains("`urgent` is no priority")
+            serde_json::from_str::<Priority>("\"urgent\"")
+                .unwrap_err()
+                .to_string()
+                .contains("invalid priority 'urgent'")
         );
         assert!(serde_json::from_str::<Priority>("9223372036854775808").is_err());
         assert!(serde_json::from_str::<Priority>("1.5").is_err());

@@ -22,7 +22,7 @@ impl Serialize for RawJson<'_> {
 
 /// Validates user-supplied JSON. The error describes what readers would fail to parse.
 pub(crate) fn validate_json(raw: Box<RawValue>) -> Result<Json, String> {
-    json::check(raw.get()).map_err(|error| format!("this is not JSON that can be kept: {error}"))?;
+    json::check(raw.get()).map_err(|error| format!("cannot store this JSON: {error}"))?;
     Ok(Json(raw.into()))
 }
 

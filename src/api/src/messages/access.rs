@@ -126,7 +126,7 @@ impl TryFrom<TokenRequest> for TokenChange {
             speaks_for_others,
             run_as,
             digest: parse_digest(&sha256)
-                .ok_or_else(|| Refusal::invalid("sha256", "give the 64 hexadecimal digits of a SHA-256"))?,
+                .ok_or_else(|| Refusal::invalid("sha256", "expected the 64 hexadecimal digits of a SHA-256 digest"))?,
             expires_at,
         };
         Ok(Self::Create { id, token: Box::new(token) })
@@ -146,7 +146,7 @@ fn parse_roles(names: &[Box<str>]) -> Result<Roles, Refusal> {
     let parse = |name: &str| {
         let known = || Role::ALL.map(Role::name).join(", ");
         let role = Role::ALL.into_iter().find(|role| role.name() == name);
-        role.ok_or_else(|| Refusal::invalid("roles", format!("`{name}` is no role; there are {}", known())))
+        role.ok_or_else(|| Refusal::invalid("roles", format!("invalid role '{name}': expected one of {}", known())))
     };
     Ok(Roles::from_roles(names.iter().map(|name| parse(name)).collect::<Result<Vec<_>, _>>()?))
 }
@@ -163,7 +163,9 @@ impl AuthRequest {
     pub fn mode(&self) -> Result<AuthMode, Refusal> {
         let known = || AuthMode::ALL.map(AuthMode::name).join(", ");
         let mode = AuthMode::ALL.into_iter().find(|mode| mode.name() == &*self.mode);
-        mode.ok_or_else(|| Refusal::invalid("mode", format!("`{}` is none of {}", self.mode, known())))
+        mode.ok_or_else(|| {
+            Refusal::invalid("mode", format!("invalid value '{}': expected one of {}", self.mode, known()))
+        })
     }
 }
 

@@ -44,7 +44,10 @@ pub fn decode_bulk(body: &[u8]) -> Result<BulkRequest, Refusal> {
 
 /// `"kick"`, or `{"verb": "cancel", "kill": true}` with the fields of the verb's own request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(untagged, expecting = "name a verb, as `\"kick\"`, or as `\"verb\"` in an object with its fields")]
+#[serde(
+    untagged,
+    expecting = "expected an action such as `\"retry\"`, or an object with `\"verb\"` and the action's fields"
+)]
 pub enum BulkDo {
     Verb(String),
     With(Map<String, Value>),
@@ -87,7 +90,7 @@ impl BulkDo {
             BulkDo::With(fields) => {
                 let mut fields = fields.clone();
                 let Some(Value::String(verb)) = fields.remove("verb") else {
-                    return Err(Refusal::invalid("do.verb", "name the verb"));
+                    return Err(Refusal::invalid("do.verb", "expected the name of an action"));
                 };
                 build_command(&verb, &fields, ids)
                     .map_err(|refusal| rename_error_field(refusal, |field| format!("do.{field}")))
@@ -121,7 +124,9 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
         "archive" => decode::<Nothing>(fields).map(|_| Command::Archive { ids })?,
         "delete" => decode::<Nothing>(fields).map(|_| Command::Delete { ids })?,
         other => {
-            let message = format!("`{other}` is not one of cancel, kick, bury, priority, archive, delete");
+            let message = format!(
+                "invalid action '{other}': expected one of cancel, retry, hold, unhold, kick, bury, priority, archive, delete"
+            );
             return Err(Refusal::invalid("verb", message));
         }
     })

@@ -92,15 +92,15 @@ impl ClaimRequest {
     pub fn into_queue(self) -> Result<Claim, Refusal> {
         check_worker("worker.id", &self.worker.id)?;
         if self.wait_ms > WAIT_MS_MAX {
-            return Err(Refusal::invalid("wait_ms", "wait at most 60000 ms, then claim again"));
+            return Err(Refusal::invalid("wait_ms", "must be at most 60000; claim again to wait longer"));
         }
         if self.any_state && self.ids.is_none() {
-            return Err(Refusal::invalid("any_state", "name the jobs by `ids`"));
+            return Err(Refusal::invalid("any_state", "this option requires `ids`"));
         }
         let wanted = match (self.queues, self.ids) {
-            (Some(_), Some(_)) => return Err(Refusal::invalid("ids", "give queues or ids, not both")),
+            (Some(_), Some(_)) => return Err(Refusal::invalid("ids", "expected queues or ids, not both")),
             (Some(queues), None) if queues.is_empty() => {
-                return Err(Refusal::invalid("queues", "name at least one queue"));
+                return Err(Refusal::invalid("queues", "expected at least one queue"));
             }
             (Some(queues), None) => {
                 queues.iter().try_for_each(|queue| limits::check_queue("queues", queue))?;
@@ -109,11 +109,11 @@ impl ClaimRequest {
             (None, Some(ids)) if self.any_state => ClaimTarget::AnyState(ids),
             (None, Some(ids)) => ClaimTarget::Ids(ids),
             (None, None) => {
-                return Err(Refusal::invalid("queues", "name the queues to claim from, or the ids to claim"));
+                return Err(Refusal::invalid("queues", "expected the queues to claim from, or the ids to claim"));
             }
         };
         let max = match self.max {
-            Some(0) => return Err(Refusal::invalid("max", "ask for at least one job")),
+            Some(0) => return Err(Refusal::invalid("max", "must be at least 1")),
             max => max.unwrap_or(1),
         };
         Ok(Claim {
@@ -137,11 +137,11 @@ impl ClaimRequest {
 /// Rejects a blank worker ID and the IDs reserved for pools. The core checks the other naming rules.
 pub(crate) fn check_worker(field: &str, id: &str) -> Result<(), Refusal> {
     if id.trim().is_empty() {
-        return Err(Refusal::invalid(field, "give the worker a name"));
+        return Err(Refusal::invalid(field, "expected a worker name"));
     }
     let is_pool = id.strip_prefix("pool-").is_some_and(|node| node.parse::<u64>().is_ok());
     if is_pool {
-        let message = format!("{id} is how a member's pool is called; give the worker another name");
+        let message = format!("{id} is reserved for a node's pool; choose another worker name");
         return Err(Refusal::invalid(field, message));
     }
     Ok(())

@@ -39,7 +39,7 @@ impl AddMember {
         let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '@', ' ']);
         match parts.filter(|(host, port)| is_host(host) && port.parse().is_ok_and(|port: u16| port > 0)) {
             Some(_) => Ok(()),
-            None => Err(Refusal::invalid("peer", "give the new node's peer address as HOST:PORT")),
+            None => Err(Refusal::invalid("peer", "expected the new node's peer address as HOST:PORT")),
         }
     }
 }

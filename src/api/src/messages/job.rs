@@ -200,7 +200,8 @@ impl Field {
     pub fn named(name: &str) -> Result<Field, String> {
         Field::parse(name).ok_or_else(|| {
             let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).collect();
-            let meant = near(name, &known).map(|meant| format!("perhaps {meant} is meant; ")).unwrap_or_default();
+            let meant = near(name, &known).map(|meant| format!("did you mean {meant}? ")).unwrap_or_default();
+            // Released clients match this wording.
             format!("`{name}` is no field of a job; {meant}there are {}", known.join(", "))
         })
     }

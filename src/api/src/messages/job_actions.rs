@@ -31,7 +31,7 @@ pub struct CancelRequest {
 impl CancelRequest {
     pub fn how(&self) -> Result<CancelHow, Refusal> {
         match (self.kill, self.after_op) {
-            (true, true) => Err(Refusal::invalid("after_op", "give kill or after_op, not both")),
+            (true, true) => Err(Refusal::invalid("after_op", "expected kill or after_op, not both")),
             (true, false) => Ok(CancelHow::Kill),
             (false, true) => Ok(CancelHow::AfterOp),
             (false, false) => Ok(CancelHow::Waiting),
@@ -133,7 +133,7 @@ impl Serialize for StatusName {
 impl<'de> Deserialize<'de> for StatusName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = Box::<str>::deserialize(deserializer)?;
-        let unknown = || de::Error::custom(format!("`{name}` is no status of a job"));
+        let unknown = || de::Error::custom(format!("invalid job status '{name}'"));
         parse_status(&name).map(Self).ok_or_else(unknown)
     }
 }
@@ -180,7 +180,7 @@ impl de::Visitor<'_> for AgeVisitor {
     type Value = ArchiveAge;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("whole seconds, or \"all\"")
+        f.write_str("an integer number of seconds, or \"all\"")
     }
 
     fn visit_u64<E: de::Error>(self, seconds: u64) -> Result<ArchiveAge, E> {
@@ -206,13 +206,15 @@ const ARCHIVE_LIMIT_DEFAULT: u32 = 1_000;
 impl ArchiveRequest {
     pub fn into_queue(self) -> Result<raftq_types::command::Autoarchive, Refusal> {
         let age_ms = match (self.age_s, self.all) {
-            (Some(ArchiveAge::Seconds(_)), true) => return Err(Refusal::invalid("all", "give age_s or all, not both")),
+            (Some(ArchiveAge::Seconds(_)), true) => {
+                return Err(Refusal::invalid("all", "expected age_s or all, not both"));
+            }
             (Some(ArchiveAge::Seconds(seconds)), false) => {
-                let too_long = Refusal::invalid("age_s", "nothing is that old");
+                let too_long = Refusal::invalid("age_s", "the age is too large");
                 Some(seconds.checked_mul(1000).ok_or(too_long)?)
             }
             (Some(ArchiveAge::All), _) | (None, true) => None,
-            (None, false) => return Err(Refusal::invalid("age_s", "give age_s, or all")),
+            (None, false) => return Err(Refusal::invalid("age_s", "expected age_s or all")),
         };
         let after = self.after.as_deref().map(parse_archive_cursor).transpose()?;
         Ok(raftq_types::command::Autoarchive { age_ms, limit: self.limit.unwrap_or(ARCHIVE_LIMIT_DEFAULT), after })
@@ -221,7 +223,8 @@ impl ArchiveRequest {
 
 fn parse_archive_cursor(text: &str) -> Result<(WallMs, JobId), Refusal> {
     let parts = text.split_once('.').and_then(|(at, id)| Some((at.parse().ok()?, id.parse().ok()?)));
-    let (at, id) = parts.ok_or_else(|| Refusal::invalid("after", "give `next` of the answer before"))?;
+    let (at, id) =
+        parts.ok_or_else(|| Refusal::invalid("after", "expected the `next` cursor of the previous response"))?;
     Ok((WallMs(at), JobId(id)))
 }
 
@@ -336,8 +339,8 @@ impl PauseRequest {
         match (self.paused, self.for_ms) {
             (Some(true) | None, Some(for_ms)) => Ok(Command::PauseFor { queue, for_ms }),
             (Some(paused), None) => Ok(Command::Pause { queue, paused }),
-            (Some(false), Some(_)) => Err(Refusal::invalid("for_ms", "only a pause has an end")),
-            (None, None) => Err(Refusal::invalid("paused", "say true or false")),
+            (Some(false), Some(_)) => Err(Refusal::invalid("for_ms", "cannot be combined with `\"paused\": false`")),
+            (None, None) => Err(Refusal::invalid("paused", "expected true or false")),
         }
     }
 }

@@ -142,8 +142,10 @@ pub struct WhyResponse {
     pub ready_at: Option<u64>,
     pub status: String,
     pub version: u64,
-    /// Human-readable reasons, most important first.
+    /// The reasons in the wording that released clients match, most important first.
     pub why: Vec<String>,
+    /// The obstacles, the last failure and a hint, for people. Older nodes send only `why`.
+    pub explanation: Vec<String>,
     pub wait_reasons: Vec<WaitReasonView>,
     /// The jobs at the ends of the dependency chains that this job waits for.
     pub root_causes: Vec<RootCauseView>,

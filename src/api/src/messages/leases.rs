@@ -367,7 +367,7 @@ impl LeaseItem {
             other => {
                 return Err(Refusal::invalid(
                     "do",
-                    format!("`{other}` is not one of start, touch, finish, release, bury"),
+                    format!("invalid action '{other}': expected one of start, touch, finish, release, bury"),
                 ));
             }
         };
@@ -425,8 +425,10 @@ impl LeaseItem {
                 inferred_facts::complete_report(&fail_reason, &mut report);
                 Ok(LeaseAction::Failure { fail_reason, retryable: self.retryable, delay_ms: self.delay_ms, report })
             }
-            Some(other) => Err(Refusal::invalid("outcome", format!("`{other}` is not one of success, failure"))),
-            None => Err(Refusal::invalid("outcome", "say success or failure")),
+            Some(other) => {
+                Err(Refusal::invalid("outcome", format!("invalid outcome '{other}': expected success or failure")))
+            }
+            None => Err(Refusal::invalid("outcome", "expected success or failure")),
         }
     }
 
@@ -493,9 +495,9 @@ impl LeaseItem {
         ];
         match fields.into_iter().find(|(_, present, allowed)| *present && !allowed) {
             Some((field, ..)) if finish => {
-                Err(Refusal::invalid(field, format!("`finish` with this outcome takes no {field}")))
+                Err(Refusal::invalid(field, format!("`finish` with this outcome does not accept {field}")))
             }
-            Some((field, ..)) => Err(Refusal::invalid(field, format!("`{verb}` takes no {field}"))),
+            Some((field, ..)) => Err(Refusal::invalid(field, format!("`{verb}` does not accept {field}"))),
             None => Ok(()),
         }
     }

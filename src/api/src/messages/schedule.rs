@@ -52,7 +52,7 @@ impl ScheduleRequest {
     pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
         let timing = self.timing()?;
         let Some(mut spec) = self.spec else {
-            return Err(Refusal::invalid("spec", "say what its jobs are, as in a submission"));
+            return Err(Refusal::invalid("spec", "expected the spec of the schedule's jobs"));
         };
         let environment = spec
             .environment
@@ -75,9 +75,9 @@ impl ScheduleRequest {
 
     fn timing(&self) -> Result<Timing, Refusal> {
         match (&self.cron, self.every_ms, &self.time_zone) {
-            (Some(_), Some(_), _) => Err(Refusal::invalid("every_ms", "give cron or every_ms, not both")),
-            (None, None, _) => Err(Refusal::invalid("cron", "say when: give cron or every_ms")),
-            (None, Some(_), Some(_)) => Err(Refusal::invalid("time_zone", "a period is the same in every time zone")),
+            (Some(_), Some(_), _) => Err(Refusal::invalid("every_ms", "expected cron or every_ms, not both")),
+            (None, None, _) => Err(Refusal::invalid("cron", "expected cron or every_ms")),
+            (None, Some(_), Some(_)) => Err(Refusal::invalid("time_zone", "applies only to cron, not to every_ms")),
             (None, Some(ms), None) => Ok(Timing::Every { ms }),
             (Some(expression), None, zone) => Ok(Timing::Cron {
                 expression: expression.clone(),

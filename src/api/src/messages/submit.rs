@@ -102,7 +102,7 @@ fn present<'de, D: Deserializer<'de>>(jobs: D) -> Result<Option<&'de RawValue>, 
 /// core would have to copy each spec to do so.
 pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
     if !is_object(body) {
-        return Err(Refusal::invalid("body", "send a JSON object: a spec, or {\"jobs\": [specs]}"));
+        return Err(Refusal::invalid("body", "expected a JSON object: a spec, or {\"jobs\": [specs]}"));
     }
     let lone = |spec: Spec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
     // The first field usually tells which form it is. A batch may also begin with another field.
@@ -117,7 +117,7 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     match serde_json::from_slice::<BatchProbe<'_>>(body) {
         Ok(BatchProbe { jobs: Some(_) }) => decode_batch(body, submitter),
         // The text is not JSON. The decoder of a spec would stop at the field `jobs` before it reached the error.
-        Err(_) => Err(decode::<IgnoredAny>(body).err().unwrap_or(Refusal::invalid("jobs", "say jobs once"))),
+        Err(_) => Err(decode::<IgnoredAny>(body).err().unwrap_or(Refusal::invalid("jobs", "duplicate field"))),
         Ok(BatchProbe { jobs: None }) => decode(body).map(lone),
     }
 }
@@ -137,7 +137,7 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
         Err(_) => {
             return Err(decode::<DecodedBatch<IgnoredAny>>(body)
                 .err()
-                .unwrap_or(Refusal::invalid("jobs", "jobs is a list of specs")));
+                .unwrap_or(Refusal::invalid("jobs", "expected a list of specs")));
         }
     };
     Ok(Submission::from_batch(batch, |raw| decode::<Spec>(raw.get().as_bytes()), submitter))
@@ -185,7 +185,7 @@ impl Submission {
         self.once = once;
         let has_none = |job: &&mut Result<Arc<job::Spec>, Refusal>| job.as_ref().is_ok_and(|job| job.unique.is_none());
         for job in self.jobs.iter_mut().filter(|_| once).filter(has_none) {
-            *job = Err(Refusal::invalid("unique", "with `once` each job has a unique key"));
+            *job = Err(Refusal::invalid("unique", "`once` requires a unique key for each job"));
         }
         self
     }

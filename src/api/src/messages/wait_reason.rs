@@ -31,6 +31,8 @@ pub enum WaitCause {
     Dependency {
         job: u64,
     },
+    /// The job waits for a job that the caller's token cannot see.
+    HiddenDependency,
     Group {
         group: String,
     },
@@ -66,9 +68,19 @@ pub enum WaitCause {
     PoolInactive,
     NoWorker,
     NoFittingWorker,
+    /// raftq postponed the job after a panic.
+    InternalError,
     /// Other jobs come first. Only `why` reports this cause and the following causes.
     QueuePosition {
         ahead: u64,
+    },
+    /// The queue is fair, so the job waits for its tenant's turn.
+    TenantTurn {
+        tenant: Option<String>,
+    },
+    /// Running jobs use the named resources that the job requests.
+    ResourcesBusy {
+        resources: Vec<String>,
     },
     /// All slots that could run the job are in use.
     SlotsBusy {
@@ -103,6 +115,7 @@ impl fmt::Display for WaitCause {
             Self::Delay { .. } => f.write_str("waiting for a delay to expire"),
             Self::StartTime { .. } => f.write_str("waiting for the start time"),
             Self::Dependency { job } => write!(f, "waiting for job {job}"),
+            Self::HiddenDependency => f.write_str("waiting for a job that this token cannot access"),
             Self::Group { group } => write!(f, "waiting for group {group}"),
             Self::Failed => f.write_str("failed with no retries left"),
             Self::OnHold => f.write_str("on hold"),
@@ -123,6 +136,10 @@ impl fmt::Display for WaitCause {
             Self::PoolInactive => f.write_str("the pool is paused"),
             Self::NoWorker => f.write_str("no known worker serves the job's queue and kind"),
             Self::NoFittingWorker => f.write_str("no active worker has the requested resources"),
+            Self::InternalError => f.write_str("postponed after an internal error; see the node logs"),
+            Self::TenantTurn { tenant: Some(tenant) } => write!(f, "waiting for the turn of tenant {tenant}"),
+            Self::TenantTurn { tenant: None } => f.write_str("waiting for its turn in a fair queue"),
+            Self::ResourcesBusy { resources } => write!(f, "waiting for resources in use: {}", resources.join(", ")),
             Self::QueuePosition { ahead: 1 } => f.write_str("1 job is ahead in the queue"),
             Self::QueuePosition { ahead } => write!(f, "{ahead} jobs are ahead in the queue"),
             Self::SlotsBusy { slots: 1 } => f.write_str("the only slot is busy"),

@@ -66,9 +66,7 @@ type Fault = (&'static str, &'static str);
 pub fn check_lengths(env: &BTreeMap<String, String>) -> Result<(), &'static str> {
     // The two extra bytes are the `=` and the terminating NUL.
     match env.iter().any(|(name, value)| name.len() + value.len() + 2 > STRING_BYTES_MAX) {
-        true => {
-            Err("a variable has at most 128 KiB, name included: Linux passes no longer one; put the text into a file")
-        }
+        true => Err("Linux limits a variable to 128 KiB, including its name; put the text in a file"),
         false => Ok(()),
     }
 }
@@ -141,9 +139,9 @@ impl ExecArgs {
     /// Validates the arguments. The error contains the invalid field and a message.
     pub fn check(&self) -> Result<(), Fault> {
         match (&self.argv, &self.shell) {
-            (Some(_), Some(_)) => return Err(("shell", "give argv or shell, not both")),
+            (Some(_), Some(_)) => return Err(("shell", "expected argv or shell, not both")),
             (None, None) => return Err(("argv", "an exec op needs argv or shell")),
-            (Some(argv), None) if argv.is_empty() => return Err(("argv", "argv needs at least the program")),
+            (Some(argv), None) if argv.is_empty() => return Err(("argv", "argv must contain at least the program")),
             (Some(argv), None) if argv[0].is_empty() => return Err(("argv", "the program's name is empty")),
             (None, Some(shell)) if shell.trim().is_empty() => return Err(("shell", "the shell command is empty")),
             _ => {}
@@ -155,10 +153,7 @@ impl ExecArgs {
     /// `shell` is exempt from the length limit, because a long shell command runs from a file.
     fn check_lengths(&self) -> Result<(), Fault> {
         if self.argv.iter().flatten().any(|argument| argument.len() >= STRING_BYTES_MAX) {
-            return Err((
-                "argv",
-                "an argument has less than 128 KiB: Linux passes no longer one; put the text into a file",
-            ));
+            return Err(("argv", "Linux limits an argument to less than 128 KiB; put the text in a file"));
         }
         self.env.as_ref().map_or(Ok(()), check_lengths).map_err(|message| ("env", message))
     }
@@ -166,7 +161,7 @@ impl ExecArgs {
     /// Validates the field values. NUL bytes are rejected because the operating system would truncate the string there.
     fn check_texts(&self) -> Result<(), Fault> {
         let zero = |text: &String| text.contains('\0');
-        let message = "a zero byte cannot be passed to a command";
+        let message = "cannot pass a NUL byte to a command";
         if self.argv.iter().flatten().any(zero) {
             return Err(("argv", message));
         }
@@ -179,32 +174,38 @@ impl ExecArgs {
         }
         for (field, name) in files.into_iter().filter_map(|(field, name)| Some((field, name.as_ref()?))) {
             if name.is_empty() || name.ends_with('/') {
-                return Err((field, "name a file, or leave it out to keep the output in the job"));
+                return Err((field, "expected a file name; omit this field to store the output with the job"));
             }
             if expand_file_name(name, 0).is_none() {
-                return Err((field, "after % only j is known, for the job's id; write %% for a percent sign"));
+                return Err((field, "invalid placeholder: expected %j for the job ID, or %% for a percent sign"));
             }
         }
         if self.stdin_file.as_deref() == Some("") {
-            return Err(("stdin_file", "name a file, or leave it out for an empty standard input"));
+            return Err(("stdin_file", "expected a file name; omit this field for an empty standard input"));
         }
         let is_name = |user: &String| !user.is_empty() && !user.contains(|char: char| char.is_control() || char == ':');
         if !self.run_as.as_ref().is_none_or(is_name) {
-            return Err(("run_as", "name a user of the machine that runs the command"));
+            return Err(("run_as", "expected the name of a user on the machine that runs the command"));
         }
         if self.env_file.as_deref().is_some_and(|file| file.is_empty() || file.contains('\0')) {
-            return Err(("env_file", "name a file with lines like NAME=VALUE, or leave it out"));
+            return Err(("env_file", "expected the name of a file with NAME=VALUE lines"));
         }
         for (name, value) in self.env.iter().flatten() {
             if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
-                return Err(("env", "a name must be non-empty and without `=`, and neither part may hold a zero byte"));
+                return Err((
+                    "env",
+                    "a name must be nonempty and must not contain `=`, and names and values must not contain NUL bytes",
+                ));
             }
         }
         if self.cwd.as_ref().is_some_and(|cwd| !cwd.starts_with('/')) {
-            return Err(("cwd", "a working directory is absolute: the submitter's own means nothing to the worker"));
+            return Err((
+                "cwd",
+                "expected an absolute path, because the worker does not know the submitter's directory",
+            ));
         }
         if self.max_ram_mb == Some(0) {
-            return Err(("max_ram_mb", "0 leaves room for no command"));
+            return Err(("max_ram_mb", "must be at least 1"));
         }
         let timeout_s = self.timeout_s.as_ref().map(|seconds| seconds.as_f64().unwrap_or(f64::NAN));
         if timeout_s.is_some_and(|seconds| !(TIMEOUT_S_MIN..=TIMEOUT_S_MAX).contains(&seconds)) {

@@ -35,7 +35,7 @@ impl Patch {
         let mut changes = patch_fields(text)?;
         let version = changes.remove("version").map(|version| {
             let number = parse_integer(version.get()).and_then(|number| u64::try_from(number).ok());
-            number.map(Index).ok_or_else(|| Refusal::invalid("version", "give the job's version as you read it"))
+            number.map(Index).ok_or_else(|| Refusal::invalid("version", "expected the job's version number"))
         });
         if let Some(field) = IMMUTABLE_FIELDS.iter().find(|field| changes.contains_key(**field)) {
             return Err(immutable_field_error(field));
@@ -130,7 +130,7 @@ fn update_command_key(
 const IMMUTABLE_FIELDS: [&str; 4] = ["as", "environment", "on_conflict", "unique_until"];
 
 fn immutable_field_error(field: &str) -> Refusal {
-    Refusal::invalid(field, "cannot be edited; submit a new job, or kick this one to run it now")
+    Refusal::invalid(field, "cannot be edited; submit a new job, or retry this job to run it now")
 }
 
 /// Fields that describe a job's only op.
@@ -177,9 +177,9 @@ fn merge(fields: &mut RawFields, changes: &RawFields) {
 
 fn patch_fields(patch: &[u8]) -> Result<RawFields, Refusal> {
     if !is_object(patch) {
-        return Err(Refusal::invalid("body", "send a JSON object with the fields to change"));
+        return Err(Refusal::invalid("body", "expected a JSON object with the fields to change"));
     }
-    serde_json::from_slice(patch).map_err(|error| Refusal::invalid("body", format!("this is not JSON: {error}")))
+    serde_json::from_slice(patch).map_err(|error| Refusal::invalid("body", format!("invalid JSON: {error}")))
 }
 
 fn stored_fields(spec: &job::Spec) -> RawFields {

@@ -42,7 +42,7 @@ fn added_bytes(spec: &job::Spec, environment: &Json) -> usize {
 /// Adds the inherited variables to the command's own, which override them.
 pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(), Refusal> {
     if added_bytes(spec, environment) > ADDED_BYTES_MAX {
-        return Err(too_large_error("give the job fewer commands"));
+        return Err(too_large_error("use fewer commands in the job"));
     }
     let inherited: Environment = serde_json::from_str(&environment.0).expect("`kept` has written it");
     for op in &mut spec.ops {
@@ -51,7 +51,7 @@ pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(),
             command.env = Some(inherited.clone().into_iter().chain(own).collect());
         });
         if !is_written && &*op.kind != KIND_SLEEP {
-            return Err(limit_reached_error("submit without one"));
+            return Err(limit_reached_error("submit without an environment"));
         }
     }
     spec.environment = None;
@@ -68,7 +68,7 @@ fn too_large_error(advice: &str) -> Refusal {
 
 fn explain(advice: &str) -> String {
     format!(
-        "too many distinct environments are kept, so each command has its own; {advice}, or delete jobs that name them"
+        "too many distinct environments are stored, so each command needs its own copy; {advice}, or delete the jobs that use them"
     )
 }
 

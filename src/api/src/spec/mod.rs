@@ -269,10 +269,7 @@ impl<'de> de::Visitor<'de> for BodyVisitor {
     fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Body, A::Error> {
         use base64::{Engine, engine::general_purpose::STANDARD};
         let Base64 { base64 } = Base64::deserialize(de::value::MapAccessDeserializer::new(map))?;
-        STANDARD
-            .decode(base64)
-            .map(Body::Binary)
-            .map_err(|error| de::Error::custom(format!("this is not base64: {error}")))
+        STANDARD.decode(base64).map(Body::Binary).map_err(|error| de::Error::custom(format!("invalid base64: {error}")))
     }
 }
 
@@ -314,11 +311,11 @@ impl<'de> de::Visitor<'de> for DependsVisitor {
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut pair: A) -> Result<Depends, A::Error> {
         let Some(DependencyTarget(on)) = pair.next_element()? else {
-            return Err(de::Error::custom("a dependency is [job, [statuses]]"));
+            return Err(de::Error::custom("expected [job, [statuses]]"));
         };
         let accept = pair.next_element::<Vec<Box<str>>>()?.unwrap_or_default();
         if pair.next_element::<de::IgnoredAny>()?.is_some() {
-            return Err(de::Error::custom("a dependency is [job, [statuses]], and no more"));
+            return Err(de::Error::custom("expected [job, [statuses]] with no further elements"));
         }
         Ok(Depends { on, accept: parse_accepted_statuses(&accept).map_err(de::Error::custom)? })
     }
@@ -331,7 +328,7 @@ fn parse_accepted_statuses(names: &[Box<str>]) -> Result<FinalStatuses, String> 
             "success" => accept.success = true,
             "error" => accept.error = true,
             "canceled" => accept.canceled = true,
-            other => return Err(format!("`{other}` is no final status; list success, error, canceled")),
+            other => return Err(format!("invalid final status '{other}': expected success, error or canceled")),
         }
     }
     Ok(accept)
@@ -355,12 +352,12 @@ impl de::Visitor<'_> for DependencyTargetVisitor {
     type Value = DependencyTarget;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a job id, -k for the k-th job before in this batch, \"@name\" or \"group:name\"")
+        f.write_str("a job ID, -k for the kth preceding job in this batch, \"@name\" or \"group:name\"")
     }
 
     fn visit_u64<E: de::Error>(self, id: u64) -> Result<DependencyTarget, E> {
         match id {
-            0 => Err(E::custom("job ids begin at 1")),
+            0 => Err(E::custom("job IDs start at 1")),
             id => Ok(DependencyTarget(JobRef::Id(JobId(id)))),
         }
     }
@@ -368,7 +365,7 @@ impl de::Visitor<'_> for DependencyTargetVisitor {
     fn visit_i64<E: de::Error>(self, back: i64) -> Result<DependencyTarget, E> {
         match u32::try_from(back.unsigned_abs()) {
             Ok(back) => Ok(DependencyTarget(JobRef::Back(back))),
-            Err(_) => Err(E::custom("no batch is that long")),
+            Err(_) => Err(E::custom("the relative position is out of range")),
         }
     }
 
@@ -385,7 +382,7 @@ impl de::Visitor<'_> for DependencyTargetVisitor {
             Some(name) if !name.is_empty() => Ok(DependencyTarget(JobRef::Named(name.into()))),
             _ => match name.strip_prefix(GROUP) {
                 Some(group) => Ok(DependencyTarget(JobRef::Group(group.into()))),
-                None => Err(E::custom("a job of the same batch is written \"@name\", a group \"group:name\"")),
+                None => Err(E::custom("expected \"@name\" for a job of the same batch, or \"group:name\" for a group")),
             },
         }
     }

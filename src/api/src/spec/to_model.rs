@@ -47,7 +47,7 @@ impl Spec {
     /// path within the job, such as `ops[1].argv`.
     pub fn into_queue(mut self) -> Result<job::Spec, Refusal> {
         if self.environment.is_some() {
-            return Err(Refusal::invalid("environment", "only a submission brings an environment along"));
+            return Err(Refusal::invalid("environment", "can be set only in a submission or a schedule"));
         }
         let (on_conflict, unique_until_start) = self.conflict_options()?;
         let SubmittedOps { ops: written, is_list } = self.take_ops()?;
@@ -61,7 +61,7 @@ impl Spec {
         self.add_job_depends(&mut ops)?;
         if ops.iter().any(|op| op.depends.len() > limits::DEPENDS_MAX) {
             let message = format!(
-                "at most {} are allowed; give the jobs a group, and wait for `group:NAME`, which may have any number",
+                "at most {} are allowed; put the jobs in a group and depend on `group:NAME`, which has no size limit",
                 limits::DEPENDS_MAX
             );
             return Err(Refusal::invalid("depends", message));
@@ -113,13 +113,14 @@ impl Spec {
         let own = self.take_short_op();
         match (self.ops.take(), own.first_field()) {
             (Some(_), Some(field)) => {
-                Err(Refusal::invalid(field, "give this in an op, or leave `ops` out to make a job of one op"))
+                Err(Refusal::invalid(field, "cannot be combined with `ops`; move this field into an op, or omit `ops`"))
             }
-            (Some(ops), None) if ops.is_empty() => Err(Refusal::invalid("ops", "a job has at least one op")),
+            (Some(ops), None) if ops.is_empty() => Err(Refusal::invalid("ops", "expected at least one op")),
             (Some(ops), None) => Ok(SubmittedOps { ops, is_list: true }),
-            (None, None) => {
-                Err(Refusal::invalid("ops", "a job has at least one op: give ops, or one of argv, shell, sleep, body"))
-            }
+            (None, None) => Err(Refusal::invalid(
+                "ops",
+                "expected at least one op: specify ops, or one of argv, shell, sleep, body",
+            )),
             (None, Some(_)) => Ok(SubmittedOps { ops: vec![own], is_list: false }),
         }
     }
@@ -152,7 +153,7 @@ impl Spec {
             return Ok(());
         }
         if !ops[0].depends.is_empty() {
-            return Err(Refusal::invalid("depends", "give the first op's dependencies in one place"));
+            return Err(Refusal::invalid("depends", "expected dependencies on the job or on its first op, not both"));
         }
         ops[0].depends = std::mem::take(&mut self.depends).into_iter().map(Into::into).collect();
         Ok(())
@@ -181,7 +182,7 @@ impl Spec {
 
     fn when(&self) -> Result<StartTime, Refusal> {
         match (self.delay_ms, self.run_at_ms) {
-            (Some(_), Some(_)) => Err(Refusal::invalid("run_at_ms", "give delay_ms or run_at_ms, not both")),
+            (Some(_), Some(_)) => Err(Refusal::invalid("run_at_ms", "expected delay_ms or run_at_ms, not both")),
             (Some(0) | None, None) => Ok(StartTime::Now),
             (Some(delay), None) => check_delay(delay).map(|()| StartTime::Delay(delay)),
             (None, Some(at)) => Ok(StartTime::RunAt(parse_timestamp(at))),
@@ -198,7 +199,7 @@ pub(crate) fn parse_timestamp(at: u64) -> WallMs {
 /// Rejects a delay that looks like a timestamp. The range starts in 2001, and is above any allowed delay.
 fn check_delay(delay_ms: u64) -> Result<(), Refusal> {
     let is_moment = (1_000_000_000_000..10_000_000_000_000).contains(&delay_ms);
-    let message = "this is a moment, not how long to wait; give it as run_at_ms";
+    let message = "expected a duration, not a timestamp; use run_at_ms for a timestamp";
     if is_moment { Err(Refusal::invalid("delay_ms", message)) } else { Ok(()) }
 }
 
@@ -214,7 +215,7 @@ fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
 fn meta(raw: Box<RawValue>) -> Result<Json, Refusal> {
     match raw.get().starts_with('{') {
         true => validate_json(raw).map_err(|message| Refusal::invalid("meta", message)),
-        false => Err(Refusal::invalid("meta", "meta is a JSON object")),
+        false => Err(Refusal::invalid("meta", "expected a JSON object")),
     }
 }
 
@@ -263,7 +264,7 @@ impl OpSpec {
     fn payload(mut self) -> Result<(std::sync::Arc<str>, Payload), Refusal> {
         let inline = self.inline_kind();
         let kind = match (self.kind.take(), inline) {
-            (Some(kind), _) if kind.is_empty() => return Err(Refusal::invalid("kind", "a kind has a name")),
+            (Some(kind), _) if kind.is_empty() => return Err(Refusal::invalid("kind", "must not be empty")),
             (Some(kind), None) => kind,
             (Some(kind), Some((implied, _))) if &*kind == implied || is_command(&kind) && implied == KIND_EXEC => kind,
             (Some(kind), Some((_, field))) => {
@@ -271,7 +272,9 @@ impl OpSpec {
             }
             (None, Some((implied, _))) => implied.into(),
             (None, None) if self.body.is_some() => KIND_BODY.into(),
-            (None, None) => return Err(Refusal::invalid("kind", "give a kind, or one of argv, shell, sleep, body")),
+            (None, None) => {
+                return Err(Refusal::invalid("kind", "expected a kind, or one of argv, shell, sleep, body"));
+            }
         };
         Ok(match &*kind {
             kind if is_command(kind) => self.exec_payload()?,
@@ -318,7 +321,10 @@ impl OpSpec {
         self.reject_field("body", self.body.is_some(), KIND_EXEC)?;
         self.reject_field("sleep", self.sleep.is_some(), KIND_EXEC)?;
         if let (Some(_), Some((_, field))) = (&self.args, self.inline_kind()) {
-            return Err(Refusal::invalid(field, "give this inside args, or leave args out"));
+            return Err(Refusal::invalid(
+                field,
+                "cannot be combined with `args`; move this field into `args`, or omit `args`",
+            ));
         }
         if let Some(args) = self.args {
             let (args, payload) = checked_args(args, ExecArgs::check)?;
@@ -344,7 +350,7 @@ impl OpSpec {
     fn sleep_payload(self) -> Result<Payload, Refusal> {
         self.reject_field("body", self.body.is_some(), KIND_SLEEP)?;
         match (self.args, self.sleep) {
-            (Some(_), Some(_)) => Err(Refusal::invalid("sleep", "give the seconds in args or in sleep, not both")),
+            (Some(_), Some(_)) => Err(Refusal::invalid("sleep", "expected the seconds in args or in sleep, not both")),
             (Some(args), None) => checked_args(args, SleepArgs::check).map(|(_, payload)| payload),
             (None, Some(seconds)) => {
                 let args = SleepArgs { seconds };
@@ -357,7 +363,7 @@ impl OpSpec {
 
     fn opaque_payload(self) -> Result<Payload, Refusal> {
         match (self.args, self.body) {
-            (Some(_), Some(_)) => Err(Refusal::invalid("body", "give args or body, not both")),
+            (Some(_), Some(_)) => Err(Refusal::invalid("body", "expected args or body, not both")),
             (Some(args), None) => stored_args(args),
             (None, Some(Body::Text(text))) => Ok(Payload::Text(text)),
             (None, Some(Body::Binary(bytes))) => Ok(Payload::Binary(Bytes::from(bytes))),

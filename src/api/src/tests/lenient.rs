@@ -39,7 +39,7 @@ fn integers_are_accepted_in_any_notation() {
         let batch = decode_submission(batch.as_bytes(), "me").expect("a batch");
         assert_eq!(batch.jobs[0].as_deref(), Ok(&plain));
     }
-    assert!(refused(r#"{"argv": ["a"], "retries": 2.5}"#).starts_with("retries: give a whole number"));
+    assert!(refused(r#"{"argv": ["a"], "retries": 2.5}"#).starts_with("retries: expected an integer"));
     // The error points to the unknown field, not to the number in unusual notation.
     assert!(refused(r#"{"argv": ["a"], "retries": 2.0, "colour": 1}"#).starts_with("colour: "));
 }
@@ -89,7 +89,7 @@ fn ten_digit_timestamp_is_parsed_as_seconds() {
         assert_eq!(when(at), StartTime::RunAt(WallMs(1_795_284_000_000)), "{at}");
     }
     assert_eq!((when("0"), when("7")), (StartTime::RunAt(WallMs(0)), StartTime::RunAt(WallMs(7))));
-    assert!(refused(r#"{"sleep": 1, "delay_ms": 1795284000000}"#).contains("give it as run_at_ms"));
+    assert!(refused(r#"{"sleep": 1, "delay_ms": 1795284000000}"#).contains("use run_at_ms"));
     // The delay is three weeks, not a point in time.
     assert_eq!(spec(r#"{"sleep": 1, "delay_ms": 1795284000}"#).when, StartTime::Delay(1_795_284_000));
 }
@@ -102,12 +102,12 @@ fn limit_errors_use_field_units() {
 #[test]
 fn misspelled_name_gets_a_suggestion() {
     for (text, told) in [
-        (r#"{"argv": ["a"], "run_at": 5}"#, "run_at: there is no such field; perhaps `run_at_ms` is meant"),
-        (r#"{"command": "ls"}"#, "command: there is no such field; perhaps `argv` or `shell` is meant"),
-        (r#"{"cmd": "ls"}"#, "cmd: there is no such field; perhaps `argv` or `shell` is meant"),
-        (r#"{"shell": "ls", "timeout": 5}"#, "timeout: there is no such field; perhaps `timeout_s` is meant"),
-        (r#"{"sleep": 1, "needs": {"ram": 5}}"#, "needs.ram: there is no such field; perhaps `ram_mb` is meant"),
-        (r#"{"sleep": 1, "colour": 5}"#, "colour: there is no such field; look at the contract for its name"),
+        (r#"{"argv": ["a"], "run_at": 5}"#, "run_at: there is no such field; did you mean `run_at_ms`?"),
+        (r#"{"command": "ls"}"#, "command: there is no such field; did you mean `argv` or `shell`?"),
+        (r#"{"cmd": "ls"}"#, "cmd: there is no such field; did you mean `argv` or `shell`?"),
+        (r#"{"shell": "ls", "timeout": 5}"#, "timeout: there is no such field; did you mean `timeout_s`?"),
+        (r#"{"sleep": 1, "needs": {"ram": 5}}"#, "needs.ram: there is no such field; did you mean `ram_mb`?"),
+        (r#"{"sleep": 1, "colour": 5}"#, "colour: there is no such field; /v1/openapi.json lists the valid fields"),
     ] {
         assert_eq!(refused(text), told);
     }

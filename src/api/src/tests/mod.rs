@@ -140,7 +140,7 @@ fn invalid_batch_member_is_rejected_individually() {
     assert_eq!(field_of(decode_submission(br#"{"jobs": {}}"#, "me").unwrap_err()), "jobs");
     for nothing in ["{\"jobs\": null}", "{\"jobs\": null, \"atomic\": true}"] {
         let refusal = decode_submission(nothing.as_bytes(), "me").unwrap_err();
-        assert_eq!(refusal.to_string(), "jobs: give a list, not null");
+        assert_eq!(refusal.to_string(), "jobs: expected a list, not null");
     }
 }
 
@@ -149,14 +149,14 @@ fn submit_responses_match_golden_files() {
     use raftq_types::applied::Submitted;
     let answer = SubmitAnswer {
         results: vec![
-            Ok(Submitted { id: JobId(17), existed: false }).into(),
-            Err(Refusal::invalid("priority", "`x` is no priority")).into(),
+            Ok(Submitted { id: JobId(17), outcome: crate::SubmitOutcome::Created }).into(),
+            Err(Refusal::invalid("priority", "invalid priority 'x'")).into(),
         ],
         error: None,
     };
     assert_eq!(
         serde_json::to_string(&answer).unwrap(),
-        r#"{"results":[{"ok":true,"id":17,"existed":false},{"ok":false,"error":{"code":"invalid","message":"priority: `x` is no priority","details":{"field":"priority"}}}]}"#
+        r#"{"results":[{"ok":true,"id":17,"existed":false,"outcome":"created"},{"ok":false,"error":{"code":"invalid","message":"priority: invalid priority 'x'","details":{"field":"priority"}}}]}"#
     );
 }
 

@@ -50,9 +50,9 @@ mod tests {
     #[test]
     fn errors_report_line_number() {
         for (text, expect) in [
-            ("{}\n{\"a\":1,}\n", "line 2: this is not JSON: there is a comma behind the last entry"),
-            ("{}\nls -l\n", "line 2: this is not JSON: `ls` is no value"),
-            ("{}\n{\"a\"\n", "line 2: this is not JSON: it ends too early"),
+            ("{}\n{\"a\":1,}\n", "line 2: this is not JSON: trailing comma after the last entry"),
+            ("{}\nls -l\n", "line 2: this is not JSON: invalid value `ls`"),
+            ("{}\n{\"a\"\n", "line 2: this is not JSON: unexpected end of input"),
         ] {
             let told = split_specs(text).unwrap_err();
             assert!(told.starts_with(expect), "{told}");

@@ -331,15 +331,15 @@ mod tests {
     #[test]
     fn errors_report_line_number_in_file() {
         for (text, expect) in [
-            ("{\"a\":1}\n{\"a\":1,}\n", "1:{\"a\":1} line 2: this is not JSON: there is a comma behind the last entry"),
-            ("{\"a\":1}\n\n{\n\"a\":1,\n}\n", "1:{\"a\":1} line 4: this is not JSON: there is a comma behind"),
+            ("{\"a\":1}\n{\"a\":1,}\n", "1:{\"a\":1} line 2: this is not JSON: trailing comma after the last entry"),
+            ("{\"a\":1}\n\n{\n\"a\":1,\n}\n", "1:{\"a\":1} line 4: this is not JSON: trailing comma after"),
             ("{\"a\":1},\n{\"a\":2},\n", "1:{\"a\":1} line 1: remove the comma after this spec"),
             (
                 "{\"a\":1}\n{\"a\":2\n{\"a\":3}\n{\"a\":4}\n",
                 "1:{\"a\":1} line 2: this is not JSON: `,` or `}` is missing",
             ),
-            ("{\"a\":1}\n{\"a\":2\n", "1:{\"a\":1} line 2: this is not JSON: it ends too early"),
-            ("# nightly\n{\"a\":1}\n", "line 1: this is not JSON: JSON has no comments"),
+            ("{\"a\":1}\n{\"a\":2\n", "1:{\"a\":1} line 2: this is not JSON: unexpected end of input"),
+            ("# nightly\n{\"a\":1}\n", "line 1: this is not JSON: JSON does not allow comments"),
             ("{\"a\":1}\nls -l\n", "1:{\"a\":1} line 2: this is not JSON; for a file with one command per line"),
             ("{\"a\":1}\n17\n", "1:{\"a\":1} line 2: a spec must be a JSON object, not `17`"),
             ("{\"jobs\": [], \"atomc\": true}", "line 1: atomc: there is no such field"),
