@@ -42,6 +42,8 @@ BESIDE: dict[tuple[str, str], Fields] = {
         )
     },
     ("Spec", "unique_until"): {"body": "", "unique": "u"},
+    ("Spec", "on_conflict"): {"body": "", "unique": "u"},
+    ("Spec", "max_fails"): {"body": "", "groups": ["edges"]},
     ("Claim", "ids"): {},
     ("Archive", "age_s"): {},
     ("LeaseItem", "host"): {"do": "start"},
@@ -169,7 +171,7 @@ def edges(contract: Contract, schema: Fields) -> Iterator[tuple[Any, bool]]:
         for limit, step in (("min" + kind, -1), ("max" + kind, 1)):
             if limit in schema:
                 yield make(schema[limit]), True
-                yield make(schema[limit] + step), False
+                yield make(schema[limit] + step), limit == "maxLength" and schema.get("x-truncated", False)
 
 
 def different(item: Fields, count: int) -> list[Any]:

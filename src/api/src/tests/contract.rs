@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use crate::{
     AddMember, ArchiveRequest, Backoff, BulkRequest, BuryRequest, CODES, CancelRequest, ClaimRequest, DrainRequest,
-    FreeSpec, InitCluster, LeaseItem, LeasesRequest, LimitRequest, LogEntry, NeedsSpec, Nothing, OpSpec, PauseRequest,
-    PolicyRequest, PoolRequest, PriorityRequest, ScheduleRequest, Spec, SubmitRequest, Transfer, WorkerRef,
-    WorkerRequest,
+    EditLimitRequest, FreeSpec, InitCluster, LeaseItem, LeasesRequest, LogEntry, NeedsSpec, Nothing, OpSpec,
+    PauseRequest, PolicyRequest, PoolRequest, PriorityRequest, ScheduleRequest, Spec, SubmitRequest, Transfer,
+    WorkerRef, WorkerRequest,
 };
 
 fn schema(name: &str) -> Value {
@@ -40,6 +40,9 @@ fn request_fields_match_openapi() {
         ("Cancel", read::<CancelRequest>()),
         ("Bury", read::<BuryRequest>()),
         ("Rerun", read::<crate::RerunRequest>()),
+        ("RerunJobs", read::<crate::RerunJobsRequest>()),
+        ("Evict", read::<crate::EvictRequest>()),
+        ("DelayLimit", read::<crate::DelayLimit>()),
         ("SetPriority", read::<PriorityRequest>()),
         ("Nothing", read::<Nothing>()),
         ("Archive", read::<ArchiveRequest>()),
@@ -53,7 +56,7 @@ fn request_fields_match_openapi() {
         ("SetDrain", read::<DrainRequest>()),
         ("SetPool", read::<PoolRequest>()),
         ("SetQueue", read::<PauseRequest>()),
-        ("SetLimit", read::<LimitRequest>()),
+        ("SetLimit", read::<EditLimitRequest>()),
         ("Policy", read::<PolicyRequest>()),
         ("ScheduleEntry", read::<ScheduleRequest>()),
         ("Init", read::<InitCluster>()),
@@ -63,7 +66,8 @@ fn request_fields_match_openapi() {
         assert_eq!(described(name), known, "{name}");
     }
     // Adding a field would break programs that list all fields of this type.
-    assert_eq!(described("Batch").symmetric_difference(&read::<SubmitRequest>()).collect::<Vec<_>>(), ["earlier"]);
+    let only_in_json = &described("Batch") ^ &read::<SubmitRequest>();
+    assert_eq!(Vec::from_iter(only_in_json), ["earlier", "on_conflict"]);
 }
 
 /// An action's fields can appear at the top level of a bulk request.
@@ -77,7 +81,7 @@ fn bulk_request_has_the_fields_of_its_actions() {
 
 #[test]
 fn edit_request_has_spec_fields() {
-    let of_submission = ["as", "environment", "unique_until"];
+    let of_submission = ["as", "environment", "on_conflict", "unique_until"];
     let kept = described("Spec").into_iter().filter(|field| !of_submission.contains(&field.as_str()));
     assert_eq!(described("Edit"), kept.chain(["version".to_owned()]).collect());
     assert_eq!((described("EditNeeds"), described("EditBackoff")), (described("Needs"), described("Backoff")));

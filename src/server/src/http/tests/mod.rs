@@ -7,6 +7,7 @@ mod audit;
 mod blocking_work;
 mod bootstrap;
 mod cluster;
+mod conflicts;
 mod deletion;
 mod demand;
 mod events;
@@ -18,8 +19,10 @@ mod leases;
 mod metrics;
 mod middleware;
 mod output;
+mod reruns;
 mod revalidation;
 mod schedules;
+mod scheduling_options;
 mod scope;
 mod token_expiry;
 

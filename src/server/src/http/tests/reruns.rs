@@ -1,0 +1,86 @@
+//! POST /v1/jobs/rerun
+
+use serde_json::json;
+
+use super::{
+    access::SecuredCluster,
+    conflicts::{FAILURE, SUCCESS},
+    *,
+};
+
+async fn rerun(cluster: &TestCluster, ids: &[u64]) -> Value {
+    cluster.post(0, "/v1/jobs/rerun", &json!({ "ids": ids }).to_string()).await.ok()["results"].take()
+}
+
+async fn dependencies(cluster: &TestCluster, result: &Value) -> Value {
+    cluster.job_json(&result["id"]).await["ops"][0]["depends"].take()
+}
+
+#[tokio::test]
+async fn rerun_pipeline_keeps_only_dependencies_among_the_jobs() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    let step = json!({ "body": "", "tenant": "acme", "depends": [[-1, ["success"]]] });
+    cluster.submit_json(&json!({ "jobs": [{ "body": "" }, step, step] })).await;
+
+    let results = rerun(&cluster, &[3, 2]).await;
+    assert_eq!(results, json!([{ "of": 3, "ok": true, "id": 5 }, { "of": 2, "ok": true, "id": 4 }]));
+    assert_eq!(dependencies(&cluster, &results[0]).await, json!([[4, ["success"]]]));
+    assert_eq!(dependencies(&cluster, &results[1]).await, json!([]));
+    assert_eq!(cluster.job_json(&results[0]["id"]).await["tenant"], "acme");
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn rerun_group_with_callback_ignores_failed_original() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    let callback = json!({ "body": "", "depends": [["group:sweep", ["success"]]] });
+    cluster.submit_json(&json!({ "jobs": [{ "body": "", "groups": ["sweep"] }, callback] })).await;
+    cluster.run_job(&json!(1), FAILURE).await;
+
+    let results = rerun(&cluster, &[1, 2]).await;
+    assert_eq!(cluster.job_json(&results[1]["id"]).await["status"], "blocked");
+    cluster.run_job(&results[0]["id"], SUCCESS).await;
+    assert_eq!(cluster.job_json(&results[1]["id"]).await["status"], "queued");
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn rerun_with_taken_key_rejects_dependents_and_runs_the_rest() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    let jobs = json!([{ "body": "", "unique": "key" }, { "body": "", "depends": [[-1]] }, { "body": "" }]);
+    cluster.submit_json(&json!({ "jobs": jobs })).await;
+
+    let results = rerun(&cluster, &[1, 2, 3, 3, 99]).await;
+    let codes: Vec<_> = (0..5).map(|at| results[at]["error"]["code"].as_str()).collect();
+    assert_eq!(codes, [Some("conflict"), Some("conflict"), None, None, Some("not_found")]);
+    assert_ne!(results[2]["id"], results[3]["id"]);
+    assert_eq!(cluster.post(0, "/v1/jobs/rerun", r#"{"ids": []}"#).await.code(), "invalid");
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn rerun_repeated_with_idempotency_key_returns_the_same_copies() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    cluster.submit_json(&json!({ "body": "", "unique": "key" })).await;
+    cluster.run_job(&json!(1), SUCCESS).await;
+
+    let headers = [("idempotency-key", "rerun/1")];
+    let send = async || cluster.send(0, Method::POST, "/v1/jobs/rerun", &headers, r#"{"ids": [1]}"#).await.ok();
+    let first = send().await;
+    assert_eq!(first["results"][0]["id"], 2);
+    assert_eq!(send().await, first);
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn rerun_job_of_other_user_is_rejected() {
+    let secured = SecuredCluster::start(1).await;
+    let ann = secured.token("ann", &["submit"], &[]).await;
+    secured.request(&ann, Method::POST, "/v1/jobs", r#"{"body": ""}"#).await.ok();
+    for (name, roles, code) in [("bob", &["submit"][..], "not_found"), ("eve", &["submit", "read"], "forbidden")] {
+        let token = secured.token(name, roles, &[]).await;
+        let response = secured.request(&token, Method::POST, "/v1/jobs/rerun", r#"{"ids": [1]}"#).await.ok();
+        assert_eq!(response["results"][0]["error"]["code"], code, "{name}");
+    }
+    secured.stage.end().await;
+}
