@@ -232,9 +232,9 @@ pub mod queue {
     pub mod job {
         pub use raftq_types::job::{
             Attempt, CancelSignal, CapacityReservation as Next, ChildResult as Generated, DEPENDENCY,
-            Dependency as Dep, ExcludedWorkers as Unable, Hold, Job, JobCounts, JobExtras, JobShape as Shape,
-            LastLease, LeaderTerm, Lease, LeaseEnd, LeaseOwner as Holder, LogLine, Op, OpResult, OpStatus,
-            PRECEDING_OP, RESOURCES_IMPOSSIBLE, RunStats as Runs, Status, WorkerExclusion as Elsewhere, *,
+            Dependency as Dep, ExcludedWorkers as Unable, Job, JobCounts, JobExtras, JobShape as Shape, LastLease,
+            LeaderTerm, Lease, LeaseEnd, LeaseOwner as Holder, LogLine, Op, OpResult, OpStatus, PRECEDING_OP,
+            RESOURCES_IMPOSSIBLE, RunStats as Runs, Status, *,
         };
     }
 
@@ -247,9 +247,9 @@ pub mod queue {
             LIMITS_PER_JOB_MAX, LIVE_JOBS_MAX_MAX, LOG_LINE_BYTES_MAX, META_BYTES_MAX, NAME_BYTES_MAX, OPS_MAX,
             OUTPUT_BYTES_MAX, POOL_SIZE_MAX, POOL_TIMEOUT_MS_MAX, POOL_TIMEOUT_MS_MIN, PRIORITY_MAX,
             QUEUE_NAME_BYTES_MAX, QUEUES_MAX, RAM_MB_MAX, REASONS_KEPT, REMOVALS_KEPT, RESOURCE_GROUPS_MAX,
-            RETENTION_CHUNK, RETRIES_MAX, SCHEDULE_EVERY_MS_MIN, SCHEDULES_MAX, SHAPES_MAX, START_FAILURES_MAX,
-            TEXT_BYTES_MAX, TICK_CHUNK, TIME_S_MAX, TOKEN_QUEUES_MAX, TOKENS_MAX, WAKES_CHUNK, WORKER_TTL_MS_MAX,
-            WORKERS_MAX, check_count, check_key, check_key_number, check_name, check_queue, check_range, check_text,
+            RETENTION_CHUNK, RETRIES_MAX, SCHEDULE_EVERY_MS_MIN, SCHEDULES_MAX, START_FAILURES_MAX, TEXT_BYTES_MAX,
+            TICK_CHUNK, TIME_S_MAX, TOKEN_QUEUES_MAX, TOKENS_MAX, WAKES_CHUNK, WORKER_TTL_MS_MAX, WORKERS_MAX,
+            check_count, check_key, check_key_number, check_name, check_queue, check_range, check_text,
             truncate_for_quote as quoted, truncate_text as fit,
         };
     }
@@ -280,7 +280,7 @@ pub mod queue {
     }
 
     pub mod query {
-        pub use raftq_core::query::jobs::{LiveJobFilter as Listing, WaitReason as HeldBy};
+        pub use raftq_core::query::{jobs::LiveJobFilter as Listing, wait_reasons::WaitReason as HeldBy};
     }
 
     pub mod refusal {

@@ -279,9 +279,18 @@ fn lease_action_round_trips() {
             shell: Some("sh".into()),
             log: vec![("message".into(), "l".into())],
             log_seq: Some(4),
+            facts: raftq_types::command::AttemptFacts {
+                process_started: Some(true),
+                signal: Some(9),
+                disk_full: true,
+                available_on_peer: false,
+                worker_expired: true,
+            },
         })
     };
     let log = vec![("t".into(), "l".into())];
+    let delay_limit =
+        raftq_types::command::LeaseActionModifier::DelayLimit { name: Some("smtp".into()), delay_ms: 30_000 };
     for action in [
         LeaseAction::Start { host: Some("h".into()), pid: Some(1) },
         LeaseAction::Touch { log, log_seq: Some(7), progress: json("[0.5]"), checkpoint: json("\"c\"") },
@@ -289,6 +298,7 @@ fn lease_action_round_trips() {
         LeaseAction::Failure { fail_reason: "ram".into(), retryable: Some(true), delay_ms: Some(9), report: report() },
         LeaseAction::Release { delay_ms: 5, reason: Some("r".into()) },
         LeaseAction::Bury { reason: Some("r".into()) },
+        LeaseAction::With(Box::new(LeaseAction::Release { delay_ms: 0, reason: None }), delay_limit),
     ] {
         let item = LeaseItem { job: JobId(1), lease: LeaseId(2), ..action.clone().into() };
         let read: LeaseItem = serde_json::from_str(&serde_json::to_string(&item).expect("encodes")).expect("decodes");

@@ -61,8 +61,8 @@ pub async fn claim_one(cluster: &Backend, id: JobId) -> BackendResult<Option<Cla
 pub async fn pause(cluster: &Backend, tube: &str, length: Duration) -> BackendResult<()> {
     let for_ms = length.min(DELAY_MAX).as_millis() as u64;
     let request = match for_ms {
-        0 => PauseRequest { paused: Some(false), for_ms: None },
-        _ => PauseRequest { paused: None, for_ms: Some(for_ms) },
+        0 => PauseRequest { paused: Some(false), ..PauseRequest::default() },
+        _ => PauseRequest { for_ms: Some(for_ms), ..PauseRequest::default() },
     };
     let _: Value = cluster.write(Method::PUT, &format!("/v1/queues/{}", path_segment(tube)), &request).await?;
     Ok(())

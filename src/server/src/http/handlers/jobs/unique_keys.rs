@@ -9,8 +9,8 @@ use std::{
 };
 
 use raftq_api::{
-    Inherited, Submission, SubmitOutcome, SubmitResult, differences, does_the_same, hide_values, inherited,
-    is_first_part, run_as, whole_key,
+    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, run_as,
+    whole_key,
 };
 use raftq_core::{
     State,
@@ -169,11 +169,7 @@ pub async fn report_differences(
         });
         Ok(compared.collect::<Vec<_>>())
     });
-    for (at, mut differs) in compared.await.unwrap_or_default() {
-        // A job that was retried or replaced has taken the new start time, however its spec stores that time.
-        if matches!(results[at].outcome, Some(SubmitOutcome::Retried | SubmitOutcome::Replaced)) {
-            differs.retain(|field| !matches!(&**field, "delay_ms" | "run_at_ms"));
-        }
+    for (at, differs) in compared.await.unwrap_or_default() {
         results[at].differs = differs;
     }
 }
