@@ -256,8 +256,7 @@ pub mod queue {
 
     pub mod list {
         pub use raftq_core::query::resubmitted_list::{
-            LineOutcome as Line, outdated_jobs as outdated, replacement_reason as replaced_by,
-            stored_replacement_reason as replacement, updated_spec as renewed,
+            LineOutcome as Line, outdated_jobs as outdated, replacement_reason as replaced_by, updated_spec as renewed,
         };
     }
 
@@ -291,8 +290,7 @@ pub mod queue {
         pub use raftq_core::rows::{
             Counters, DepartedWorker as Gone, EXPOSES_THE_NODE, FinishedJob as Ended, KeyNameRecord as KeyName, Row,
             RowChanges as Changes, RowKey, RowReader as Rows, SingleUseKey as SingleKey, StartFailureStreak as Trouble,
-            StoredResponse as KeySlot, UNHEALTHY_STREAK_MIN as SUSPECT_FROM, WorkerDetails as WorkerMore,
-            WorkerRecord as Worker, has_initial_settings,
+            StoredResponse as KeySlot, WorkerDetails as WorkerMore, WorkerRecord as Worker, has_initial_settings,
         };
 
         pub mod first_grant {
