@@ -137,7 +137,10 @@ fn is_future(step: &ApplyContext, time: NotBefore) -> bool {
 fn kick_live(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
     let id = named.id();
     let job = step.live_job(id).expect("the caller has found it");
-    check_key(step, job)?;
+    // A job that has not failed already shares its key with any newer job, for example after `unique_until_start`.
+    if job.awaits_retry() || !step.state.rules().conflict_policies {
+        check_key(step, job)?;
+    }
     let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(step, *time));
     if step.state.rules().retry_in_dependency_order && job.extras().waits {
         let deps = satisfiable_deps(step, job)?;

@@ -17,7 +17,9 @@ use raftq_types::{
 };
 
 use crate::{
+    commands::legacy::cardinality::SHAPES_MAX,
     rows::{KeyNameRecord, Row, RowKey, RowReader},
+    scheduler::{placement::Capacity, search::Search},
     state::State,
     testing::{MemoryRows, TestReplica, script_args},
 };
@@ -78,13 +80,13 @@ fn new_queue_at_limit_is_rejected() {
 }
 
 #[test]
-fn new_shape_at_limit_is_rejected() {
+fn new_shape_at_limit_is_rejected_before_level_11() {
     let mut filled = BulkReplica::default();
     let shaped = |number: usize| spec(&format!("disk={number}"));
-    assert_eq!(filled.submit(0..limits::SHAPES_MAX, shaped), []);
-    assert_eq!(filled.submit(limits::SHAPES_MAX..limits::SHAPES_MAX + 1, shaped)[0].code(), "busy");
+    assert_eq!(filled.submit(0..SHAPES_MAX, shaped), []);
+    assert_eq!(filled.submit(SHAPES_MAX..SHAPES_MAX + 1, shaped)[0].code(), "busy");
     filled.run(Command::Delete { ids: vec![JobId(7)] });
-    assert_eq!(filled.submit(limits::SHAPES_MAX..limits::SHAPES_MAX + 1, shaped), [], "an unused one makes room");
+    assert_eq!(filled.submit(SHAPES_MAX..SHAPES_MAX + 1, shaped), [], "an unused one makes room");
 }
 
 /// A new name is counted once, even if many jobs in the batch use it.
@@ -186,14 +188,45 @@ fn new_limit_group_at_limit_is_rejected() {
     assert_eq!(refused.len(), 2, "one batch has no more room than several: {refused:?}");
 }
 
+#[test]
+fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused() {
+    let mut filled = BulkReplica::default();
+    filled.state.set_level(FeatureLevel::NEWEST);
+    let (max, customer) = (limits::LIMIT_GROUPS_MAX, |number: usize| spec(&format!("limits=c{number}:1")));
+    assert_eq!(filled.submit(0..max, customer), []);
+    assert_eq!(filled.submit(max..max + 5, customer), []);
+    assert_eq!(filled.run(Command::Limit { name: "set".into(), max: Some(3) }), CommandResponse::Done);
+    filled.run(Command::Cancel { ids: (1..=7).map(JobId).collect(), how: CancelHow::Waiting, reason: None });
+    assert_eq!(filled.state.limits.implicit_count(), max, "only the excess is evicted");
+    assert_eq!(filled.state.limit("c0").max, None);
+    filled.run(Command::Kick { ids: vec![JobId(1)] });
+    assert_eq!(filled.state.limit("c0").max, Some(1), "a retry recreates the group");
+}
+
+/// The first claim parks the classes that a shared group blocks, and later searches do not visit them.
+#[test]
+fn search_after_a_claim_visits_no_blocked_class() {
+    let mut filled = BulkReplica::default();
+    filled.state.set_level(FeatureLevel::NEWEST);
+    assert_eq!(filled.submit(0..1_000, |number| spec(&format!("limits=c{number}:1,shared:1"))), []);
+    let claim = script_args::claim(&[]).expect("the default claim is valid");
+    let blocked = |filled: &BulkReplica| {
+        Search::new(&filled.state, &claim, &Capacity::default()).run(&["default".into()]).misparked.len()
+    };
+    filled.run(Command::Claim(claim.clone()));
+    assert_eq!(blocked(&filled), 999);
+    assert_eq!(filled.run(Command::Claim(claim.clone())), CommandResponse::Claimed(Vec::new()));
+    assert_eq!(blocked(&filled), 0);
+}
+
 fn limit_groups(filled: &BulkReplica) -> Vec<&str> {
     filled.state.limits().into_keys().map(|name| &**name).collect()
 }
 
 #[test]
-fn implicit_limit_groups_are_evicted_at_limit() {
+fn implicit_limit_groups_are_evicted_at_limit_before_level_11() {
     let mut filled = BulkReplica::default();
-    filled.state.set_level(FeatureLevel::NEWEST);
+    filled.state.set_level(FeatureLevel(10));
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
     filled.run(Command::Limit { name: "set".into(), max: Some(3) });
     assert_eq!(filled.submit(0..1, |_| spec("limits=night:4")), []);
@@ -213,9 +246,9 @@ fn implicit_limit_groups_are_evicted_at_limit() {
 
 /// Otherwise thousands of clients that each create a group would stall the state machine.
 #[test]
-fn eviction_searches_per_entry_are_bounded() {
+fn eviction_searches_per_entry_are_bounded_before_level_11() {
     let mut filled = BulkReplica::default();
-    filled.state.set_level(FeatureLevel::NEWEST);
+    filled.state.set_level(FeatureLevel(10));
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
     assert_eq!(filled.submit(0..limits::LIMIT_GROUPS_MAX, customer), []);
     let next = limits::LIMIT_GROUPS_MAX;

@@ -48,7 +48,7 @@ impl WorkerSimulation {
         self.bench.apply("leader", None, Command::Tick { hold_wall: false });
         let needs = |held: &ClaimGrant| {
             let job = self.bench.state.job(held.job).expect("it is held");
-            self.bench.state.needs(&job.shape).ram_mb
+            self.bench.state.needs(job).ram_mb
         };
         let used: u64 = self.held.iter().map(|(_, held)| needs(held)).sum();
         let claim = ["max=9", "start=true", "lease=80000000", &format!("ram={}", 24_000 - used)].map(str::to_owned);

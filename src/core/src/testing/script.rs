@@ -5,10 +5,12 @@
 use std::{error::Error, sync::Arc};
 
 use goldenscript::{Argument, ArgumentConsumer};
+use raftq_types::feature_level::FeatureLevel;
 use raftq_types::{
     command::{
-        Autoarchive, BatchItem, CancelHow, Command, FinishReport, Free, IdempotencyKey, JobEdit, LeaseAction,
-        LeaseActionModifier, LeaseItem, Notification, PolicyChange, PoolChange, WorkerChange,
+        AttemptFacts, Autoarchive, BatchItem, CancelHow, Command, FinishReport, Free, IdempotencyKey, JobEdit,
+        LeaseAction, LeaseActionModifier, LeaseItem, Notification, PolicyChange, PoolChange, WorkerCapabilities,
+        WorkerChange, WorkerRegistration,
     },
     demand::Demand,
     ids::{Index, JobId, LeaseId, Priority, WallMs},
@@ -18,7 +20,7 @@ use raftq_types::{
 
 use crate::{
     commands::admin::restore::RestorePoint,
-    query::jobs::LiveJobFilter,
+    query::{jobs::LiveJobFilter, limits::LimitStatus},
     rows::{Row, RowKey, RowReader},
     testing::{
         TestReplica, schedules,
@@ -75,6 +77,12 @@ mod scripts {
         once,
         groups,
         elsewhere,
+        exclusions,
+        resources,
+        rates,
+        fairness,
+        batches,
+        conflicts,
     );
 }
 
@@ -116,6 +124,25 @@ impl Script {
                 let (term, node, incarnation) = (number(args)?, number(args)?, number(args)?);
                 self.bench.leader_term = LeaderTerm { term, node, incarnation };
                 String::new()
+            }
+            "level" => {
+                self.bench.state.set_level(FeatureLevel(text(args)?.parse()?));
+                String::new()
+            }
+            "group" => {
+                let counts =
+                    self.bench.state.group(&self.bench.rows, &text(args)?, |_| true).unwrap_or_default().counts;
+                let (live, failed, outcome) = (counts.live(), counts.failures(), counts.outcome());
+                format!(
+                    "total {} live {live} failed {failed} on hold {} outcome {outcome:?}\n",
+                    counts.total(),
+                    counts.on_hold
+                )
+            }
+            "unhealthy" => {
+                let state = &self.bench.state;
+                let unhealthy = state.workers().iter().filter(|(_, worker)| state.unhealthy(worker).is_some());
+                format!("{:?}\n", unhealthy.map(|(name, _)| name).collect::<Vec<_>>())
             }
             "restore" => self.restore(args)?,
             "job" => self.jobs(&script_args::ids(&text(args)?)?),
@@ -179,7 +206,7 @@ impl Script {
         let (queues, kinds) = (names(args.lookup("queues")), names(args.lookup("kinds")));
         let holders: Vec<_> = self.bench.state.busy_workers(&text(args).unwrap_or_default()).collect();
         let demand = self.bench.state.demand(queues.as_deref(), kinds.as_deref());
-        let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s }| {
+        let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s, .. }| {
             let Needs { cores_milli, ram_mb, disk_mb, time_s } = needs;
             format!("{queue} {limits:?} {cores_milli}/{ram_mb}/{disk_mb}/{time_s}: {jobs} jobs, {work_s} s\n")
         });
@@ -224,7 +251,7 @@ impl Script {
         for (queue, counts) in state.queues() {
             text += &format!("{queue} {counts:?}\n");
         }
-        for (name, (max, running)) in state.limits() {
+        for (name, LimitStatus { max, running, .. }) in state.limits() {
             text += &format!("limit {name} {max:?} running {running}\n");
         }
         text
@@ -296,6 +323,12 @@ impl Script {
                 queues: args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect()),
             }),
             "limit" => Command::Limit { name: text(args)?.as_str().into(), max: args.lookup_parse("max")? },
+            "fair" => Command::Fair { queue: text(args)?.as_str().into(), fair: text(args)? == "on" },
+            "pause-worker" => Command::PauseWorker { id: text(args)?.as_str().into(), paused: text(args)? == "on" },
+            "evict" => {
+                let force = args.lookup_parse("force")?.unwrap_or(false);
+                Command::Worker(WorkerChange::Evict { id: text(args)?.as_str().into(), force })
+            }
             "settings" => Command::Policy(settings(args)?),
             "on-failure" => {
                 let command = args.next_pos().map(|command| command.value.as_str().into());
@@ -322,6 +355,11 @@ impl Script {
             peak_ram_mb: args.lookup_parse("peak")?,
             stdout: args.lookup("stdout").map(|text| text.value.as_str().into()),
             error: args.lookup("error").map(|text| text.value.as_str().into()),
+            facts: AttemptFacts {
+                process_started: args.lookup_parse("process_started")?,
+                worker_expired: args.lookup_parse("worker_expired")?.unwrap_or(false),
+                ..AttemptFacts::default()
+            },
             ..FinishReport::default()
         });
         let log_seq = args.lookup_parse("seq")?;
@@ -357,6 +395,8 @@ impl Script {
         };
         let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);
         let extra = args.lookup_parse("to")?.map(Priority).map(LeaseActionModifier::Priority).or(remove);
+        let delay_limit = args.lookup_parse("delay_limit")?;
+        let extra = extra.or(delay_limit.map(|delay_ms| LeaseActionModifier::DelayLimit { name: None, delay_ms }));
         let action = extra.map_or(action.clone(), |extra| LeaseAction::With(Box::new(action), extra));
         Ok(LeaseItem { job, lease, action })
     }
@@ -429,6 +469,7 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     let id: Arc<str> = text(args)?.as_str().into();
     let (ttl_ms, is_pool) = (args.lookup_parse("ttl")?, args.lookup_parse("pool")?.unwrap_or(false));
     let queues = args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect());
+    let instance = args.lookup_parse("instance")?;
     let resources: Vec<&Argument> = args.rest_key();
     let mut free = Free::default();
     for one in &resources {
@@ -436,6 +477,11 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     }
     let (info, resources) = (Json("{}".into()), (!resources.is_empty()).then_some(free));
     Ok(match ttl_ms {
+        Some(_) if instance.is_some() => {
+            let capabilities = WorkerCapabilities { instance: instance.unwrap_or_default(), ..Default::default() };
+            let queues = queues.unwrap_or_default();
+            WorkerChange::Register(Box::new(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities }))
+        }
         _ if is_pool => WorkerChange::Pool { id, info, resources: free },
         Some(ttl_ms) => match queues {
             Some(queues) => WorkerChange::Serving { id, info, ttl_ms, resources, queues },

@@ -7,9 +7,14 @@ use raftq_types::{
     command::{Claim, ClaimTarget, Free},
     ids::{JobId, Priority, WallMs},
     job::{
-        Depends, FailureRule, FinalStatuses, JobRef, Json, Needs, OpSpec, Payload, QUEUE_DEFAULT, Reason, RunPolicy,
-        Spec, StartTime,
+        Depends, FailureRule, FinalStatuses, JobRef, Json, Needs, OnConflict, OpSpec, Payload, QUEUE_DEFAULT, Reason,
+        RunPolicy, Spec, StartTime,
     },
+    resources::{GPU, Supply},
+};
+use serde::{
+    Deserialize,
+    de::value::{Error as ValueError, StrDeserializer},
 };
 
 pub type ParseResult<T> = Result<T, Box<dyn Error>>;
@@ -48,6 +53,15 @@ fn set(spec: &mut Spec, key: &str, value: &str) -> ParseResult<()> {
         "environment" => spec.environment = Some(value.parse()?),
         "comment" => spec.comment = Some(value.into()),
         "reason" => spec.reasons.push(Reason { source: "submit".into(), text: value.into(), at: WallMs(0) }),
+        "tenant" => spec.tenant = Some(value.into()),
+        "gpu" => drop(spec.resources.insert(GPU.into(), value.parse()?)),
+        "rate" => {
+            let (name, rate) = value.split_once(':').ok_or("expected NAME:RATE")?;
+            spec.limits.push((name.into(), None));
+            spec.rates.insert(name.into(), rate.parse()?);
+        }
+        "on_conflict" => spec.on_conflict = Some(OnConflict::deserialize(StrDeserializer::<ValueError>::new(value))?),
+        "until_start" => spec.unique_until_start = value.parse()?,
         "as" => spec.batch_name = Some(value.into()),
         "depends" => return value.split(',').try_for_each(|text| depend(spec, text)),
         "cores" | "ram" | "disk" | "time" => return need(spec.needs.get_or_insert_default(), key, value),
@@ -62,6 +76,7 @@ fn set_policy(policy: &mut RunPolicy, key: &str, value: &str) -> ParseResult<()>
         "on_failure_run" => policy.on_failure = FailureRule::new(policy.on_failure.action(), Some(value.into())),
         "rerun_on_loss" => policy.rerun_on_loss = value.parse()?,
         "retries" => policy.retries = value.parse()?,
+        "max_fails" => policy.max_fails = Some(value.parse()?),
         "lost_limit" => policy.lost_limit = value.parse()?,
         "backoff" => policy.backoff_base_ms = value.parse()?,
         "backoff_cap" => policy.backoff_cap_ms = value.parse()?,
@@ -128,6 +143,11 @@ pub fn claim(words: &[String]) -> ParseResult<Claim> {
             "max" => claim.max = value.parse()?,
             "lease" => claim.lease_ms = Some(value.parse()?),
             "start" => claim.start = value.parse()?,
+            "gpus" => {
+                let devices = value.split(',').map(str::parse).collect::<Result<_, _>>()?;
+                claim.named_resources.0.insert(GPU.into(), Supply::Devices(devices));
+            }
+            "largest_first" => claim.largest_first = value.parse()?,
             "pool" => claim.pool = value.parse()?,
             _ => set_resource(claim.free.get_or_insert_default(), key, value)?,
         }

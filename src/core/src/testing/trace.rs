@@ -1,11 +1,13 @@
 //! Formats responses, effects and jobs as human-readable lines.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use raftq_types::applied::SubmitOutcome;
 use raftq_types::{
     applied::{ApplyResult, ClaimGrant, CommandResponse, Effect, JobBrief, LeaseState, ScheduleEvent, Submitted},
     ids::OptionalWallMs,
-    job::{Attempt, Dependency, Hold, Job, Op},
+    job::{Attempt, Dependency, Job, NotBefore, Op, Suspension},
     refusal::Refusal,
 };
 
@@ -28,6 +30,7 @@ pub fn format_applied(applied: &ApplyResult) -> String {
 
 fn answer(text: &mut String, answer: &CommandResponse) {
     match answer {
+        CommandResponse::Evicted { removed, jobs } => drop(writeln!(text, "evicted: removed {removed}, jobs {jobs:?}")),
         CommandResponse::Done => text.push_str("done\n"),
         CommandResponse::Refused(refusal) => line(text, Err(refusal)),
         CommandResponse::Submitted(results) => each(text, results, submitted),
@@ -65,7 +68,13 @@ fn line(text: &mut String, result: Result<String, &Refusal>) {
 }
 
 fn submitted(submitted: &Submitted) -> String {
-    format!("job {}{}", submitted.id, if submitted.existed { " existed" } else { "" })
+    let outcome = match submitted.outcome {
+        SubmitOutcome::Created => "",
+        SubmitOutcome::Existing => " existed",
+        SubmitOutcome::Retried => " retried",
+        SubmitOutcome::Replaced => " replaced",
+    };
+    format!("job {}{outcome}", submitted.id)
 }
 
 fn claimed(claimed: &ClaimGrant) -> String {
@@ -107,14 +116,24 @@ fn effect_line(effect: &Effect) -> String {
 /// Formats a job as one line, followed by one line per op if the job has several ops.
 pub fn format_job(state: &State, job: &Job) -> String {
     let mut text = format!("job {} {} priority {}", job.id, job.status().name(), job.priority());
-    match &job.hold {
-        Hold::Delayed(until) => drop(write!(text, " until {until}")),
-        Hold::RunAt(at) => drop(write!(text, " until wall {at}")),
-        Hold::Aside => text += " aside",
-        Hold::Next(next) => drop(write!(text, " next at {:?} until {}", next.worker, next.until)),
-        Hold::Unserved => text += " until a worker fits",
-        Hold::Elsewhere(elsewhere) => drop(write!(text, " not for {:?} until {}", elsewhere.unable, elsewhere.until)),
-        Hold::None | Hold::Blocked | Hold::Buried => {}
+    match job.wait.not_before {
+        Some(NotBefore::Cluster(until)) => drop(write!(text, " until {until}")),
+        Some(NotBefore::Wall(at)) => drop(write!(text, " until wall {at}")),
+        None => {}
+    }
+    match job.wait.suspension {
+        Some(Suspension::OnHold) => text += " aside",
+        Some(Suspension::Unschedulable) => text += " until a worker fits",
+        Some(Suspension::Failed) | None => {}
+    }
+    if let Some(next) = job.reservation() {
+        let _ = write!(text, " next at {:?} until {}", next.worker, next.until);
+    }
+    if !job.excluded_workers().is_empty() {
+        let _ = write!(text, " not for {:?}", job.excluded_workers().keys().collect::<BTreeSet<_>>());
+    }
+    if let Some(until) = job.wait.placement().backoff_until {
+        let _ = write!(text, " until {until}");
     }
     let blocked_by = state.blocked_by(job.id);
     if !blocked_by.is_empty() {

@@ -11,14 +11,17 @@ use raftq_types::{
     access::{AuthMode, Role, Roles},
     codec::{self, Format},
     command::{
-        CancelHow, Claim, ClaimTarget, Definition, DueSlot, FinishReport, Free, IdempotencyKey, LeaseAction,
-        LeaseActionModifier, LeaseItem, NewToken, PolicyChange, PoolChange, ScheduleAdvance, ScheduleChange,
-        TokenChange, WorkerChange, panic_record::PANIC_TEST_QUEUE,
+        AttemptFacts, CancelHow, Claim, ClaimTarget, Definition, DueSlot, FinishReport, Free, IdempotencyKey,
+        LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken, PolicyChange, PoolChange, ScheduleAdvance,
+        ScheduleChange, TokenChange, WorkerCapabilities, WorkerChange, WorkerRegistration,
+        panic_record::PANIC_TEST_QUEUE,
     },
     feature_level::FeatureLevel,
     ids::{Index, LeaseId, Priority, WallMs},
     job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Reason, StartTime},
+    rate::Rate,
     refusal::Refusal,
+    resources::{GPU, Supplies, Supply},
     schedule::{Missed, NextSlot, Overlap, Timing},
     template::SubmittedAt,
 };
@@ -147,6 +150,7 @@ fn report() -> Box<FinishReport> {
         shell: text(),
         log: Vec::new(),
         log_seq: None,
+        facts: AttemptFacts::default(),
     })
 }
 
@@ -202,6 +206,33 @@ async fn removed(leader: &Node) {
     call(leader, job, lease, LeaseAction::With(Box::new(success), LeaseActionModifier::Remove)).await;
 }
 
+/// Fills a fair queue with a group whose jobs have named resources and a rate. One job finishes, and one waits.
+async fn take_turns(leader: &Node) {
+    let rate = Rate { count: 9, per_ms: 9_000_000 };
+    let job = spec(|spec| {
+        (spec.queue, spec.tenant, spec.groups) = ("fair".into(), Some("t".into()), [Arc::from("batch")].into());
+        (spec.limits, spec.rates) = (vec![("rated".into(), Some(5))], [("rated".into(), rate)].into());
+        (spec.resources, spec.policy.max_fails) = ([(GPU.into(), 500)].into(), Some(9));
+    });
+    let named_resources = Supplies([(GPU.into(), Supply::Devices(vec![1000]))].into());
+    let capabilities =
+        WorkerCapabilities { named_resources: named_resources.clone(), instance: 7, exposes_the_node: true };
+    let (id, ttl_ms) = (Arc::<str>::from("gpu"), Some(9_000_000));
+    let worker =
+        WorkerRegistration { id: id.clone(), info: json(), ttl_ms, resources: None, queues: Vec::new(), capabilities };
+    ask(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
+    ask(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
+    ask(leader, Command::Submit { jobs: vec![Ok(job); 2], atomic: true }).await;
+    let claim = Claim { start: true, named_resources, ..Claim::of(&id, ClaimTarget::Queues(vec!["fair".into()])) };
+    let CommandResponse::Claimed(claimed) = ask(leader, Command::Claim(claim)).await else { panic!("expected grants") };
+    let grant = claimed[0].as_ref().expect("granted");
+    let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
+    call(leader, grant.job, grant.lease, success).await;
+    let change = LimitChange { delay_ms: Some(9_000_000), ..LimitChange::default() };
+    ask(leader, Command::EditLimit { name: "rated".into(), change }).await;
+    ask(leader, Command::PauseWorker { id, paused: true }).await;
+}
+
 async fn fill(leader: &Node) {
     ask(leader, Command::Environment { digest: 7, value: json() }).await;
     ask(leader, Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into()))).await;
@@ -243,6 +274,7 @@ async fn fill(leader: &Node) {
         let again = Command::Policy(PolicyChange::default());
         leader.propose(CommandRequest { key, ..request(again) }, test_deadline()).await.expect("commits");
     }
+    take_turns(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = ask(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
@@ -379,8 +411,8 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     let missing: Vec<_> = rows::every_kind()
         .iter()
         .map(kind)
-        // This kind of row exists only while 10,000 jobs are being woken.
-        .filter(|kind| kind != "Waking" && !found.contains(kind))
+        // These kinds of rows exist only while more than 10,000 jobs are being woken or put on hold.
+        .filter(|kind| kind != "Waking" && kind != "Halting" && !found.contains(kind))
         .collect();
     assert!(missing.is_empty(), "no row of {missing:?} among {found:?}");
     let unused: Vec<_> =

@@ -20,7 +20,7 @@ fn submission_creates_global_limit_but_changes_none() {
     for max in [1, 5] {
         let limits = vec![("db".into(), Some(max))];
         submitted(by(&mut bench, "aaaaaaaa", submission_of(Spec { limits, ..spec("build") })));
-        assert_eq!(bench.state.limits().get(&Arc::from("db")).map(|(max, _)| *max), Some(Some(1)));
+        assert_eq!(bench.state.limit("db").max, Some(1));
     }
     assert!(claim(&mut bench, "wwwwwwww", "build").expect("in reach").is_some());
     assert_eq!(claim(&mut bench, "wwwwwwww", "prod"), Ok(None), "the limit is full");
@@ -67,8 +67,8 @@ fn fail_as_known(bench: &mut TestReplica, name: &str) {
 /// A worker that fails to start several jobs is throttled. Any user can claim under the worker's name, even with access
 /// to only one queue.
 #[test]
-fn worker_is_not_throttled_for_impersonated_claims() {
-    for (name, failed) in [("wwwwwwww", Some(3)), ("vvvvvvvv", None)] {
+fn worker_is_not_suspected_for_impersonated_claims() {
+    for (name, failed) in [("wwwwwwww", 3), ("vvvvvvvv", 0)] {
         let mut bench = bench();
         for worker in ["wwwwwwww", "vvvvvvvv"] {
             token(&mut bench, worker, &[Role::Work], &["build"]);
@@ -84,8 +84,8 @@ fn worker_is_not_throttled_for_impersonated_claims() {
             ask(&mut bench, submission_of(command));
             fail_as_known(&mut bench, name);
         }
-        let trouble = bench.state.workers()["known"].more.trouble.as_ref().map(|trouble| trouble.jobs);
-        assert_eq!(trouble, failed, "{name}");
+        let suspected = bench.state.jobs_after(JobId(0)).filter(|job| job.wait.placement().suspects.contains("known"));
+        assert_eq!(suspected.count(), failed, "{name}");
     }
 }
 
