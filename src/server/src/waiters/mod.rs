@@ -16,12 +16,9 @@ mod event_log;
 mod jobs;
 mod restart;
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use tokio::{
@@ -106,15 +103,16 @@ pub async fn run(
             batch = batches.recv() => match batch {
                 Ok(batch) => {
                     hear(ApplyHook::Applied(&batch));
-                    wake_affected(&node, &waiters, &batch).await;
+                    wake_affected(&waiters, &batch);
                 }
                 Err(RecvError::Lagged(_)) => {
                     hear(ApplyHook::Missed);
                     waiters.events.record_gap();
-                    wake_all(&node, &waiters).await;
+                    wake_all(&waiters, node.with_state(|reading| reading.index()));
                 }
                 Err(RecvError::Closed) => return,
             },
+            () = waiters.claims.wait_for_dispatch() => dispatch_claims(&node, &waiters).await,
             changed = leadership.changed() => {
                 if changed.is_err() {
                     return;
@@ -130,18 +128,17 @@ pub async fn run(
     }
 }
 
-async fn wake_affected(node: &Node, waiters: &Waiters, batch: &AppliedBatch) {
+fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
     waiters.events.add(batch);
     if batch.skipped {
-        return wake_all(node, waiters).await;
+        return wake_all(waiters, batch.index);
     }
-    let mut ready = BTreeSet::new();
-    let mut all_ready = false;
+    let mut have_settings_changed = false;
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
             Effect::Changed { job, .. } | Effect::Removed { job, .. } => waiters.jobs.wake(*job),
-            Effect::Ready { queue } => drop(ready.insert(Arc::clone(queue))),
-            Effect::SettingsChanged => all_ready = true,
+            Effect::Ready { queue } => waiters.claims.record_change(queue, batch.index),
+            Effect::SettingsChanged => have_settings_changed = true,
             Effect::Posted { .. }
             | Effect::Stop { .. }
             | Effect::LeaseEnded { .. }
@@ -151,27 +148,19 @@ async fn wake_affected(node: &Node, waiters: &Waiters, batch: &AppliedBatch) {
             | Effect::Schedule { .. } => {}
         }
     }
-    if all_ready {
-        ready = waiters.claims.queues();
+    if have_settings_changed {
+        waiters.claims.record_change_everywhere(batch.index);
     }
-    offer_ready_jobs(node, waiters, &ready).await;
 }
 
-async fn wake_all(node: &Node, waiters: &Waiters) {
+fn wake_all(waiters: &Waiters, index: u64) {
     waiters.jobs.wake_all();
-    offer_ready_jobs(node, waiters, &waiters.claims.queues()).await;
+    waiters.claims.record_change_everywhere(index);
 }
 
-/// Tells waiting claims how many jobs are ready in these queues.
-async fn offer_ready_jobs(node: &Node, waiters: &Waiters, queues: &BTreeSet<Arc<str>>) {
-    let waited_for: Vec<_> = queues.iter().filter(|queue| waiters.claims.has_waiters(queue)).collect();
-    if waited_for.is_empty() {
-        return;
-    }
-    let Ok(view) = node.view(Consistency::Local, 0, Instant::now()).await else { return };
-    let counts: Vec<usize> =
-        view.with_state(|reading| waited_for.iter().map(|queue| reading.state().ready_count(queue)).collect());
-    for (queue, count) in waited_for.into_iter().zip(counts) {
-        waiters.claims.offer(queue, count);
+async fn dispatch_claims(node: &Node, waiters: &Waiters) {
+    // Opening a view waits for the state lock without blocking the thread. It fails only if the node is stopping.
+    if let Ok(view) = node.view(Consistency::Local, 0, Instant::now()).await {
+        view.with_state(|reading| waiters.claims.dispatch(reading.state()));
     }
 }

@@ -1,6 +1,6 @@
 //! POST /v1/claim: grants jobs to a worker, either immediately or when jobs become ready.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob};
 use raftq_raft::{CommittedResponse, Consistency};
@@ -27,7 +27,7 @@ const INLINE_GRANTS_MAX: usize = 16;
 
 pub(crate) type Grants = Vec<Result<ClaimGrant, Refusal>>;
 
-/// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again whenever jobs become ready.
+/// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again when a job fits.
 pub async fn claim(mut call: ApiRequest) -> Result<JsonResponse, ApiError> {
     params::reject_any(&call.context.path)?;
     let request: ClaimRequest = call.decode().await?;
@@ -35,11 +35,10 @@ pub async fn claim(mut call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let waits = request.wait_ms > 0;
     let claim = request.into_queue()?;
     match (&claim.wanted, waits) {
-        (ClaimTarget::Queues(queues), true) => {
-            let queues = queues.iter().cloned().collect();
+        (ClaimTarget::Queues(_), true) => {
             call.release_read_buffer();
             call.context.wait = until.saturating_duration_since(Instant::now());
-            wait_for_work(&call, &claim, queues, until).await
+            wait_for_work(&call, Arc::new(claim), until).await
         }
         (ClaimTarget::Queues(_) | ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) | ClaimTarget::Ahead { .. }, _) => {
             let command = Command::Claim(claim.clone());
@@ -51,49 +50,23 @@ pub async fn claim(mut call: ApiRequest) -> Result<JsonResponse, ApiError> {
     }
 }
 
-async fn wait_for_work(
-    call: &ApiRequest,
-    claim: &Claim,
-    queues: BTreeSet<Arc<str>>,
-    until: Instant,
-) -> Result<JsonResponse, ApiError> {
-    let is_selective = claim.kinds.is_some() || claim.resource_groups.is_some() || claim.free.is_some();
-    // Registers before the first attempt, so that jobs which become ready in between are noticed.
+async fn wait_for_work(call: &ApiRequest, claim: Arc<Claim>, until: Instant) -> Result<JsonResponse, ApiError> {
+    // Register before the first attempt, so that jobs that become ready in between are noticed.
     let key = call.context.idempotency_key(&call.body).map(|key| (key.name, key.number));
-    let Some(mut waiting) = call.http.waiters.claims.register(queues, key, is_selective) else {
-        return Err(ApiError::busy());
+    let waiting = call.http.waiters.claims.register(Arc::clone(&claim), key).ok_or_else(ApiError::busy)?;
+    let (index, grants) = loop {
+        let (index, grants) = propose(call, &claim).await?;
+        if !grants.is_empty() {
+            break (index, grants);
+        }
+        waiting.report_empty(index);
+        if call.http.waiters.is_shut_down() || !wait_until_ready(call, &waiting, until).await? {
+            break (index, grants);
+        }
     };
-    loop {
-        let (index, grants) = propose(call, claim).await?;
-        let time_is_up = Instant::now() >= until;
-        if !grants.is_empty() || time_is_up || call.http.waiters.is_shut_down() {
-            waiting.report_granted(granted_queues(call, &grants));
-            return reply(call, claim, index, grants).await;
-        }
-        if may_have_jobs_for_others(call, claim) {
-            waiting.mark_selective();
-        }
-        waiting.report_empty();
-        if !wait_until_ready(call, &waiting, until).await? {
-            return reply(call, claim, index, grants).await;
-        }
-    }
-}
-
-/// Returns whether there may be jobs for other workers, although this worker found none.
-fn may_have_jobs_for_others(call: &ApiRequest, claim: &Claim) -> bool {
-    let ClaimTarget::Queues(queues) = &claim.wanted else { return false };
-    call.http
-        .node
-        .with_state(|reading| queues.iter().any(|queue| reading.state().is_worker_restricted(&claim.worker, queue)))
-}
-
-/// Returns the queue of each granted job, omitting jobs that have already finished.
-fn granted_queues(call: &ApiRequest, grants: &Grants) -> Vec<Arc<str>> {
-    let jobs = grants.iter().flatten().map(|claimed| claimed.job);
-    call.http.node.with_state(|reading| {
-        jobs.filter_map(|job| reading.state().job(job).map(|job| job.shape.queue.clone())).collect()
-    })
+    // The next claim need not wait until the response is built.
+    drop(waiting);
+    reply(call, &claim, index, grants).await
 }
 
 /// Waits until jobs may be ready. Returns false if the wait times out or the client stops sending.

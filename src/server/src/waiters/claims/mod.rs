@@ -1,0 +1,309 @@
+//! Claims that wait for work. Each queue serves them in the order of arrival.
+//!
+//! A claim's first attempt always goes through the log, where it can also reserve capacity for a large job. After
+//! that, the leader checks its own state and proposes the claim again only if a runnable job fits. Jobs that cannot run
+//! therefore cost no log entries, however many workers are idle.
+//!
+//! ```text
+//!   register ─► FirstAttempt ─ empty ─► Idle ─ a job fits ─► Woken ─ granted or disconnected ─► dropped
+//!                                        ▲                     │
+//!                                        └─────── empty ───────┘
+//! ```
+//!
+//! The forecast is only a hint, so two rules make the result independent of its accuracy:
+//!
+//! - A queue is dispatched when jobs become ready, and again whenever a woken claim finishes its attempt. A job that
+//!   this claim left behind therefore goes to the next claim.
+//! - An empty claim is not woken again until its queue changes, so a forecast that is too high cannot cause a loop.
+//!
+//! A client that loses its connection retries its claim, possibly while the original is still waiting. All claims with
+//! the same idempotency key get the same response, so when one of them may have taken jobs, the others are woken to
+//! fetch that response.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use raftq_core::State;
+use raftq_types::command::{Claim, ClaimTarget};
+use tokio::sync::Notify;
+
+/// How many claims may wait on one node.
+const WAITING_MAX: usize = 20_000;
+
+#[derive(Default)]
+pub struct ClaimQueue {
+    // Never held across an await, or while acquiring the state lock.
+    inner: Mutex<WaitingClaims>,
+    dispatch_due: Notify,
+}
+
+/// A registered claim. Dropping it removes it from the queues that it waits for.
+pub struct QueuedClaim<'a> {
+    claims: &'a ClaimQueue,
+    number: u64,
+    notify: Arc<Notify>,
+}
+
+/// Why a waiting claim was woken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WakeReason {
+    /// Jobs may be ready: propose the claim again.
+    Retry,
+    /// This node is no longer the leader, or is shutting down.
+    Closed,
+}
+
+/// The idempotency key `NAME/N`.
+type KeyName = (Arc<str>, u64);
+
+/// The state of all waiting claims. Claims are identified by number, which is the order of arrival.
+#[derive(Default)]
+struct WaitingClaims {
+    last_number: u64,
+    claims: HashMap<u64, WaitingClaim>,
+    queues: HashMap<Arc<str>, QueueWaiters>,
+    by_key: HashMap<KeyName, BTreeSet<u64>>,
+    /// The claims in [`Phase::Woken`].
+    woken: BTreeSet<u64>,
+    /// The queues that the next dispatch examines.
+    due: BTreeSet<Arc<str>>,
+}
+
+#[derive(Default)]
+struct QueueWaiters {
+    claims: BTreeSet<u64>,
+    /// The newest log index at which a job may have become claimable.
+    changed_at: u64,
+}
+
+struct WaitingClaim {
+    claim: Arc<Claim>,
+    key: Option<KeyName>,
+    notify: Arc<Notify>,
+    phase: Phase,
+    /// A claim with the same key may have taken jobs after this claim's current attempt.
+    has_stale_attempt: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The forecast ignores first attempts. Otherwise, a steady stream of them could keep older claims asleep.
+    FirstAttempt,
+    /// The last attempt found nothing at this log index.
+    Idle {
+        empty_at: u64,
+    },
+    /// Another attempt is in flight or about to start.
+    Woken,
+    Closed,
+}
+
+impl ClaimQueue {
+    /// Registers a claim before its first attempt. Returns `None` if too many claims are waiting.
+    pub fn register(&self, claim: Arc<Claim>, key: Option<KeyName>) -> Option<QueuedClaim<'_>> {
+        let mut waiting = self.lock();
+        if waiting.claims.len() >= WAITING_MAX {
+            return None;
+        }
+        waiting.last_number += 1;
+        let (number, notify) = (waiting.last_number, Arc::new(Notify::new()));
+        for queue in queues_of(&claim) {
+            waiting.queues.entry(Arc::clone(queue)).or_default().claims.insert(number);
+        }
+        if let Some(key) = &key {
+            waiting.by_key.entry(key.clone()).or_default().insert(number);
+        }
+        let phase = Phase::FirstAttempt;
+        let entry = WaitingClaim { claim, key, notify: Arc::clone(&notify), phase, has_stale_attempt: false };
+        waiting.claims.insert(number, entry);
+        Some(QueuedClaim { claims: self, number, notify })
+    }
+
+    /// Records that a job in `queue` may have become claimable at this log index.
+    pub fn record_change(&self, queue: &Arc<str>, index: u64) {
+        self.update(|waiting| {
+            if let Some(waiters) = waiting.queues.get_mut(queue) {
+                waiters.changed_at = waiters.changed_at.max(index);
+                waiting.due.insert(Arc::clone(queue));
+            }
+        });
+    }
+
+    /// Like [`Self::record_change`], for every queue.
+    pub fn record_change_everywhere(&self, index: u64) {
+        self.update(|waiting| {
+            for (queue, waiters) in &mut waiting.queues {
+                waiters.changed_at = waiters.changed_at.max(index);
+                waiting.due.insert(Arc::clone(queue));
+            }
+        });
+    }
+
+    /// Waits until [`Self::dispatch`] has work to do. This function is cancel-safe.
+    pub async fn wait_for_dispatch(&self) {
+        self.dispatch_due.notified().await;
+    }
+
+    /// Wakes the claims that would be granted jobs. `state` must include every change that was recorded.
+    pub fn dispatch(&self, state: &State) {
+        let mut waiting = self.lock();
+        for queue in std::mem::take(&mut waiting.due) {
+            for number in waiting.claims_to_wake(&queue, state) {
+                waiting.wake(number);
+            }
+        }
+    }
+
+    /// Wakes all claims because this node is no longer the leader or is shutting down.
+    pub fn close_all(&self) {
+        let mut waiting = self.lock();
+        waiting.woken.clear();
+        for entry in waiting.claims.values_mut() {
+            entry.phase = Phase::Closed;
+            entry.notify.notify_one();
+        }
+    }
+
+    /// Returns the number of waiting claims.
+    pub fn count(&self) -> usize {
+        self.lock().claims.len()
+    }
+
+    /// Applies a change, and requests a dispatch if any queue needs one.
+    fn update(&self, change: impl FnOnce(&mut WaitingClaims)) {
+        let mut waiting = self.lock();
+        change(&mut waiting);
+        if !waiting.due.is_empty() {
+            self.dispatch_due.notify_one();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, WaitingClaims> {
+        self.inner.lock().expect("nothing panics under this lock")
+    }
+}
+
+impl QueuedClaim<'_> {
+    /// Waits until there may be work, or until the node stops serving claims.
+    pub async fn woken(&self) -> WakeReason {
+        loop {
+            let phase = self.claims.lock().claims[&self.number].phase;
+            match phase {
+                Phase::Woken => return WakeReason::Retry,
+                Phase::Closed => return WakeReason::Closed,
+                Phase::FirstAttempt | Phase::Idle { .. } => self.notify.notified().await,
+            }
+        }
+    }
+
+    /// Records that the attempt at this log index found nothing. The claim keeps its position.
+    pub fn report_empty(&self, index: u64) {
+        self.claims.update(|waiting| waiting.make_idle(self.number, index));
+    }
+}
+
+impl Drop for QueuedClaim<'_> {
+    fn drop(&mut self) {
+        self.claims.update(|waiting| waiting.remove(self.number));
+    }
+}
+
+impl WaitingClaims {
+    /// Returns the oldest idle claims that would be granted jobs after the claims that are already woken.
+    fn claims_to_wake(&self, queue: &str, state: &State) -> Vec<u64> {
+        let Some(waiters) = self.queues.get(queue) else { return Vec::new() };
+        // Each queue has its own forecast, so a claim never waits for the attempt of a claim on unrelated queues.
+        let mut forecast = state.forecast();
+        for number in self.woken.intersection(&waiters.claims) {
+            forecast.expect(&self.claims[number].claim);
+        }
+        let mut to_wake = Vec::new();
+        for number in &waiters.claims {
+            if !forecast.has_jobs(queue) {
+                break;
+            }
+            let entry = &self.claims[number];
+            if waiters.has_changed_for(entry.phase) && forecast.expect(&entry.claim) > 0 {
+                to_wake.push(*number);
+            }
+        }
+        to_wake
+    }
+
+    fn wake(&mut self, number: u64) {
+        let entry = self.claims.get_mut(&number).expect("the indexes list only registered claims");
+        match entry.phase {
+            Phase::Idle { .. } => {
+                entry.phase = Phase::Woken;
+                entry.notify.notify_one();
+                self.woken.insert(number);
+            }
+            Phase::FirstAttempt | Phase::Woken => entry.has_stale_attempt = true,
+            Phase::Closed => {}
+        }
+    }
+
+    fn make_idle(&mut self, number: u64, empty_at: u64) {
+        let entry = self.claims.get_mut(&number).expect("a claim is registered until it is dropped");
+        if entry.phase == Phase::Closed {
+            return;
+        }
+        entry.phase = Phase::Idle { empty_at };
+        let was_woken = self.woken.remove(&number);
+        for queue in queues_of(&entry.claim) {
+            if was_woken || self.queues[queue].has_changed_for(entry.phase) {
+                self.due.insert(Arc::clone(queue));
+            }
+        }
+        if std::mem::take(&mut entry.has_stale_attempt) {
+            self.wake(number);
+        }
+    }
+
+    fn remove(&mut self, number: u64) {
+        let entry = self.claims.remove(&number).expect("a claim is registered until it is dropped");
+        let was_woken = self.woken.remove(&number);
+        for queue in queues_of(&entry.claim) {
+            // A claim can list a queue twice.
+            let Some(waiters) = self.queues.get_mut(queue) else { continue };
+            waiters.claims.remove(&number);
+            if waiters.claims.is_empty() {
+                self.queues.remove(queue);
+            } else if was_woken {
+                self.due.insert(Arc::clone(queue));
+            }
+        }
+        let Some(key) = entry.key else { return };
+        let mut duplicates = self.by_key.remove(&key).unwrap_or_default();
+        duplicates.remove(&number);
+        // The attempt took jobs, or its outcome is unknown.
+        if matches!(entry.phase, Phase::FirstAttempt | Phase::Woken) {
+            for duplicate in &duplicates {
+                self.wake(*duplicate);
+            }
+        }
+        if !duplicates.is_empty() {
+            self.by_key.insert(key, duplicates);
+        }
+    }
+}
+
+impl QueueWaiters {
+    /// Returns whether a claim is idle and the queue may have changed since its last attempt. An entry carries many
+    /// requests, so a change at the same index can come after the attempt.
+    fn has_changed_for(&self, phase: Phase) -> bool {
+        matches!(phase, Phase::Idle { empty_at } if empty_at <= self.changed_at)
+    }
+}
+
+fn queues_of(claim: &Claim) -> &[Arc<str>] {
+    match &claim.wanted {
+        ClaimTarget::Queues(queues) => queues,
+        ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) | ClaimTarget::Ahead { .. } => &[],
+    }
+}
