@@ -12,8 +12,9 @@ use std::{sync::Arc, time::Duration};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::{
     command::{Command, Notification},
-    ids::WallMs,
+    ids::{Priority, WallMs},
     job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload, QUEUE_DEFAULT, Reason, Spec},
+    limits,
 };
 use serde_json::json;
 use tokio::{
@@ -37,6 +38,9 @@ const CHUNK: usize = 100;
 const CHUNK_BYTES: usize = 4 << 20;
 /// The time limit for a notification command. Some mail programs retry forever, so each failure would occupy a slot.
 const TIME_LIMIT_S: u32 = 300;
+/// A notification runs before every other job in its queue. Tenants take turns only within a priority, so this also
+/// holds in a fair queue.
+const PRIORITY: Priority = Priority(-limits::PRIORITY_MAX);
 const REASON_SOURCE: &str = "on_failure";
 
 /// Turns notices into jobs in every leader term of this node. Returns when the duties stop.
@@ -77,6 +81,9 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
 }
 
 /// Builds the notification job for a failure. Returns `None` if a command is no longer configured.
+///
+/// The spec starts empty instead of copying the failed job, so the notification never waits for that job's resources,
+/// limit groups or `max_fails`.
 fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     let queue = report.queue.clone().unwrap_or_else(|| QUEUE_DEFAULT.into());
     // A user who cannot submit to this queue must not be able to run a command there through a failing job.
@@ -104,6 +111,7 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     let mut spec = Spec::of_ops(vec![OpSpec::new(kind, Payload::Args(Json(args.to_string().into())))]);
     spec.name = Some(report.title().into());
     spec.parent = report.job;
+    spec.priority = Some(PRIORITY);
     (spec.environment, spec.submitted_by) = (environment, submitted_by);
     spec.reasons = vec![Reason { source: REASON_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
     // A failed notification job must not trigger another notification.

@@ -63,8 +63,9 @@ impl FailureReport {
     fn from_job(state: &State, rows: &dyn RowReader, id: JobId) -> Option<Self> {
         let (spec, _) = rows.get(&RowKey::Spec(id))?.into_spec()?;
         let attempt = last_attempt(rows, id);
-        let reason = attempt.as_deref().map_or_else(|| "it was put aside".to_owned(), reason);
+        let reason = attempt.as_deref().map_or_else(|| "no attempt was recorded".to_owned(), reason);
         let output = attempt.map(|attempt| output_tail(&attempt)).unwrap_or_default();
+        // Released notification commands can match these words in `RAFTQ_FAILED_REASON`.
         let status = state.job(id).map_or("ended in error", |_| "buried");
         Some(Self { job: Some(id), reason: format!("{status}: {reason}"), output, ..Self::from_spec(&spec) })
     }
@@ -115,10 +116,10 @@ impl FailureReport {
             text += &format!("\ncommand: {command}\n");
         }
         if !self.output.is_empty() {
-            text += &format!("\nits last lines:\n\n{}\n", self.output);
+            text += &format!("\nlast lines of output:\n\n{}\n", self.output);
         }
         match self.job {
-            Some(id) => text + &format!("\nmore: raftq why {id}; raftq show {id}\nrun it again: raftq kick {id}"),
+            Some(id) => text + &format!("\ndetails: raftq why {id}; raftq show {id}\nretry: raftq retry {id}"),
             None => text,
         }
     }

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 pub mod harness;
+mod notifications;
 mod prefetch;
 
 use std::{

@@ -1,0 +1,57 @@
+//! How notification jobs are scheduled.
+
+use raftq_types::{
+    ids::Priority,
+    resources::{Supplies, Supply},
+};
+
+use super::*;
+
+#[tokio::test]
+async fn failure_notification_in_fair_queue_runs_first_and_inherits_no_constraints() {
+    let stage = PoolFixture::new(0);
+    let queue: Arc<str> = "batch".into();
+    stage.bench.apply(Command::Fair { queue: queue.clone(), fair: true });
+    let submit = |spec: Spec| match stage.bench.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }) {
+        ProposalOutcome::Applied { answer: CommandResponse::Submitted(mut results), .. } => {
+            results.remove(0).expect("the spec is valid").id
+        }
+        other => panic!("unexpected outcome {other:?}"),
+    };
+    let op = OpSpec::new(KIND_EXEC, Payload::Args(Json(r#"{"argv":["false"]}"#.into())));
+    let plain = Spec { queue: queue.clone(), ..Spec::of_ops(vec![op]) };
+    for tenant in ["a", "b", "c"] {
+        submit(Spec { tenant: Some(tenant.into()), priority: Some(Priority(-1_000_000)), ..plain.clone() });
+    }
+    let mut constrained = plain;
+    constrained.groups.insert("sweep".into());
+    constrained.limits = [("smtp".into(), None)].into_iter().collect();
+    constrained.rates.insert("smtp".into(), "1/h".parse().expect("a valid rate"));
+    constrained.resources.insert("gpu".into(), 1_000);
+    constrained.policy.max_fails = Some(1);
+    constrained.policy.on_failure = FailureRule::BuryAndRun("mail ann".into());
+    let failed = submit(constrained);
+
+    let gpu = Supplies([("gpu".into(), Supply::Devices(vec![1_000]))].into());
+    let grant = claim_one(&stage, Claim { named_resources: gpu, ..Claim::of("gpu", ClaimTarget::Ids(vec![failed])) });
+    let (fail_reason, report) = ("odd".into(), Box::default());
+    let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
+    stage
+        .bench
+        .apply(Command::Leases { items: vec![LeaseItem { job: failed, lease: grant.lease, action }], claim: None });
+    poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the notification is submitted").await;
+
+    let next = claim_one(&stage, Claim::of("plain", ClaimTarget::Queues(vec![queue])));
+    assert_eq!(next.job, JobId(failed.0 + 1));
+    assert_eq!(stage.bench.job(next.job).policy.max_fails, None);
+    stage.duties.stop().await;
+}
+
+fn claim_one(stage: &PoolFixture, claim: Claim) -> ClaimGrant {
+    match stage.bench.apply(Command::Claim(Claim { start: true, ..claim })) {
+        ProposalOutcome::Applied { answer: CommandResponse::Claimed(mut grants), .. } => {
+            grants.remove(0).expect("the job is ready")
+        }
+        other => panic!("unexpected outcome {other:?}"),
+    }
+}
