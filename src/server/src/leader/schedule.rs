@@ -107,11 +107,11 @@ async fn propose<Q: QueueHandle>(queue: &Q, step: ScheduleAdvance) {
     let name = step.name.clone();
     match queue.propose(Command::Schedule(ScheduleChange::Advance(step))).await {
         ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
-            tracing::debug!(%name, %refusal, "a schedule stays where it is; it is looked at again");
+            tracing::debug!(%name, %refusal, "cannot advance schedule; retrying at the next check");
         }
         ProposalOutcome::Applied { .. } => {}
         ProposalOutcome::NotApplied | ProposalOutcome::Unknown => {
-            tracing::debug!(%name, "a schedule's step is proposed again if it is still wanted");
+            tracing::debug!(%name, "the schedule may not have advanced; retrying at the next check");
         }
     }
 }
@@ -128,7 +128,7 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
     let calendar = match Calendar::from_timing(&schedule.timing, schedule.defined_at) {
         Ok(calendar) => calendar,
         Err(refusal) => {
-            tracing::error!(%name, %refusal, "a schedule cannot be read, and stops until it is defined anew");
+            tracing::error!(%name, %refusal, "cannot parse schedule; it is stopped until you redefine it");
             return stay;
         }
     };

@@ -56,11 +56,11 @@ async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
             estimate = ClockEstimate::new(newest);
         }
         let now = EntryClocks { cluster: estimate.now(), wall: WallMs(clock.wall_ms()) };
-        // While a chore is held, the state cannot report what else is due, so other entries must not postpone the tick.
+        // While a task is suspended, the state cannot report what else is due, so other entries must not postpone the tick.
         if is_tick_due(next, now, if is_held { ticked } else { newest }) {
             ticked = now.cluster;
             if queue.propose(Command::Tick { hold_wall }).await == ProposalOutcome::Unknown {
-                tracing::debug!("what became of a tick is unknown; the next one does the same");
+                tracing::debug!("the outcome of a tick is unknown; the next tick repeats its work");
             }
         }
         pause = next_check_delay(next, now);
@@ -98,7 +98,7 @@ async fn pause_between_checks(pause: Duration) {
     tokio::time::sleep(pause).await;
     let late_ms = Boottime::now().ms_since(before);
     if late_ms > STALL_MS {
-        tracing::warn!(late_ms, "this process stood still; what waits is heard before anything expires");
+        tracing::warn!(late_ms, "the process stalled; handling pending requests before expiring deadlines");
         tokio::time::sleep(STALL_PAUSE).await;
     }
 }

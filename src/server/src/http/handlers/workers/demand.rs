@@ -37,7 +37,7 @@ pub async fn demand(
 ) -> Result<JsonResponse, ApiError> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("wait_ms", "wait at most 60000 ms, then ask again"));
+        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
     let (queues, kinds) = (parse_names(params.queues.as_deref()), parse_names(params.kinds.as_deref()));

@@ -122,7 +122,7 @@ fn convert_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
         0 => Ok(request.into_queue()?),
         _ => Err(ApiError::invalid(
             "claim.wait_ms",
-            "a claim beside lease calls does not wait; claim on its own to wait",
+            "expected 0, because a claim in a lease call cannot wait; use POST /v1/claim to wait for jobs",
         )),
     }
 }
