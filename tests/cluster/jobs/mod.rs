@@ -8,6 +8,7 @@ pub mod holders;
 mod leases;
 mod limits;
 mod lists;
+mod mailer;
 mod processing;
 mod queue_wide;
 mod registry;

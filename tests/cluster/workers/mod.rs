@@ -3,6 +3,7 @@
 mod autoscaler;
 mod commands;
 mod environment;
+mod gpu_sweep;
 mod output_store;
 mod outputs;
 mod remote;
