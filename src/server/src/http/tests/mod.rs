@@ -25,6 +25,7 @@ mod schedules;
 mod scheduling_options;
 mod scope;
 mod token_expiry;
+mod workers;
 
 use std::{sync::Arc, time::Duration};
 

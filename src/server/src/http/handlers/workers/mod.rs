@@ -1,15 +1,16 @@
 //! Routes for workers. The submodules serve claims, lease calls and demand. This file serves the worker registry:
-//! GET /v1/workers, and PUT and DELETE /v1/workers/{id}.
+//! GET /v1/workers, PUT and DELETE /v1/workers/{id}, and the routes that pause, resume and evict a worker.
 
 pub mod claim;
 pub mod demand;
 pub mod leases;
 
 use raftq_api::{
-    Nothing, WorkerListResponse, WorkerRegisteredResponse, WorkerRemovedResponse, WorkerRequest, decode,
-    json::big_numbers,
+    EvictRequest, EvictResponse, Nothing, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse,
+    WorkerRemovedResponse, WorkerRequest, decode, json::big_numbers,
 };
 use raftq_types::{
+    applied::CommandResponse,
     command::{Command, WorkerChange},
     refusal::Refusal,
 };
@@ -59,4 +60,33 @@ pub async fn remove(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResp
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Worker(WorkerChange::Remove { id: id.as_str().into() })).await?;
     Ok(JsonResponse::json(&WorkerRemovedResponse { id, removed: true }).at_index(committed.index))
+}
+
+/// Stops a worker from claiming jobs. Its running jobs continue.
+pub async fn pause(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    set_paused(&call, WorkerPauseResponse { id, paused: true }).await
+}
+
+pub async fn resume(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    set_paused(&call, WorkerPauseResponse { id, paused: false }).await
+}
+
+async fn set_paused(call: &ApiRequest, target: WorkerPauseResponse) -> Result<JsonResponse, ApiError> {
+    let Nothing {} = call.decode_or_empty().await?;
+    let command = Command::PauseWorker { id: target.id.as_str().into(), paused: target.paused };
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
+    Ok(JsonResponse::json(&target).at_index(committed.index))
+}
+
+/// Removes a dead worker and expires its leases in one log entry.
+pub async fn evict(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    let EvictRequest { force } = call.decode_or_empty().await?;
+    let command = Command::Worker(WorkerChange::Evict { id: id.as_str().into(), force });
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
+    let CommandResponse::Evicted { removed, jobs } = committed.answer else {
+        return Err(ApiError::unexpected_result());
+    };
+    Ok(JsonResponse::json(&EvictResponse { id, removed, lost: jobs }).at_index(committed.index))
 }
