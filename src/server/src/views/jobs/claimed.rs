@@ -3,13 +3,13 @@
 //! A claim's result in the log has only IDs and leases. The rest is read here, from a view that is at least as new. A
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
-use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobParts, NeedsSpec, raw_value};
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobParts, NeedsSpec, raw_value, to_amounts};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     applied::ClaimGrant,
-    ids::JobId,
-    job::{Payload, Spec},
+    ids::{JobId, WallMs},
+    job::{Job, Payload, Spec, StartTime},
     refusal::Refusal,
 };
 
@@ -65,6 +65,20 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts, spe
         results: results.collect(),
         keep_output: spec.keep_output,
         environment: environment.as_ref().and_then(raw_value),
+        resources: to_amounts(&parts.job.shape.resources),
+        tenant: parts.job.shape.tenant.clone(),
+        failures: parts.job.ops.get(claimed.op as usize).map(|op| op.runs().retries_used),
+        retries: Some(parts.job.policy.retries),
+        scheduled_at: Some(scheduled_at(&parts.job, spec)),
+    }
+}
+
+/// Returns when the job was meant to start. Retries and waiting in the queue do not change this time.
+fn scheduled_at(job: &Job, spec: &Spec) -> WallMs {
+    match spec.when {
+        StartTime::Now => job.received_at,
+        StartTime::Delay(delay_ms) => WallMs(job.received_at.0.saturating_add(delay_ms)),
+        StartTime::RunAt(at) => at,
     }
 }
 
