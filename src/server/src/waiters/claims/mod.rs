@@ -223,14 +223,11 @@ impl WaitingClaims {
             forecast.expect(&self.claims[number].claim);
         }
         let mut to_wake = Vec::new();
-        for number in &waiters.claims {
-            if !forecast.has_jobs(queue) {
-                break;
-            }
-            let entry = &self.claims[number];
-            if waiters.has_changed_for(entry.phase) && forecast.expect(&entry.claim) > 0 {
-                to_wake.push(*number);
-            }
+        let mut changed = waiters.claims.iter().filter(|number| waiters.has_changed_for(self.claims[*number].phase));
+        while forecast.has_jobs(queue)
+            && let Some(number) = changed.find(|number| forecast.expect(&self.claims[*number].claim) > 0)
+        {
+            to_wake.push(*number);
         }
         to_wake
     }
