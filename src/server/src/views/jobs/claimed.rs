@@ -69,15 +69,20 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts, spe
         tenant: parts.job.shape.tenant.clone(),
         failures: parts.job.ops.get(claimed.op as usize).map(|op| op.runs().retries_used),
         retries: Some(parts.job.policy.retries),
-        scheduled_at: Some(scheduled_at(&parts.job, spec)),
+        scheduled_at: Some(scheduled_at(rows, &parts.job, spec)),
     }
 }
 
 /// Returns when the job was meant to start. Retries and waiting in the queue do not change this time.
-fn scheduled_at(job: &Job, spec: &Spec) -> WallMs {
+fn scheduled_at(rows: &dyn RowReader, job: &Job, spec: &Spec) -> WallMs {
     match spec.when {
         StartTime::Now => job.received_at,
-        StartTime::Delay(delay_ms) => WallMs(job.received_at.0.saturating_add(delay_ms)),
+        StartTime::Delay(delay_ms) => {
+            // A submission that replaces the job restarts the delay, and only the spec's row has that time.
+            let row = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec);
+            let submitted_at = row.map_or(job.received_at, |(_, submitted_at)| submitted_at.clocks.wall);
+            WallMs(submitted_at.max(job.received_at).0.saturating_add(delay_ms))
+        }
         StartTime::RunAt(at) => at,
     }
 }
