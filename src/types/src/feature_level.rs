@@ -220,6 +220,8 @@ rules! {
         group_outcomes,
         /// Redefining a schedule with the same timing does not postpone its next occurrence.
         redefinition_keeps_timing,
+        /// A job stores the occurrence for which its schedule submitted it.
+        jobs_store_slot,
     }
 }
 

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use ureq::http::Method;
 
-use crate::harness::{Cluster, Process, World, eventually, stays};
+use crate::harness::{Call, Cluster, Process, World, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 const EVERY_MS: u64 = 1_000;
@@ -112,4 +113,23 @@ fn schedule_commands_manage_full_lifecycle() {
     assert!(raftq("schedule show poll").1.contains("when\tevery 1.0s"));
     assert_eq!(raftq("schedule remove poll").0, Some(0));
     assert_eq!(raftq("schedule show poll").0, Some(1));
+}
+
+#[test]
+fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "reports");
+    eventually("the cluster has the newest feature level", SOON, || {
+        let status = cluster.status(cluster.leader());
+        (status["feature_level"] == status["feature_level_known"]).then_some(())
+    });
+    let definition = json!({"every_ms": 1_000, "overlap": "allow", "spec": {"queue": "reports", "sleep": 0}});
+    world.put("/v1/schedules/report", &definition).ok();
+    eventually("the schedule has submitted a job", SOON, || (world.get("/v1/jobs/1").status == 200).then_some(()));
+    world.post("/v1/schedules/report/pause", &json!({})).ok();
+    let schedule = world.get("/v1/schedules/report").ok();
+    let id = schedule["last"]["job"].as_u64().unwrap_or_else(|| panic!("no last job in {schedule}"));
+    world.call(Call::new(Method::PATCH, &format!("/v1/jobs/{id}")).json(&json!({"name": "edited"}))).ok();
+    let claimed = world.post("/v1/claim", &json!({"worker": {"id": "tester"}, "ids": [id]})).ok();
+    assert_eq!(claimed["jobs"][0]["job"]["scheduled_at"], schedule["last"]["slot_at"]);
 }

@@ -75,7 +75,7 @@ impl Patch {
         let reasons = std::mem::take(&mut new.reasons);
         new.reasons = old.reasons.iter().cloned().chain(reasons).collect();
         (new.environment, new.batch_name) = (old.environment, old.batch_name.clone());
-        (new.submitted_by, new.parent) = (old.submitted_by.clone(), old.parent);
+        (new.submitted_by, new.parent, new.slot) = (old.submitted_by.clone(), old.parent, old.slot);
         let edited = WHEN.into_iter().find(|field| self.changes.contains_key(*field));
         match edited {
             Some(field) if new.when != old.when => Err(immutable_field_error(field)),

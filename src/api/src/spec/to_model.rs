@@ -93,6 +93,7 @@ impl Spec {
             rates,
             on_conflict,
             unique_until_start,
+            slot: None,
         })
     }
 

@@ -9,7 +9,7 @@ use raftq_types::{
         Definition, DueSlot, ScheduleAdvance, ScheduleChange,
         panic_record::{self, BackgroundTask},
     },
-    ids::JobId,
+    ids::{JobId, WallMs},
     job::{Reason, Spec, StartTime, Status},
     limits,
     refusal::Refusal,
@@ -262,7 +262,7 @@ fn fire_slot(step: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &Du
     if let (Overlap::Skip, Some(job)) = (schedule.overlap, schedule.last_job.filter(|job| is_in_progress(step, *job))) {
         return SlotOutcome::Overlapped(job);
     }
-    match submit(step, name, schedule, &format!("schedule {name}, slot {}", slot.text)) {
+    match submit(step, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
         Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
         Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
         Err(refusal) => SlotOutcome::Refused(refusal),
@@ -282,7 +282,7 @@ fn run(step: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
         Err(refusal) => return CommandResponse::Refused(refusal),
     };
     let why = format!("schedule {name}, asked for by {}", step.principal);
-    match submit(step, name, &schedule, &why) {
+    match submit(step, name, &schedule, None, &why) {
         Ok(submitted) => {
             let last_job = Some(submitted.id);
             store(step, name, Schedule { last_job, ..schedule });
@@ -292,7 +292,13 @@ fn run(step: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
     }
 }
 
-fn submit(step: &mut ApplyContext, name: &str, schedule: &Schedule, why: &str) -> Result<Submitted, Refusal> {
+fn submit(
+    step: &mut ApplyContext,
+    name: &str,
+    schedule: &Schedule,
+    slot: Option<WallMs>,
+    why: &str,
+) -> Result<Submitted, Refusal> {
     if let Some(refusal) = step.state.drain.refusal() {
         return Err(refusal);
     }
@@ -301,6 +307,7 @@ fn submit(step: &mut ApplyContext, name: &str, schedule: &Schedule, why: &str) -
     job.name.get_or_insert_with(|| name.into());
     job.comment.get_or_insert_with(|| format!("submitted by schedule {name}").into());
     job.submitted_by = Some(schedule.created_by.clone());
+    job.slot = slot.filter(|_| step.state.rules().jobs_store_slot);
     job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
     job.reasons.push(Reason { source: REASON_SOURCE.into(), text: why.into(), at: step.wall() });
     submit::submit_scheduled(step, spec)

@@ -296,12 +296,14 @@ pub struct Spec {
     pub on_conflict: Option<OnConflict>,
     /// Whether a job that has started no longer holds the unique key against this submission.
     pub unique_until_start: bool,
+    /// The occurrence for which a schedule submitted the job.
+    pub slot: Option<WallMs>,
 }
 
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
-} adds { tenant, resources, rates, on_conflict, unique_until_start });
+} adds { tenant, resources, rates, on_conflict, unique_until_start, slot });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
@@ -335,6 +337,7 @@ impl Spec {
             rates: BTreeMap::new(),
             on_conflict: None,
             unique_until_start: false,
+            slot: None,
         }
     }
 }

@@ -76,15 +76,19 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts, spe
 /// Returns when the job was meant to start. Retries and waiting in the queue do not change this time.
 fn scheduled_at(rows: &dyn RowReader, job: &Job, spec: &Spec) -> WallMs {
     match spec.when {
-        StartTime::Now => job.received_at,
+        StartTime::Now => spec.slot.unwrap_or(job.received_at),
         StartTime::Delay(delay_ms) => {
-            // A submission that replaces the job restarts the delay, and only the spec's row has that time.
-            let row = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec);
-            let submitted_at = row.map_or(job.received_at, |(_, submitted_at)| submitted_at.clocks.wall);
-            WallMs(submitted_at.max(job.received_at).0.saturating_add(delay_ms))
+            let base = spec.slot.unwrap_or_else(|| last_submitted_at(rows, job));
+            WallMs(base.0.saturating_add(delay_ms))
         }
         StartTime::RunAt(at) => at,
     }
+}
+
+/// A submission that replaces a job restarts its delay, and only the spec's row has that time.
+fn last_submitted_at(rows: &dyn RowReader, job: &Job) -> WallMs {
+    let row = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec);
+    row.map_or(job.received_at, |(_, submitted_at)| submitted_at.clocks.wall.max(job.received_at))
 }
 
 fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {

@@ -138,7 +138,15 @@ fn check_key_is_free(call: &ApiRequest, view: &StateView, spec: &Spec) -> Result
 fn copy_spec(original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> Vec<Depends>) -> Spec {
     let mut spec = original.clone();
     spec.ops.iter_mut().for_each(|op| op.depends = depends_of(op));
-    Spec { submitted_by: None, parent: None, batch_name: None, reasons: Vec::new(), when: StartTime::Now, ..spec }
+    Spec {
+        submitted_by: None,
+        parent: None,
+        slot: None,
+        batch_name: None,
+        reasons: Vec::new(),
+        when: StartTime::Now,
+        ..spec
+    }
 }
 
 fn require_new(submitted: Submitted) -> Result<Submitted, Refusal> {
