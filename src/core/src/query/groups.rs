@@ -10,6 +10,9 @@ use crate::{
     state::State,
 };
 
+/// The source of the reason that a job receives when its group reaches the failure limit.
+pub const MAX_FAILS_SOURCE: &str = "max_fails";
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupSummary {
     pub counts: GroupCounts,

@@ -8,6 +8,6 @@ pub mod jobs;
 pub mod limits;
 pub mod once;
 mod pool_view;
-mod queue_position;
+pub mod queue_position;
 pub mod resubmitted_list;
 pub mod wait_reasons;

@@ -53,6 +53,19 @@ enum ResourceKind {
     Named(Arc<str>),
 }
 
+impl Shortfall {
+    /// Returns the name of the resource, as in a job's `needs` or `resources`.
+    pub fn resource(&self) -> &str {
+        match &self.need {
+            ResourceKind::CoresMilli => "cores",
+            ResourceKind::RamMb => "ram_mb",
+            ResourceKind::DiskMb => "disk_mb",
+            ResourceKind::TimeS => "time_s",
+            ResourceKind::Named(name) => name,
+        }
+    }
+}
+
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { need, asked, most } = self;

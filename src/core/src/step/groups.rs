@@ -15,12 +15,10 @@ use raftq_types::{
 };
 
 use crate::{
+    query::groups::MAX_FAILS_SOURCE,
     rows::{GroupTotals, Row, RowKey},
     step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
-
-/// The source of the reason that a job receives when its group reaches the failure limit.
-const MAX_FAILS_SOURCE: &str = "max_fails";
 
 impl ApplyContext<'_> {
     /// Adds a job that is live, or is about to become live, to these groups.
