@@ -24,6 +24,7 @@ mod filter;
 mod inferred_facts;
 pub mod json;
 mod messages;
+mod plain_text;
 pub mod spec;
 #[cfg(test)]
 mod tests;
@@ -96,6 +97,7 @@ pub use messages::workers::{
     EvictRequest, EvictResponse, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
     WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
 };
+pub use plain_text::summary_line;
 pub use raftq_types::applied::KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;

@@ -19,7 +19,7 @@ use super::{job_actions::StatusName, op::OpDoc};
 use crate::{
     NeedsSpec, WaitReasonView, attempt_process_started, attempt_signal,
     json::{raw::RawJson, suggest::near},
-    to_amounts,
+    summary_line, to_amounts,
 };
 
 /// The data of one job, limited to what the client requested and what has been read so far.
@@ -296,7 +296,7 @@ impl JobParts {
             Field::FailReason => {
                 map.serialize_value(&self.last_attempt().and_then(|attempt| attempt.fail_reason.as_deref()))
             }
-            Field::ErrorLine => map.serialize_value(&self.error_line()),
+            Field::ErrorLine => map.serialize_value(&self.error_summary()),
             Field::BlockedBy => map.serialize_value(&self.blocked_by),
             Field::HeldBy => map.serialize_value(&self.held_by),
             Field::Tenant => map.serialize_value(&job.shape.tenant),
@@ -352,6 +352,12 @@ impl JobParts {
     pub fn error_line(&self) -> Option<&str> {
         let failed = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
         failed.stderr.as_deref().and_then(last_line).or_else(|| last_line(failed.error.as_deref()?))
+    }
+
+    /// Like [`Self::error_line`], but without escape sequences and control lines. This is the field `error_line`.
+    pub fn error_summary(&self) -> Option<String> {
+        let failed = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
+        failed.stderr.as_deref().and_then(summary_line).or_else(|| summary_line(failed.error.as_deref()?))
     }
 
     /// Fields that come from the spec alone.

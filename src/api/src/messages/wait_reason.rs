@@ -90,6 +90,10 @@ pub enum WaitCause {
     InsufficientResource {
         resource: String,
     },
+    /// The job is on hold because one of its groups has this many failed jobs.
+    MaxFails {
+        max_fails: u32,
+    },
     /// The pool is not allowed to run commands.
     ExecDisabled,
     /// `raftq runners` reports the status of its batch system.
@@ -145,6 +149,7 @@ impl fmt::Display for WaitCause {
             Self::SlotsBusy { slots: 1 } => f.write_str("the only slot is busy"),
             Self::SlotsBusy { slots } => write!(f, "all {slots} slots are busy"),
             Self::InsufficientResource { resource } => write!(f, "no known worker has enough {resource}"),
+            Self::MaxFails { max_fails } => write!(f, "the job's group reached its failure limit ({max_fails})"),
             Self::ExecDisabled => f.write_str("the pool is not allowed to run commands"),
             Self::BatchSystem { status } => write!(f, "batch system: {status}"),
             Self::Unknown => f.write_str("waiting"),
