@@ -8,9 +8,8 @@ use proptest::{
     prelude::*,
     test_runner::{Config, RngSeed},
 };
-use raftq_types::feature_level::FeatureLevel;
 
-use crate::{agreement::Pair, generate};
+use crate::{agreement::Pair, generate, reference::NEWEST_MODELED_LEVEL};
 
 /// Small enough for a regular test run. `PROPTEST_CASES` overrides this value.
 const CASES: u32 = 500;
@@ -29,7 +28,7 @@ proptest! {
 
     #[test]
     fn apply_random_logs_matches_model(log in generate::log(1..60)) {
-        let mut pair = Pair::at(FeatureLevel::NEWEST);
+        let mut pair = Pair::at(NEWEST_MODELED_LEVEL);
         for (number, seed) in log.iter().enumerate() {
             pair.step(seed).map_err(|what| TestCaseError::fail(format!("entry {number}: {what}")))?;
         }

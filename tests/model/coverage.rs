@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftq_core::query::jobs::WaitReason;
+use raftq_core::query::wait_reasons::WaitReason;
 use raftq_types::{
     applied::{CommandResponse, ScheduleEvent},
     command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange},
-    feature_level::FeatureLevel,
     job::CancelSignal,
     refusal::Refusal,
     schedule::SlotOutcome,
@@ -14,7 +13,7 @@ use raftq_types::{
 
 use crate::{
     agreement::Pair,
-    reference::{Effects, Job, Model},
+    reference::{Effects, Job, Model, NEWEST_MODELED_LEVEL},
     simulation::{ENTRIES, log},
 };
 
@@ -78,7 +77,7 @@ const TIMES: u32 = 2;
 fn generate_logs_covers_every_command_and_rejection() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
-        let mut pair = Pair::at(FeatureLevel::NEWEST);
+        let mut pair = Pair::at(NEWEST_MODELED_LEVEL);
         for step in log(seed, ENTRIES) {
             let dropped = pair.model.names_dropped;
             let (requests, answers) = pair.model_only(&step);
@@ -126,7 +125,7 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         }
         CommandResponse::Refused(refusal) => note(verb(command), refusal.code()),
         CommandResponse::Submitted(all) => all.iter().for_each(|each| {
-            let outcome = each.as_ref().map(|submitted| if submitted.existed { "existed" } else { "ok" });
+            let outcome = each.as_ref().map(|submitted| if submitted.existed() { "existed" } else { "ok" });
             let verb = if let Command::Schedule(_) = command { verb(command) } else { "submit" };
             note(verb, outcome.unwrap_or_else(Refusal::code));
         }),
@@ -139,7 +138,8 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
             let Command::Leases { items, .. } = command else { panic!("only calls under leases are answered so") };
             items.iter().zip(results).for_each(|(item, result)| note(action(&item.action), code(result)));
         }
-        CommandResponse::Done
+        CommandResponse::Evicted { .. }
+        | CommandResponse::Done
         | CommandResponse::Archived { .. }
         | CommandResponse::Drain(_)
         | CommandResponse::Pool(_) => note(verb(command), "ok"),
@@ -250,6 +250,8 @@ fn obstacle(held_by: &WaitReason) -> &'static str {
         WaitReason::PoolInactive => "pool",
         WaitReason::NoWorker => "nobody",
         WaitReason::NoFittingWorker => "unfit",
+        WaitReason::RateLimited { .. } => "rate",
+        WaitReason::WorkerPaused => "worker paused",
     }
 }
 
@@ -264,5 +266,6 @@ fn action(action: &LeaseAction) -> &'static str {
         LeaseAction::Bury { .. } => "bury held",
         LeaseAction::With(_, LeaseActionModifier::Remove) => "remove",
         LeaseAction::With(_, LeaseActionModifier::Priority(_)) => "with priority",
+        LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => "delay limit",
     }
 }

@@ -14,6 +14,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     agreement::{Happened, Pair},
+    newest::RandomRun,
+    random::for_each_seed,
     simulation,
     store::Store,
 };
@@ -42,19 +44,25 @@ enum After {
 
 #[test]
 fn apply_with_any_batching_and_restarts_is_deterministic() {
-    for seed in SEEDS {
-        let (level, log) = (simulation::level(seed), real_log(seed));
-        let once = replay(level, &log, || After::Nothing);
-        same(seed, "stored after each entry", &once, &replay(level, &log, || After::Store));
-        same(seed, "restarted after each entry", &once, &replay(level, &log, || After::Restart));
-        let mut random = StdRng::seed_from_u64(seed);
-        let habits = || match random.random_range(0..10) {
-            0 => After::Restart,
-            1..4 => After::Store,
-            _ => After::Nothing,
-        };
-        same(seed, "stored and restarted at random", &once, &replay(level, &log, habits));
-    }
+    SEEDS.for_each(|seed| check_replays(seed, &real_log(seed)));
+}
+
+#[test]
+fn apply_at_newest_level_with_any_batching_and_restarts_is_deterministic() {
+    for_each_seed(4, |seed| check_replays(seed, &RandomRun::complete(SEEDS.end + seed, ENTRIES).1));
+}
+
+fn check_replays(seed: u64, log: &[Happened]) {
+    let once = replay(log, || After::Nothing);
+    same(seed, "stored after each entry", &once, &replay(log, || After::Store));
+    same(seed, "restarted after each entry", &once, &replay(log, || After::Restart));
+    let mut random = StdRng::seed_from_u64(seed);
+    let habits = || match random.random_range(0..10) {
+        0 => After::Restart,
+        1..4 => After::Store,
+        _ => After::Nothing,
+    };
+    same(seed, "stored and restarted at random", &once, &replay(log, habits));
 }
 
 /// Returns the entries and restores that a seed produces.
@@ -64,14 +72,15 @@ fn real_log(seed: u64) -> Vec<Happened> {
     simulation::log(seed, ENTRIES).iter().map(step).collect()
 }
 
-fn replay(level: FeatureLevel, log: &[Happened], mut habits: impl FnMut() -> After) -> Outcome {
+fn replay(log: &[Happened], mut habits: impl FnMut() -> After) -> Outcome {
     let store = &mut Store::default();
-    let mut state = load(level, store);
+    let mut state = State::load(store);
     let (mut answers, mut effects) = (Vec::new(), Vec::new());
-    for Happened { restoration, entry } in log {
+    for Happened { level, restoration, entry } in log {
+        state.set_level(*level);
         if let Some(restoration) = restoration {
             store.take(state.take_changes());
-            state = load(level, store);
+            state = load(*level, store);
             state.restore(store, restoration);
         }
         let index = Index(state.position().index.0 + 1);
@@ -83,7 +92,7 @@ fn replay(level: FeatureLevel, log: &[Happened], mut habits: impl FnMut() -> Aft
             store.take(state.take_changes());
         }
         if after == After::Restart {
-            state = load(level, store);
+            state = load(*level, store);
         }
     }
     store.take(state.take_changes());

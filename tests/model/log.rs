@@ -13,7 +13,7 @@ use raftq_types::{
     job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
 };
 
-use crate::agreement::Pair;
+use crate::{agreement::Pair, reference::NEWEST_MODELED_LEVEL};
 
 /// One log for the core and the model. Every step is compared.
 pub struct Log {
@@ -24,7 +24,7 @@ pub struct Log {
 
 impl Log {
     pub fn new() -> Self {
-        Self::at(FeatureLevel::NEWEST)
+        Self::at(NEWEST_MODELED_LEVEL)
     }
 
     pub fn at(level: FeatureLevel) -> Self {

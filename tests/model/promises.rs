@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_core::rows::{Row, RowKey};
 use raftq_types::{
-    applied::{ApplyResult, CommandResponse, NextDeadline},
+    applied::{ApplyResult, CommandResponse, NextDeadline, SubmitOutcome},
     command::{Claim, ClaimTarget, Command, CommandRequest, IdempotencyKey, LeaseAction, QueueEntry},
     ids::{ClusterMs, JobId, LeaseId, WallMs},
-    job::{Hold, Job, LeaderTerm, Lease, OpStatus, Status},
+    job::{Job, LeaderTerm, Lease, NotBefore, OpStatus, Status},
     refusal::Refusal,
     settings::Pool,
 };
@@ -28,7 +28,8 @@ pub struct Promises {
     drained: Option<bool>,
     answers: BTreeMap<(String, String), Kept>,
     grants: BTreeMap<LeaseId, Grant>,
-    holds: BTreeMap<JobId, Hold>,
+    /// The start times of the delayed jobs.
+    start_times: BTreeMap<JobId, NotBefore>,
     pool: Pool,
 }
 
@@ -94,7 +95,8 @@ impl Promises {
         self.p10_leases_last(entry, &live)?;
         self.p10_delays_last(entry, &live)?;
         p12_nothing_is_forgotten(entry, next, &live)?;
-        self.holds = live.into_iter().map(|(id, job)| (id, job.hold.clone())).collect();
+        let delayed = live.values().filter(|job| job.status() == Status::Delayed);
+        self.start_times = delayed.filter_map(|job| Some((job.id, job.wait.not_before?))).collect();
         if let Some(Row::Pool(pool)) = store.rows.get(&RowKey::Pool) {
             self.pool = pool.clone();
         }
@@ -124,7 +126,10 @@ impl Promises {
                 CommandResponse::Submitted(all),
             ) => {
                 self.p5_drained_means_closed()?;
-                let new = all.iter().flatten().filter(|submitted| !submitted.existed);
+                for replaced in all.iter().flatten().filter(|job| job.outcome == SubmitOutcome::Replaced) {
+                    self.start_times.remove(&replaced.id);
+                }
+                let new = all.iter().flatten().filter(|submitted| !submitted.existed());
                 new.map(|submitted| submitted.id).try_for_each(|id| self.p2_ids_rise(id))
             }
             (Command::Claim(claim), CommandResponse::Claimed(_)) => self.claimed(entry, claim, answer),
@@ -147,6 +152,10 @@ impl Promises {
             (Command::Cancel { .. }, CommandResponse::Jobs(all)) => {
                 let canceled = all.iter().flatten().filter(|job| job.status == Status::Canceled);
                 self.canceled.extend(canceled.map(|job| job.id));
+                Ok(())
+            }
+            (Command::Worker(_), CommandResponse::Evicted { jobs, .. }) => {
+                self.grants.retain(|_, grant| !jobs.contains(&grant.job));
                 Ok(())
             }
             (Command::Drain { drained, .. }, CommandResponse::Drain(_)) => {
@@ -267,7 +276,7 @@ impl Promises {
         }
     }
 
-    /// A lease ends only through a call by its holder, a cancellation or expiry.
+    /// A lease ends only through a call by its holder, a cancellation, an eviction or expiry.
     fn p10_leases_last(&mut self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let canceled = named(entry, |command| if let Command::Cancel { ids, .. } = command { Some(ids) } else { None });
         let now = entry.clocks.cluster;
@@ -287,7 +296,7 @@ impl Promises {
         Ok(())
     }
 
-    /// A delay ends only when it elapses or the job is kicked.
+    /// A delay ends only when it elapses or the job is kicked or replaced.
     fn p10_delays_last(&self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let kicked = named(entry, |command| match command {
             Command::Kick { ids } => Some(ids),
@@ -295,21 +304,14 @@ impl Promises {
             | Command::Leases { claim: Some(Claim { wanted: ClaimTarget::AnyState(ids), .. }), .. } => Some(ids),
             _ => None,
         });
-        for (id, hold) in &self.holds {
-            let due = match hold {
-                Hold::Delayed(until) => *until <= entry.clocks.cluster,
-                Hold::RunAt(at) => *at <= entry.clocks.wall,
-                Hold::None
-                | Hold::Blocked
-                | Hold::Buried
-                | Hold::Aside
-                | Hold::Unserved
-                | Hold::Next(_)
-                | Hold::Elsewhere(_) => true,
+        for (id, start) in &self.start_times {
+            let due = match start {
+                NotBefore::Cluster(until) => *until <= entry.clocks.cluster,
+                NotBefore::Wall(at) => *at <= entry.clocks.wall,
             };
             let runs = |job: &&Job| matches!(job.status(), Status::Queued | Status::Reserved | Status::Running);
             if !due && !kicked.contains(id) && live.get(id).is_some_and(runs) {
-                return Err(format!("P10: job {id} left {hold:?} at {:?}", entry.clocks));
+                return Err(format!("P10: job {id} is ready before {start:?} at {:?}", entry.clocks));
             }
         }
         Ok(())
@@ -333,13 +335,16 @@ fn p12_nothing_is_forgotten(entry: &QueueEntry, next: NextDeadline, live: &BTree
             }
             first.0 = earlier(first.0, lease.deadline);
         }
-        match &job.hold {
-            Hold::Delayed(until) => first.0 = earlier(first.0, Some(*until)),
-            Hold::RunAt(at) => first.1 = earlier(first.1, Some(*at)),
-            Hold::Elsewhere(elsewhere) => first.0 = earlier(first.0, Some(elsewhere.until)),
-            Hold::Next(next) => first.0 = earlier(first.0, Some(next.until)),
-            Hold::None | Hold::Blocked | Hold::Buried | Hold::Aside | Hold::Unserved => {}
+        if job.status() == Status::Buried || job.lease().is_some() {
+            continue;
         }
+        match job.wait.not_before {
+            Some(NotBefore::Cluster(until)) => first.0 = earlier(first.0, Some(until)),
+            Some(NotBefore::Wall(at)) => first.1 = earlier(first.1, Some(at)),
+            None => {}
+        }
+        first.0 = earlier(first.0, job.wait.placement().backoff_until);
+        first.0 = earlier(first.0, job.reservation().map(|reservation| reservation.until));
     }
     let asks = |mine: Option<u64>, theirs: Option<u64>| mine.is_none_or(|mine| theirs.is_some_and(|at| at <= mine));
     // An immediate tick satisfies every deadline.

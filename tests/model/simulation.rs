@@ -11,6 +11,8 @@ use raftq_types::feature_level::FeatureLevel;
 use crate::{
     agreement::Pair,
     generate::{self, EntrySeed},
+    random::for_each_seed,
+    reference::NEWEST_MODELED_LEVEL,
 };
 
 /// Small enough for a regular test run.
@@ -19,16 +21,7 @@ pub const ENTRIES: usize = 400;
 
 #[test]
 fn apply_long_logs_matches_model() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seeds = match number("RAFTQ_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("RAFTQ_SEEDS").unwrap_or(SEEDS),
-    };
-    for seed in seeds {
-        if let Err(what) = live(seed) {
-            panic!("{what}\n\nagain: RAFTQ_SEED={seed} cargo test --test model simulation");
-        }
-    }
+    for_each_seed(SEEDS, |seed| live(seed).unwrap_or_else(|what| panic!("{what}")));
 }
 
 fn live(seed: u64) -> Result<(), String> {
@@ -46,9 +39,9 @@ fn live(seed: u64) -> Result<(), String> {
     pair.run_dry()
 }
 
-/// Returns the feature level for a seed, so that the seeds cover every level.
+/// Returns the feature level for a seed, so that the seeds cover every level of the model.
 pub fn level(seed: u64) -> FeatureLevel {
-    FeatureLevel(u32::try_from(seed % u64::from(FeatureLevel::NEWEST.0)).expect("below a level") + 1)
+    FeatureLevel(u32::try_from(seed % u64::from(NEWEST_MODELED_LEVEL.0)).expect("below a level") + 1)
 }
 
 /// Generates the log for a seed.

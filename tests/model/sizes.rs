@@ -2,28 +2,24 @@
 
 use std::sync::Arc;
 
-use raftq_core::{
-    State,
-    rows::{Row, RowChanges},
-};
+use raftq_core::rows::{Row, RowChanges};
 use raftq_types::{
     access::{AuthMode, Role, Roles},
     applied::{ApplyResult, CommandResponse},
     codec::{self, Format},
     command::{
-        Claim, ClaimTarget, Command, CommandRequest, EntryClocks, IdempotencyKey, LeaseAction, LeaseItem, NewToken,
-        PolicyChange, QueueEntry, TokenChange,
+        Claim, ClaimTarget, Command, CommandRequest, IdempotencyKey, LeaseAction, LeaseItem, NewToken, PolicyChange,
+        QueueEntry, TokenChange,
     },
-    feature_level::FeatureLevel,
-    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{JobRef, Json, LeaderTerm, Reason, Spec},
+    ids::{JobId, LeaseId, WallMs},
+    job::{JobRef, Json, Reason, Spec},
     limits,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     log::{after, request, spec},
-    store::Store,
+    replica::Replica,
 };
 
 /// Releases up to 0.5 cannot read a larger row, and a member may still run such a release.
@@ -62,39 +58,12 @@ fn is_read_again<T: Serialize + DeserializeOwned + PartialEq>(
     }
 }
 
-/// The core without the model, which is too slow for the largest requests.
-struct Core {
-    state: State,
-    store: Store,
-}
-
-impl Core {
-    fn new() -> Self {
-        let mut state = State::default();
-        state.set_level(FeatureLevel::NEWEST);
-        Self { state, store: Store::default() }
-    }
-
-    #[track_caller]
-    fn run(&mut self, request: CommandRequest) -> CommandResponse {
-        let clocks = EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) };
-        let leader_term = LeaderTerm { term: 1, node: 1, incarnation: 1 };
-        let entry = QueueEntry { clocks, leader_term, requests: vec![request] };
-        let index = Index(self.state.position().index.0 + 1);
-        let mut applied = self.state.apply(&self.store, index, &entry);
-        let changes = self.state.take_changes();
-        check(&entry, &applied, &changes).unwrap_or_else(|what| panic!("{what}"));
-        self.store.take(changes);
-        applied.answers.remove(0)
-    }
-
-    /// Submits jobs with an idempotency key, so that the response is stored.
-    #[track_caller]
-    fn submit(&mut self, jobs: Vec<Spec>) -> usize {
-        let jobs = jobs.into_iter().map(|spec| Ok(Arc::new(spec))).collect();
-        let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
-        refused(&self.run(CommandRequest { key, ..request(Command::Submit { jobs, atomic: false }) }))
-    }
+/// Submits jobs with an idempotency key, so that the response is stored. Returns the number of rejected jobs.
+#[track_caller]
+fn submit(core: &mut Replica, jobs: Vec<Spec>) -> usize {
+    let jobs = jobs.into_iter().map(|spec| Ok(Arc::new(spec))).collect();
+    let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
+    refused(&core.send(CommandRequest { key, ..request(Command::Submit { jobs, atomic: false }) }))
 }
 
 fn refused(answer: &CommandResponse) -> usize {
@@ -118,7 +87,7 @@ fn circles(size: usize) -> Vec<Spec> {
 #[test]
 fn submit_dependency_cycles_returns_bounded_response() {
     for size in [2, 10, MOST] {
-        assert_eq!(Core::new().submit(circles(size)), MOST);
+        assert_eq!(submit(&mut Replica::new(), circles(size)), MOST);
     }
 }
 
@@ -126,7 +95,7 @@ const TOKEN: &str = "abcdefgh";
 
 #[test]
 fn submit_outside_token_scope_returns_bounded_response() {
-    let mut core = Core::new();
+    let mut core = Replica::new();
     let token = NewToken {
         name: "ci".into(),
         user: "ci".into(),
@@ -138,35 +107,35 @@ fn submit_outside_token_scope_returns_bounded_response() {
         expires_at: None,
     };
     let create = TokenChange::Create { id: TOKEN.into(), token: Box::new(token) };
-    assert_eq!(core.run(request(Command::Token(create))), CommandResponse::Done);
-    assert_eq!(core.run(request(Command::AuthMode(AuthMode::Require))), CommandResponse::Done);
+    assert_eq!(core.send(request(Command::Token(create))), CommandResponse::Done);
+    assert_eq!(core.send(request(Command::AuthMode(AuthMode::Require))), CommandResponse::Done);
     let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec())); MOST], atomic: false };
     let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
-    let answer = core.run(CommandRequest { key, ..request(Command::As(TOKEN.into(), Box::new(submit))) });
+    let answer = core.send(CommandRequest { key, ..request(Command::As(TOKEN.into(), Box::new(submit))) });
     assert_eq!(refused(&answer), MOST);
 }
 
 /// Creates a running job with the maximum number of reasons.
-fn talkative() -> Core {
-    let mut core = Core::new();
+fn talkative() -> Replica {
+    let mut core = Replica::new();
     let text = || "r".repeat(limits::TEXT_BYTES_MAX).into();
     let reason = |_| Reason { source: "submit".into(), text: text(), at: WallMs(0) };
-    core.submit(vec![Spec { reasons: (0..limits::REASONS_KEPT).map(reason).collect(), ..spec() }]);
-    core.run(request(Command::Claim(Claim {
+    submit(&mut core, vec![Spec { reasons: (0..limits::REASONS_KEPT).map(reason).collect(), ..spec() }]);
+    core.send(request(Command::Claim(Claim {
         start: true,
         ..Claim::of("w", ClaimTarget::Queues(vec!["default".into()]))
     })));
-    core.run(request(Command::Drain { drained: true, reason: Some(text()) }));
+    core.send(request(Command::Drain { drained: true, reason: Some(text()) }));
     core
 }
 
-fn finish(core: &mut Core, keeps: bool) {
+fn finish(core: &mut Replica, keeps: bool) {
     let jobs = vec![Ok(Arc::new(spec())); MOST];
     let result = Some(Json("1".into()));
     let action = LeaseAction::Success { result, jobs, atomic_children: false, report: Box::default() };
     let action = if keeps { action.keeping_jobs() } else { action };
     let item = LeaseItem { job: JobId(1), lease: LeaseId(1), action };
-    let answer = core.run(request(Command::Leases { items: vec![item], claim: None }));
+    let answer = core.send(request(Command::Leases { items: vec![item], claim: None }));
     assert!(matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok()));
 }
 
@@ -179,11 +148,11 @@ fn finish_with_many_rejected_children_stores_bounded_result() {
 fn finish_with_maximum_reasons_defers_and_submits_children() {
     let mut core = talkative();
     finish(&mut core, true);
-    core.run(request(Command::Drain { drained: false, reason: None }));
+    core.send(request(Command::Drain { drained: false, reason: None }));
     // The child jobs are deferred while the queue accepts no jobs.
     for (max, submitted) in [(0, 0), (1_000_000, MOST)] {
-        core.run(request(Command::Policy(PolicyChange { live_jobs_max: Some(max), ..PolicyChange::default() })));
-        core.run(request(Command::Tick { hold_wall: false }));
+        core.send(request(Command::Policy(PolicyChange { live_jobs_max: Some(max), ..PolicyChange::default() })));
+        core.send(request(Command::Tick { hold_wall: false }));
         assert_eq!(core.state.jobs_after(JobId(1)).count(), submitted);
     }
 }

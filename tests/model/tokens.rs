@@ -1,7 +1,7 @@
 //! Applies random logs with tokens of every kind. The model does not support tokens, so responses are not compared. For
 //! any permissions, the core must not panic, must maintain its invariants, and must remain a function of its rows.
 //!
-//! The steps are meaningful only in the model's state. The log therefore also runs without tokens, and the core with
+//! The steps are meaningful only in the state for which they were generated. The log therefore also runs without tokens, and the core with
 //! tokens is reset to that state every few entries.
 
 use std::{
@@ -21,30 +21,31 @@ use raftq_types::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{agreement::Pair, simulation::log, store::Store};
+use crate::{
+    agreement::Pair, newest::RandomRun, random::for_each_seed, reference::NEWEST_MODELED_LEVEL, simulation::log,
+    store::Store,
+};
 
-const SEEDS: u64 = 42;
+const SEEDS: u64 = 35;
 const ENTRIES: usize = 200;
 /// How many entries are applied with tokens before the core is reset.
 const BRANCH: usize = 12;
 const TOKENS: usize = 5;
 /// The first level that has tokens.
 const OLDEST: u32 = 4;
-/// The first level that can edit a token's permissions.
-const EDITS: FeatureLevel = FeatureLevel(6);
 
 #[test]
 fn apply_with_random_tokens_preserves_invariants() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
-        let levels = OLDEST..=FeatureLevel::NEWEST.0;
+        let levels = OLDEST..=NEWEST_MODELED_LEVEL.0;
         let level = FeatureLevel(OLDEST + (seed % levels.count() as u64) as u32);
         let mut random = StdRng::seed_from_u64(seed);
         let mut pair = Pair::at(level);
-        let mut branch = Branch::of(&pair, level, &mut random);
+        let mut branch = Branch::of(&pair.core, &pair.store, &mut random);
         for (number, step) in log(seed, ENTRIES).iter().enumerate() {
             if number % BRANCH == 0 {
-                branch = Branch::of(&pair, level, &mut random);
+                branch = Branch::of(&pair.core, &pair.store, &mut random);
             }
             let entry = pair.step(step).unwrap_or_else(|what| panic!("seed {seed}, entry {number}: {what}")).entry;
             branch.apply(entry, &mut random, &mut seen);
@@ -58,6 +59,22 @@ fn apply_with_random_tokens_preserves_invariants() {
     }
 }
 
+#[test]
+fn apply_at_newest_level_with_random_tokens_preserves_invariants() {
+    let mut seen = BTreeMap::new();
+    for_each_seed(5, |seed| {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut run = RandomRun::at(FeatureLevel::NEWEST, seed);
+        for steps in log(seed, ENTRIES).chunks(BRANCH) {
+            let mut branch = Branch::of(&run.replica.state, &run.replica.store, &mut random);
+            for happened in steps.iter().flat_map(|step| run.step(step)) {
+                branch.apply(happened.entry, &mut random, &mut seen);
+            }
+        }
+    });
+    assert!(seen.contains_key(&("claim", "ok")) && seen.contains_key(&("claim", "forbidden")), "{seen:?}");
+}
+
 /// The core with tokens, starting at some entry.
 struct Branch {
     level: FeatureLevel,
@@ -66,13 +83,14 @@ struct Branch {
 }
 
 impl Branch {
-    fn of(pair: &Pair, level: FeatureLevel, random: &mut StdRng) -> Self {
-        let mut branch = Self { level, state: pair.core.clone(), store: pair.store.clone() };
+    fn of(state: &State, store: &Store, random: &mut StdRng) -> Self {
+        let level = state.level();
+        let mut branch = Self { level, state: state.clone(), store: store.clone() };
         let clocks = branch.state.position().clocks;
         let mut commands: Vec<Command> = (0..TOKENS).map(|number| create(number, clocks.wall, random)).collect();
         commands.push(Command::Token(TokenChange::Revoke { id: id(0) }));
         let modes = [AuthMode::Require, AuthMode::Observe, AuthMode::RequireApart, AuthMode::RequireSameUser];
-        let known = if level > FeatureLevel(OLDEST) { &modes[..] } else { &modes[..2] };
+        let known = if level.rules().command_isolation { &modes[..] } else { &modes[..2] };
         commands.push(Command::AuthMode(*known.choose(random).expect("there are modes")));
         let requests = commands.into_iter().map(by_root);
         let (requests, leader_term) = (requests.collect(), branch.state.position().leader_term);
@@ -131,7 +149,7 @@ fn change(level: FeatureLevel, now: WallMs, random: &mut StdRng) -> TokenChange 
     match random.random_range(0..4) {
         0 => TokenChange::Revoke { id },
         1 => TokenChange::Expire { id, at: WallMs(now.0 + random.random_range(0..1_000)) },
-        2 if level >= EDITS => {
+        2 if level.rules().token_edits => {
             let (roles, queues) = (Some(roles(random)), Some(queues(random)));
             let run_as = random.random_bool(0.3).then(|| run_as(random));
             TokenChange::Edit { id, edit: Box::new(TokenEdit { name: None, roles, queues, run_as }) }

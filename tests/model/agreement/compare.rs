@@ -6,12 +6,12 @@ use raftq_core::State;
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     ids::JobId,
-    job::{self, Hold},
+    job::{self, NotBefore},
     refusal::Refusal,
 };
 
 use crate::{
-    reference::{Job, Lease, Model, Op, OpStatus},
+    reference::{Hold, Job, Lease, Model, Op, OpStatus},
     store::{Place, Store},
 };
 
@@ -82,8 +82,8 @@ fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
     for (number, (mine, theirs)) in mine.ops.iter().zip(&theirs.ops).enumerate() {
         same_op(mine, theirs).map_err(|what| format!("op {number}: {what}"))?;
     }
-    if !mine.status().is_final() && !mine.hold.allows(&theirs.hold) {
-        return Err(format!("hold: the model allows {:?}, the core has {:?}", mine.hold, theirs.hold));
+    if !mine.status().is_final() && !mine.hold.allows(&theirs.wait) {
+        return Err(format!("hold: the model allows {:?}, the core has {:?}", mine.hold, theirs.wait));
     }
     same("version", &mine.version, &theirs.version)?;
     same("received_at", &mine.received_at, &theirs.received_at)?;
@@ -147,10 +147,10 @@ fn lease_of(lease: &job::Lease) -> Lease {
 /// Replaces the model's ranges with the core's values after the comparison.
 pub fn adopt(model: &mut Model, core: &State, store: &Store) {
     for (place, job) in store.jobs() {
-        if let (Place::Live, Hold::Delayed(_)) = (place, &job.hold)
+        if let (Place::Live, Some(NotBefore::Cluster(until))) = (place, job.wait.not_before)
             && let Some(mine) = model.jobs.get_mut(&job.id)
         {
-            mine.hold = crate::reference::Lasting::exactly(job.hold.clone());
+            mine.hold = crate::reference::Lasting::exactly(Hold::Delayed(until));
         }
     }
     model.failures.notices = core.notices().clone();

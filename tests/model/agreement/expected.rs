@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq_core::rows::{Counters, Row, RowKey, WorkerDetails, WorkerRecord};
 use raftq_types::{
     applied::EntryPosition,
-    feature_level::FeatureLevel,
+    command::WorkerCapabilities,
     ids::WallMs,
     job::{Dependency, JobCounts, OpResult, Status},
     totals::Ends,
@@ -134,7 +134,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
         *ended.entry(by_end).or_default() |= bit;
         if let Some(unique) = &job.spec.unique {
             rows.insert(RowKey::Unique(unique.clone(), job.id), Mine::Exactly(Row::Mark));
-            if job.status() == Status::Success && model.level >= FeatureLevel(4) {
+            if job.status() == Status::Success && model.level.rules().submit_once {
                 rows.insert(RowKey::Succeeded(unique.clone(), job.id), Mine::Exactly(Row::Mark));
             }
         }
@@ -150,7 +150,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
 /// Expects the live jobs of each group, with 64 IDs per row.
 fn expect_members(rows: &mut Expected<'_>, model: &Model) {
     let mut members: BTreeMap<RowKey, u64> = BTreeMap::new();
-    for job in model.live().filter(|_| model.level >= FeatureLevel(4)) {
+    for job in model.live().filter(|_| model.level.rules().group_dependencies) {
         for group in &job.spec.groups {
             *members.entry(RowKey::Members(group.clone(), job.id.0 / SPAN)).or_default() |= 1 << (job.id.0 % SPAN);
         }
@@ -187,7 +187,9 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
         let expires = known.expires.unwrap_or(raftq_types::ids::ClusterMs::NEVER);
         let more = WorkerDetails { queues: known.queues.clone(), trouble: known.trouble.clone().map(Box::new) };
         let (info, seen_at, resources) = (known.info.clone(), known.seen_at, known.has);
-        let worker = Box::new(WorkerRecord { info, expires, seen_at, resources, more: WorkerDetails::default() });
+        let capabilities = WorkerCapabilities::default();
+        let worker =
+            Box::new(WorkerRecord { info, expires, seen_at, resources, more: WorkerDetails::default(), capabilities });
         let row = match more == WorkerDetails::default() {
             true => Row::Worker(worker),
             false => Row::WorkerAndMore(worker, None, more),

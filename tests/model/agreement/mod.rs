@@ -8,4 +8,5 @@ mod pair;
 mod rows;
 mod views;
 
-pub use pair::{Happened, Pair};
+pub use pair::{Happened, Pair, short};
+pub use views::same_memory;

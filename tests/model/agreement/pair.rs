@@ -38,6 +38,7 @@ pub struct Pair {
 
 /// One step of a log: an entry, and sometimes a restore before it.
 pub struct Happened {
+    pub level: FeatureLevel,
     pub restoration: Option<RestorePoint>,
     pub entry: QueueEntry,
 }
@@ -70,7 +71,7 @@ impl Pair {
         let (clocks, leader_term) = (self.model.now, self.model.leader_term);
         let entry = QueueEntry { clocks, leader_term, requests };
         self.compare(&entry, &mine)?;
-        Ok(Happened { restoration, entry })
+        Ok(Happened { level: self.level, restoration, entry })
     }
 
     /// Returns the requests that the seed produces in the model's current state, and the model's responses.
@@ -206,7 +207,7 @@ fn asked(request: &CommandRequest) -> String {
 }
 
 /// Truncates a string, because a megabyte of output makes a failure hard to read.
-fn short(text: &str) -> String {
+pub fn short(text: &str) -> String {
     const ENDS: usize = 2_000;
     let mut places = text.char_indices().map(|(at, _)| at);
     match (places.nth(ENDS), places.nth_back(ENDS)) {

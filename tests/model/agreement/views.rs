@@ -50,7 +50,8 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     let archived = model.jobs.values().filter(|job| job.archived).count();
     same("archived jobs", &(archived as u64), &core.counters().archived)?;
     same("the pool's leases without deadline", &pool, &core.pool_running())?;
-    let theirs = core.limits().into_iter().filter(|(_, of)| *of != (None, 0));
+    let theirs = core.limits().into_iter().map(|(name, status)| (name, (status.max, status.running)));
+    let theirs = theirs.filter(|(_, of)| *of != (None, 0));
     same("limits", &limits(model), &theirs.map(|(name, of)| (name.clone(), of)).collect())?;
     let forgotten = core.totals().others().map(|ends| ("".into(), ends));
     same(
@@ -160,16 +161,15 @@ fn attempt(row: &Row) -> Option<&Attempt> {
 pub fn same_memory(core: &State, store: &Store) -> Result<(), String> {
     let mut loaded = State::load(store);
     loaded.set_level(core.level());
+    // The text also shows where classes are parked, which a restart can change, so it serves only for the report.
+    if loaded.is_same(core) {
+        return Ok(());
+    }
     let (memory, loaded) = (text(core), text(&loaded));
     let differs = memory.lines().zip(loaded.lines()).position(|(memory, loaded)| memory != loaded);
-    match differs.or((memory.len() != loaded.len()).then_some(0)) {
-        None => Ok(()),
-        Some(line) => {
-            let around =
-                |text: &str| text.lines().skip(line.saturating_sub(12)).take(16).collect::<Vec<_>>().join("\n");
-            Err(format!("a restart changes memory from\n{}\nto\n{}", around(&memory), around(&loaded)))
-        }
-    }
+    let around =
+        |text: &str| text.lines().skip(differs.unwrap_or(0).saturating_sub(12)).take(16).collect::<Vec<_>>().join("\n");
+    Err(format!("a restart changes memory from\n{}\nto\n{}", around(&memory), around(&loaded)))
 }
 
 fn text(state: &impl Debug) -> String {

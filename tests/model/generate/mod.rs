@@ -1,9 +1,10 @@
 //! Generates random logs.
 //!
 //! A strategy draws abstract steps, such as "cancel the third live job". A [`Hand`] turns the steps into concrete
-//! requests for the model's current state, so a sequence remains meaningful after shrinking.
+//! requests for the current state, so a sequence remains meaningful after shrinking.
 
 mod entries;
+pub mod features;
 mod hand;
 mod leases;
 mod picks;
@@ -12,6 +13,8 @@ mod settings;
 mod specs;
 mod steps;
 mod storms;
+mod view;
 
 pub use entries::{EntrySeed, log};
 pub use hand::Hand;
+pub use view::StateView;

@@ -6,13 +6,14 @@ use raftq_types::{
     applied::CommandResponse,
     command::{BatchItem, CancelHow, JobEdit},
     ids::JobId,
-    job::{Hold, JobRef, Spec},
+    job::{JobRef, Spec},
     refusal::Refusal,
 };
 
 use super::{
     Model,
     dependencies::{Latch, says},
+    hold::Hold,
     job::{Job, OpStatus},
     plan::Plan,
 };

@@ -119,6 +119,8 @@ impl Model {
             stdout: report.stdout.clone(),
             stderr: report.stderr.clone(),
             shell: report.shell.clone(),
+            signal: None,
+            process_started: None,
         };
         job.keep(op, attempt);
     }

@@ -4,7 +4,6 @@
 use raftq_types::{
     applied::JobBrief,
     command::CancelHow,
-    feature_level::FeatureLevel,
     ids::JobId,
     job::{CancelSignal, LeaseEnd, Status},
     refusal::Refusal,
@@ -21,7 +20,7 @@ impl Model {
                 self.add_reason(id, reason);
                 let had_failed = self.jobs[&id].has_failed();
                 self.cancel_now(id);
-                if had_failed && self.level >= FeatureLevel(8) {
+                if had_failed && self.level.rules().canceled_failures_stay_counted {
                     self.count_as_failed(id);
                 }
                 true

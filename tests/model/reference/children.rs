@@ -7,7 +7,6 @@ use std::{
 
 use raftq_types::{
     applied::Submitted,
-    feature_level::FeatureLevel,
     ids::JobId,
     job::{ChildResult, JobRef, Spec},
     refusal::Refusal,
@@ -88,7 +87,7 @@ impl Model {
             return;
         };
         let max = self.settings.live_jobs_max;
-        if self.level >= FeatureLevel(7) {
+        if self.level.rules().deferred_children_submit_in_parts {
             let jobs = jobs.clone();
             // To avoid submitting jobs one at a time, wait until a tenth of the capacity or 256 places are free.
             if live + (jobs.len() as u64).min(256).min((max / 10).max(1)) > max {
@@ -96,7 +95,7 @@ impl Model {
             }
             return self.submit_part(parent, op, &jobs, max.saturating_sub(live) as usize);
         }
-        let takes_none = max == 0 && self.level >= FeatureLevel(6);
+        let takes_none = max == 0 && self.level.rules().deferred_children_wait_at_zero_capacity;
         if takes_none || live + (jobs.len() as u64).min(max) > max {
             return;
         }
@@ -124,7 +123,7 @@ impl Model {
             let Some(at) = (0..jobs.len()).find(may) else { break };
             now.insert(at);
         }
-        if now.is_empty() && self.level < FeatureLevel(8) {
+        if now.is_empty() && !self.level.rules().deferred_cycles_are_rejected {
             return;
         }
         if now.is_empty() {
@@ -161,7 +160,9 @@ impl Model {
     }
 
     fn possible(&self, spec: &Spec) -> Member {
-        if self.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(JobId(0))) {
+        if self.level.rules().deferred_dependencies_are_protected
+            && spec.awaited().any(|on| *on == JobRef::Id(JobId(0)))
+        {
             return Err(Refusal::invalid("depends", ""));
         }
         let mut spec = spec.clone();
@@ -177,7 +178,7 @@ impl Model {
     /// Returns how much of the queue's capacity is reserved for deferred jobs.
     pub(super) fn reserved(&self) -> u64 {
         let kept = || self.kept_jobs.values().map(|jobs| jobs.len() as u64).sum();
-        if self.level < FeatureLevel(3) { 0 } else { kept() }
+        if !self.level.rules().deferred_children_count_as_live { 0 } else { kept() }
     }
 
     /// Children inherit the priority of the op that submits them, and the job's reasons, unless they set their own.
@@ -189,7 +190,7 @@ impl Model {
             let all: Vec<_> = from.spec.reasons.iter().chain(from.reasons_kept()).cloned().collect();
             spec.reasons = last(&all, REASONS_MAX).to_vec();
             // Retain the newest reasons, up to 1 KiB in total.
-            while self.level >= FeatureLevel(6)
+            while self.level.rules().bounded_job_texts
                 && spec.reasons.iter().map(|reason| reason.text.len()).sum::<usize>() > 1024
             {
                 spec.reasons.remove(0);
@@ -197,7 +198,7 @@ impl Model {
         }
         spec.comment.get_or_insert_with(|| format!("submitted by job {parent}").into());
         spec.parent = Some(parent);
-        if self.level >= FeatureLevel(5) {
+        if self.level.rules().children_belong_to_submitter {
             spec.submitted_by = spec.submitted_by.or(from.spec.submitted_by.clone());
         }
         Arc::new(spec)

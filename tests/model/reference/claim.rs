@@ -6,13 +6,14 @@ use raftq_types::{
     applied::ClaimGrant,
     command::{Claim, ClaimTarget},
     ids::{JobId, LeaseId},
-    job::{Hold, Needs, Status},
+    job::{Needs, Status},
     refusal::Refusal,
 };
 
 use super::{
     Model,
     dependencies::Latch,
+    hold::Hold,
     job::{Job, Lasting, Lease, OpStatus},
     limits::{allow, wrong_claim},
 };

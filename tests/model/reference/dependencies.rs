@@ -7,14 +7,14 @@ use std::{
 };
 
 use raftq_types::{
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{FinalStatuses, Hold, JobRef, Spec, Status},
+    job::{FinalStatuses, JobRef, Spec, Status},
     refusal::Refusal,
 };
 
 use super::{
     Model,
+    hold::Hold,
     job::{Lasting, OpStatus},
 };
 
@@ -107,7 +107,7 @@ impl Model {
     /// immediately, even if other dependencies or a delay are pending.
     pub(super) fn settle(&mut self, id: JobId) {
         let job = self.jobs.get_mut(&id).expect("the caller found it");
-        let is_delayed = job.status() == Status::Delayed && self.level >= FeatureLevel(7);
+        let is_delayed = job.status() == Status::Delayed && self.level.rules().delayed_jobs_fail_early;
         if job.status() != Status::Queued && !is_delayed {
             return;
         }
@@ -131,7 +131,7 @@ impl Model {
     /// Returns the outcome that a dependent with these accepted statuses observes. A buried job has not finished, but
     /// counts as failed for a dependent that accepts only failure.
     pub(super) fn outcome_for(&self, other: &super::Job, accept: FinalStatuses) -> Option<Status> {
-        let is_wanted = self.level >= FeatureLevel(7) && wants_failure(accept);
+        let is_wanted = self.level.rules().burial_meets_failure_dependencies && wants_failure(accept);
         match other.status() {
             Status::Buried if other.hold.hold == Hold::Buried && is_wanted => Some(Status::Error),
             status => Some(status).filter(|status| status.is_final()),
@@ -164,7 +164,8 @@ impl Model {
 
     /// Whether the group has an unfinished job that was submitted before this job.
     pub(super) fn is_open(&self, group: &Arc<str>, before: JobId) -> bool {
-        self.level >= FeatureLevel(4) && self.live().any(|job| job.id < before && job.spec.groups.contains(group))
+        self.level.rules().group_dependencies
+            && self.live().any(|job| job.id < before && job.spec.groups.contains(group))
     }
 
     /// Wakes the next job whose group dependency has finished. Returns false if there is no such job.
@@ -192,7 +193,7 @@ impl Model {
         }
         let latches = &job.depends[job.current()];
         let failed = latches.iter().any(|latch| latch.outcome.is_some() && !latch.is_met());
-        if failed && job.status() == Status::Delayed && self.level >= FeatureLevel(7) {
+        if failed && job.status() == Status::Delayed && self.level.rules().delayed_jobs_fail_early {
             // The job can never run, so its delay is irrelevant.
             return self.settle(id);
         }

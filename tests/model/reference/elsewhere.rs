@@ -6,12 +6,12 @@ use raftq_core::rows::StartFailureStreak;
 use raftq_types::{
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId},
-    job::{Hold, WorkerExclusion},
 };
 
 use super::{
     Model,
     attempts::last,
+    hold::{Hold, WorkerExclusion},
     job::{Job, Lasting, Lease},
     leases::Failure,
     registry::fits,
@@ -29,7 +29,7 @@ fn may_be_the_machine(level: FeatureLevel, reason: &str, error: Option<&str>) ->
     let lacked_space =
         reason == "exit_nonzero" && error.is_some_and(|error| error.starts_with("there is no space left in "));
     matches!(reason, "cwd_missing" | "env_invalid" | "start_failed" | "not_found" | "not_executable")
-        || (lacked_space && level >= FeatureLevel(10))
+        || (lacked_space && level.rules().machine_faults_are_inferred)
 }
 
 impl Job {
@@ -58,7 +58,7 @@ impl Model {
             && failure.report.error.is_some()
             && failure.report.stdout.is_none()
             && failure.report.stderr.is_none();
-        let may_have_run = may_have_run && !(had_no_process && self.level >= FeatureLevel(10));
+        let may_have_run = may_have_run && !(had_no_process && self.level.rules().machine_faults_are_inferred);
         let may_have_run = may_have_run || failure.reason == "exit_nonzero";
         let (policy, started) = (&job.spec.policy, job.ops[op].exec_at);
         let since_start = || started.map_or(0, |at| self.now.wall.0.saturating_sub(at.0));
@@ -66,7 +66,7 @@ impl Model {
         let is_quick = ran_ms <= 5_000 && policy.no_retry_after_ms.is_none_or(|most| ran_ms <= most);
         let counts = may_be_the_machine(self.level, failure.reason, failure.report.error.as_deref())
             && (!may_have_run || (policy.rerun_on_loss && is_quick));
-        if self.level < FeatureLevel(7) || failure.delay_ms.is_some() || !counts {
+        if !self.level.rules().start_failures_try_other_workers || failure.delay_ms.is_some() || !counts {
             return None;
         }
         let op = &job.ops[op];
@@ -93,7 +93,8 @@ impl Model {
             return None;
         }
         let (until, wall) = (self.now.cluster.after(MINUTE_MS), self.now.wall);
-        let (rest, counts) = (self.rest_of(&lease.worker), has_another || self.level >= FeatureLevel(10));
+        let (rest, counts) =
+            (self.rest_of(&lease.worker), has_another || self.level.rules().lone_pool_can_be_unhealthy);
         if let Some(worker) = self.workers.get_mut(&*lease.worker).filter(|_| counts) {
             let jobs = worker.trouble.as_ref().map_or(0, |trouble| trouble.jobs) + 1;
             let since = worker.trouble.as_ref().map_or(wall, |trouble| trouble.since);
@@ -133,7 +134,7 @@ impl Model {
         let is_pool = self.workers.get(worker).is_some_and(|worker| worker.expires.is_none());
         let others = self.workers.values().filter(|other| other.expires.is_some());
         let is_helped = others.flat_map(|other| &other.queues).any(|queue| self.pool.queues.contains(queue));
-        let rests = !is_pool || is_helped || self.level < FeatureLevel(10);
+        let rests = !is_pool || is_helped || !self.level.rules().lone_pool_can_be_unhealthy;
         if rests { self.now.cluster.after(SECOND_MS) } else { ClusterMs(0) }
     }
 

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::JobBrief,
-    feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     job::{
-        Attempt, CancelSignal, Hold, JobCounts, Json, LeaderTerm, LeaseEnd, LogLine, Needs, OpResult, Reason, Spec,
-        Status,
+        Attempt, CancelSignal, JobCounts, Json, LeaderTerm, LeaseEnd, LogLine, Needs, NotBefore, OpResult, Reason,
+        Spec, Status, WaitState,
     },
 };
 
-use super::Model;
+use super::{Model, hold::Hold};
 
 #[derive(Clone, Debug)]
 pub struct Job {
@@ -103,13 +102,14 @@ impl Lasting {
         Self { hold, slack_ms: 0 }
     }
 
-    /// Whether the model allows the core's hold.
-    pub fn allows(&self, other: &Hold) -> bool {
-        match (&self.hold, other) {
-            (Hold::Delayed(earliest), Hold::Delayed(actual)) => {
-                earliest <= actual && actual.0 - earliest.0 <= self.slack_ms
+    /// Whether the model allows the core's wait state.
+    pub fn allows(&self, wait: &WaitState) -> bool {
+        match (&self.hold, wait.not_before) {
+            (Hold::Delayed(earliest), Some(NotBefore::Cluster(actual))) => {
+                let is_in_range = *earliest <= actual && actual.0 - earliest.0 <= self.slack_ms;
+                is_in_range && Hold::Delayed(actual).to_wait_state() == *wait
             }
-            (mine, theirs) => mine == theirs,
+            (hold, _) => hold.to_wait_state() == *wait,
         }
     }
 }
@@ -246,13 +246,16 @@ impl Model {
         if job.status() != Status::Buried {
             self.buried.remove(&id);
             self.ended.retain(|ended, status| *ended != id || *status != Status::Buried);
-        } else if self.buried.insert(id) && job.hold.hold == Hold::Buried && self.level >= FeatureLevel(7) {
+        } else if self.buried.insert(id)
+            && job.hold.hold == Hold::Buried
+            && self.level.rules().burial_meets_failure_dependencies
+        {
             self.ended.insert(id, Status::Buried);
         }
     }
 
     pub(super) fn count(&mut self, id: JobId, add: impl Fn(&mut JobCounts)) {
-        if self.level >= FeatureLevel(4) {
+        if self.level.rules().job_counts {
             add(&mut self.jobs.get_mut(&id).expect("the caller found it").counts);
         }
     }

@@ -6,7 +6,6 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, IdempotencyKey},
-    feature_level::FeatureLevel,
     ids::ClusterMs,
     refusal::Refusal,
 };
@@ -94,7 +93,7 @@ impl Model {
             CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
             _ => {}
         }
-        let is_single = self.level >= FeatureLevel(9) && key.number == 0 && !self.keys.contains_key(&id);
+        let is_single = self.level.rules().single_use_keys && key.number == 0 && !self.keys.contains_key(&id);
         let name = self.keys.entry(id).or_default();
         name.is_single = is_single;
         name.use_now(now);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     command::{Claim, FinishReport, LeaseAction, LeaseActionModifier, LeaseItem},
-    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, LeaseId},
-    job::{Hold, Json, LeaseEnd, LogLine, OnFailure, OpResult},
+    job::{Json, LeaseEnd, LogLine, OnFailure, OpResult},
     refusal::Refusal,
 };
 
 use super::{
     Model,
+    hold::Hold,
     job::{Lasting, Lease, OpStatus},
     limits::{allow, wrong_call},
 };
@@ -129,6 +129,9 @@ impl Model {
                     self.remove(id);
                 }
             }
+            LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => {
+                unreachable!("the model does not cover the level of this request")
+            }
             LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 self.holders_call(id, op, lease, action)?;
                 self.reprioritize(id, *priority)?;
@@ -236,7 +239,7 @@ impl Model {
     fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>) {
         // Some commands exit with 128 for any error.
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
-        let counts = is_128 && failure.retryable != Some(false) && self.level >= FeatureLevel(7);
+        let counts = is_128 && failure.retryable != Some(false) && self.level.rules().exit_128_is_retried;
         let rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
         // An interrupted op that must not run twice counts as lost, and a lost op counts as an attempt.
         let lost = matches!(rule.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;

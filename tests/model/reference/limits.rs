@@ -110,7 +110,7 @@ pub fn wrong_claim(claim: &Claim) -> Field {
 }
 
 pub fn wrong_call(action: &LeaseAction, level: FeatureLevel) -> Field {
-    let checkpoint_max = if level == FeatureLevel::FIRST { CHECKPOINT_BYTES } else { CHECKPOINT_JSON_BYTES };
+    let checkpoint_max = if !level.rules().large_checkpoints { CHECKPOINT_BYTES } else { CHECKPOINT_JSON_BYTES };
     match action {
         LeaseAction::Start { .. } => None,
         LeaseAction::Touch { log, progress, checkpoint, .. } => long_line(log)
@@ -128,6 +128,9 @@ pub fn wrong_call(action: &LeaseAction, level: FeatureLevel) -> Field {
         }
         LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),
         LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action, level),
+        LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => {
+            unreachable!("the model does not cover the level of this request")
+        }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             wrong_priority(Some(*priority)).or_else(|| wrong_call(action, level))
         }

@@ -14,6 +14,7 @@ mod claim;
 mod dependencies;
 mod effects;
 mod elsewhere;
+mod hold;
 mod job;
 mod keys;
 mod leases;
@@ -50,11 +51,16 @@ use limits::{allow, wrong_request};
 
 pub use dependencies::Latch;
 pub use effects::Effects;
+pub use hold::Hold;
 pub use job::{Job, Lasting, Lease, Op, OpStatus};
 pub use keys::{Name, USE_STEP_MS};
 pub use notices::Failures;
 pub use registry::Worker;
 pub use schedules::Schedule;
+
+/// The model specifies the levels up to this one, whose logs must always replay identically. A model that copies every
+/// heuristic cannot show that a heuristic is wrong, so `outcomes` and `features` test the newer levels by their results.
+pub const NEWEST_MODELED_LEVEL: FeatureLevel = FeatureLevel(10);
 
 /// The complete state of the queue.
 #[derive(Clone, Debug, Default)]
@@ -115,6 +121,7 @@ pub struct Model {
 impl Model {
     /// Creates an empty queue at this feature level.
     pub fn at(level: FeatureLevel) -> Self {
+        assert!(level <= NEWEST_MODELED_LEVEL, "the model does not cover level {level}");
         Self { level, ..Self::default() }
     }
 
@@ -210,6 +217,9 @@ impl Model {
             Command::Worker(change) => self.worker(change),
             Command::As(..) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
+            }
+            Command::EditLimit { .. } | Command::Fair { .. } | Command::PauseWorker { .. } => {
+                unreachable!("the model does not cover the level of this request")
             }
             Command::Environment { digest, value } => {
                 self.environments.entry(*digest).or_insert_with(|| value.clone());

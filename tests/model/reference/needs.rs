@@ -6,7 +6,6 @@ use std::sync::Arc;
 use raftq_types::{
     applied::CommandResponse,
     command::{Claim, FinishReport, Free},
-    feature_level::FeatureLevel,
     ids::JobId,
     job::{Needs, Spec},
     refusal::Refusal,
@@ -60,7 +59,7 @@ impl Model {
         let runs = job.spec.policy.resource_group.as_ref().and_then(|group| self.learned.get(group));
         // Values learned from smaller jobs do not predict the usage of a job that requests more than any of them.
         let tells = |own: u64, asked: fn(&Needs) -> u64| {
-            self.level < FeatureLevel(7) || runs.is_none_or(|runs| own <= asked(&runs.asked))
+            !self.level.rules().learning_tracks_requests || runs.is_none_or(|runs| own <= asked(&runs.asked))
         };
         let choose = |own: u64, learned: Option<u64>, asked: fn(&Needs) -> u64| match (
             job.spec.policy.needs_override,
@@ -75,7 +74,7 @@ impl Model {
         let rounded = |amount: u64, step: u64, has: fn(Free) -> Option<u64>| {
             let largest = self.largest_of(job, self.pool.queues.contains(&job.spec.queue), has);
             let is_between = largest.is_some_and(|largest| amount - step < largest && largest < amount);
-            if is_between && self.level >= FeatureLevel(8) { amount - step } else { amount }
+            if is_between && self.level.rules().learned_needs_have_ceiling { amount - step } else { amount }
         };
         let ram_mb = runs.and_then(Runs::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |has| has.ram_mb));
         let time_s = runs.and_then(Runs::time_s).map(|s| rounded(s, TIME_STEP_S, |has| has.time_s));
@@ -86,7 +85,8 @@ impl Model {
             let gone = self.gone.iter().map(|(worker, _)| worker);
             let mut gone = gone.filter(|worker| worker.queues.is_empty() || worker.queues.contains(&job.spec.queue));
             let had_it = gone.any(|worker| worker.has.and_then(has).is_none_or(|had| had >= amount));
-            if self.level >= FeatureLevel(10) && !had_it && largest.is_some_and(|largest| largest < amount) {
+            if self.level.rules().unreachable_floors_lapse && !had_it && largest.is_some_and(|largest| largest < amount)
+            {
                 0
             } else {
                 amount
@@ -135,11 +135,11 @@ impl Model {
     /// 100 and never lowered. After a `time` failure, adds one hour. If the report has no peak, the job's request is
     /// used instead.
     pub(super) fn raise(&mut self, id: JobId, reason: &str, report: &FinishReport) {
-        if self.level >= FeatureLevel(4) && self.jobs[&id].spec.policy.needs_override == 2 {
+        if self.level.rules().own_needs_are_never_raised && self.jobs[&id].spec.policy.needs_override == 2 {
             return;
         }
         let before = self.needs(&self.jobs[&id]);
-        let is_today = self.level >= FeatureLevel(7);
+        let is_today = self.level.rules().raised_needs_have_ceiling;
         let largest = self.largest(&self.jobs[&id], |has| has.ram_mb).filter(|_| is_today);
         let longest_s = self.largest(&self.jobs[&id], |has| has.time_s).filter(|_| is_today);
         let longer_s = (before.time_s + 3600).min(TEN_YEARS_S);

@@ -5,14 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq_types::{
     applied::CommandResponse,
     command::{Notification, PolicyChange},
-    feature_level::FeatureLevel,
     ids::JobId,
-    job::{FailureRule, Hold, Spec, Status},
+    job::{FailureRule, Spec, Status},
     notice::{FailureNotice, NoticeId, PendingNotices},
     refusal::Refusal,
 };
 
-use super::{Model, limits::wrong_text};
+use super::{Model, hold::Hold, limits::wrong_text};
 
 /// The state of failure notifications.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +54,7 @@ impl Model {
             Some(own) => !own.trim().is_empty(),
             None => self.failures.command.is_some(),
         };
-        if self.level >= FeatureLevel(3) && is_told {
+        if self.level.rules().failure_hooks && is_told {
             let number = self.failures.notices.keys().filter(|id| id.index == self.index).count() as u32;
             self.failures.notices.insert(NoticeId { index: self.index, number }, notice);
         }

@@ -8,15 +8,15 @@ use std::{
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Autoarchive, JobEdit},
-    feature_level::FeatureLevel,
     ids::{JobId, Priority, WallMs},
-    job::{Hold, JobRef, Needs, Spec, StartTime, Status},
+    job::{JobRef, Needs, Spec, StartTime, Status},
     refusal::Refusal,
 };
 
 use super::{
     Latch, Model,
     attempts::too_heavy,
+    hold::Hold,
     job::{Lasting, OpStatus},
     submit::check,
 };
@@ -24,7 +24,7 @@ use super::{
 impl Model {
     /// Jobs that are kicked together run in dependency order, so each job is kicked after its dependencies.
     pub(super) fn kick_all(&mut self, ids: &[JobId]) -> CommandResponse {
-        if self.level < FeatureLevel(7) {
+        if !self.level.rules().retry_in_dependency_order {
             return self.each(ids, Model::kick);
         }
         let (together, mut order) = (ids.iter().copied().collect::<BTreeSet<_>>(), Vec::new());
@@ -48,7 +48,7 @@ impl Model {
     /// Retries and losses are reset, and attempts are retained. A job that is not buried, delayed, failed or canceled
     /// is skipped.
     pub(super) fn kick(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
-        let today = self.level >= FeatureLevel(7);
+        let today = self.level.rules().retry_in_dependency_order;
         let job = self.job(id)?;
         let kickable = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
         if !kickable || (job.archived && !today) {
@@ -74,11 +74,11 @@ impl Model {
             let job = self.job(id)?;
             (job.depends, job.archived) = (depends, false);
         }
-        if was_final && self.level >= FeatureLevel(8) {
+        if was_final && self.level.rules().unused_groups_are_evicted {
             let spec = Arc::clone(&self.jobs[&id].spec);
             self.create_limits(&spec);
         }
-        let (keeps_time, now) = (was_final && self.level >= FeatureLevel(9), self.now);
+        let (keeps_time, now) = (was_final && self.level.rules().revival_keeps_start_time, self.now);
         let job = self.job(id)?;
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
             op.status = OpStatus::Queued;
@@ -114,8 +114,8 @@ impl Model {
     /// An operator can bury any job that has no lease.
     pub(super) fn bury(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
         // A job that was put on hold is distinguished from a failed job.
-        let put_aside = if self.level >= FeatureLevel(7) { Hold::Aside } else { Hold::Buried };
-        let takes_failed = self.level >= FeatureLevel(9);
+        let put_aside = if self.level.rules().holds { Hold::Aside } else { Hold::Buried };
+        let takes_failed = self.level.rules().failed_jobs_can_be_held;
         let job = self.job(id)?;
         let status = job.status();
         match status {
@@ -136,7 +136,7 @@ impl Model {
 
     /// Changes the priority of every unfinished op.
     pub(super) fn reprioritize(&mut self, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
-        let today = self.level >= FeatureLevel(7);
+        let today = self.level.rules().priority_applies_to_running_ops;
         let job = self.job(id)?;
         let waits = |op: &&mut super::job::Op| match op.status {
             OpStatus::Queued | OpStatus::Reserved(_) => true,
@@ -209,7 +209,9 @@ impl Model {
     pub(super) fn remove(&mut self, id: JobId) {
         let outcome = self.jobs.remove(&id).map(|job| job.status());
         // Deferred jobs record that the deleted job did not finish as they require. Job 0 never exists.
-        for kept in self.kept_jobs.values_mut().flatten().filter(|_| self.level >= FeatureLevel(10)) {
+        for kept in
+            self.kept_jobs.values_mut().flatten().filter(|_| self.level.rules().deferred_dependencies_are_protected)
+        {
             for said in Arc::make_mut(kept).ops.iter_mut().flat_map(|op| &mut op.depends) {
                 if said.on == JobRef::Id(id) && !(Latch { on: id, accept: said.accept, outcome, group: None }).is_met()
                 {
@@ -224,7 +226,7 @@ impl Model {
         let status = self.job(id)?.status();
         let mut depends = self.kept_jobs.values().flatten().flat_map(|kept| &kept.ops).flat_map(|op| &op.depends);
         let is_awaited = !status.is_final() && depends.any(|said| said.on == JobRef::Id(id));
-        let is_awaited = is_awaited && self.level >= FeatureLevel(10);
+        let is_awaited = is_awaited && self.level.rules().deferred_dependencies_are_protected;
         let job = self.job(id)?;
         match job.held() {
             Some(_) if job.status() == Status::Canceling => Err(Refusal::Canceling),
@@ -251,8 +253,8 @@ impl Model {
             return Err(Refusal::Claimed { owner: lease.worker.clone() });
         }
         let Some(spec) = &spec else { return Ok(job.brief(false)) };
-        let (today, mends) = (self.level >= FeatureLevel(7), self.level >= FeatureLevel(8));
-        let repeats_needs = self.level >= FeatureLevel(9);
+        let (today, mends) = (self.level.rules().raised_needs_have_ceiling, self.level.rules().edit_clears_exclusions);
+        let repeats_needs = self.level.rules().repeated_needs_reset_floors;
         self.check_edit(id, spec)?;
         self.create_limits(spec);
         self.know_group(spec);

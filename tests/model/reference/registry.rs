@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use raftq_core::{query::jobs::WaitReason, rows::StartFailureStreak};
+use raftq_core::{query::wait_reasons::WaitReason, rows::StartFailureStreak};
 use raftq_types::{
     applied::CommandResponse,
     command::{Free, WorkerChange},
-    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
-    job::{Hold, Json, Needs, Status},
+    job::{Json, Needs, Status},
     refusal::Refusal,
 };
 
 use super::{
     Model,
+    hold::Hold,
     job::{Job, Lasting},
 };
 
@@ -89,6 +89,9 @@ impl Model {
                 let (has, info) = (Some(*resources), info.clone());
                 self.put(id, Worker { expires: None, has, info, seen_at, queues: Vec::new(), trouble: None });
             }
+            WorkerChange::Register(_) | WorkerChange::Evict { .. } => {
+                unreachable!("the model does not cover the level of this request")
+            }
             WorkerChange::Remove { id } => {
                 let known = self.workers.remove(id);
                 known.iter().for_each(|worker| self.note_gone(worker));
@@ -112,7 +115,7 @@ impl Model {
 
     /// A worker's previous resources count for five more minutes. A member's pool is removed only with the member.
     fn note_gone(&mut self, worker: &Worker) {
-        if self.level >= FeatureLevel(7) && !worker.is_pool() {
+        if self.level.rules().workers_declare_queues && !worker.is_pool() {
             self.gone.push((worker.clone(), self.now.cluster.after(300_000)));
         }
     }
@@ -171,7 +174,7 @@ impl Model {
             let op = self.jobs[&id].current();
             self.remember_unrun(id, op, "resources_impossible", None);
             self.effects.given_up.insert(id);
-            let hold = if self.level >= FeatureLevel(7) { Hold::Unserved } else { Hold::Buried };
+            let hold = if self.level.rules().workers_declare_queues { Hold::Unserved } else { Hold::Buried };
             self.jobs.get_mut(&id).expect("it was found a moment ago").hold = Lasting::exactly(hold);
             self.changed(id);
         }
@@ -183,7 +186,7 @@ impl Model {
     fn is_impossible(&self, job: &Job) -> bool {
         let has_slots = self.is_for_pool(job) && self.pool.size > 0;
         // A pool without slots can be resized later.
-        let with_pool = has_slots || (self.level >= FeatureLevel(7) && self.is_for_pool(job));
+        let with_pool = has_slots || (self.level.rules().workers_declare_queues && self.is_for_pool(job));
         let needs = self.needs(job);
         let pool_is_known = self.workers.values().any(Worker::is_pool);
         let gone = self.gone.iter().map(|(worker, _)| worker).filter(|worker| worker.serves(job));

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     command::{Claim, Free},
-    feature_level::FeatureLevel,
     ids::{JobId, Priority},
-    job::{CapacityReservation, Hold, Status},
+    job::{CapacityReservation, Status},
 };
 
 use super::{
     Model,
     claim::is_asked_for,
+    hold::Hold,
     job::{Job, Lasting},
     registry::fits,
 };
@@ -103,7 +103,7 @@ impl Model {
     /// For each set of jobs that claims cannot distinguish, returns the first job without a reservation, if it has
     /// waited for a minute.
     fn have_waited(&self, claim: &Claim, queues: &[Arc<str>]) -> Vec<&Job> {
-        if self.level < FeatureLevel(7) {
+        if !self.level.rules().reservations {
             return Vec::new();
         }
         let now = self.now.cluster;
@@ -148,7 +148,7 @@ impl Model {
     /// A job is expected to finish soon only if it has run for less than half as long as the other job has waited.
     fn keeps_out(&self, held: &Job, job: &Job) -> bool {
         let since = held.ops[held.current()].reserved_at.unwrap_or(self.now.wall);
-        let most_ms = if self.level >= FeatureLevel(8) { 12 * HOUR_MS } else { HOUR_MS };
+        let most_ms = if self.level.rules().long_reservations { 12 * HOUR_MS } else { HOUR_MS };
         held.urgency() > job.urgency()
             && self.now.wall.0.saturating_sub(since.0) < (self.waited_ms(job) / 2).min(most_ms)
     }

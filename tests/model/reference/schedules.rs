@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{CommandResponse, ScheduleEvent, Submitted},
+    applied::{CommandResponse, ScheduleEvent, SubmitOutcome, Submitted},
     command::{Definition, DueSlot, ScheduleAdvance, ScheduleChange},
-    feature_level::FeatureLevel,
     ids::{Index, JobId, WallMs},
-    job::{Hold, Reason, Spec, StartTime, Status},
+    job::{Reason, Spec, StartTime, Status},
     notice::FailureNotice,
     refusal::Refusal,
     schedule::{NextSlot, Overlap, SlotOutcome, Taken, TakenSpan, Timing},
 };
 
-use super::{Model, limits::TEN_YEARS_MS, submit::check};
+use super::{Model, hold::Hold, limits::TEN_YEARS_MS, submit::check};
 
 const TOO_LONG_MS: u64 = TEN_YEARS_MS + 1;
 /// The maximum number of reasons in a spec.
@@ -107,7 +106,7 @@ impl Model {
             Some(slot) if self.may_take(&schedule, slot, to.to) => Some(self.take(&to.name, &schedule, slot)),
             Some(_) => return Err(Refusal::invalid("slot", "")),
         };
-        let remembers = self.level > FeatureLevel::FIRST;
+        let remembers = self.level.rules().schedule_spans;
         let schedule = self.schedules.get_mut(&to.name).expect("the schedule was found above");
         schedule.next = to.to;
         if let (true, Some(taken)) = (remembers, &taken) {
@@ -127,7 +126,7 @@ impl Model {
     /// have been taken either.
     fn may_take(&self, schedule: &Schedule, slot: &DueSlot, next: NextSlot) -> bool {
         let come = slot.at <= self.now.wall;
-        let new = if self.level == FeatureLevel::FIRST {
+        let new = if !self.level.rules().schedule_spans {
             schedule.taken.iter().all(|taken| taken.slot < slot.at)
         } else {
             schedule.spans.iter().all(|span| slot.at < span.from || span.to < slot.at)
@@ -151,8 +150,8 @@ impl Model {
             _ if slot.missed => SlotOutcome::Missed,
             Some(job) if schedule.definition.overlap == Overlap::Skip => SlotOutcome::Overlapped(job),
             _ => match self.submit_for(name, schedule, &format!("schedule {name}, slot {}", slot.text)) {
-                Ok(Submitted { id, existed: true }) => SlotOutcome::Existed(id),
-                Ok(Submitted { id, existed: false }) => SlotOutcome::Submitted(id),
+                Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
+                Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
                 Err(refusal) => SlotOutcome::Refused(refusal),
             },
         };
@@ -191,7 +190,7 @@ impl Model {
         // One failure must not stop a schedule, so a failed job does not count as the holder of the key.
         let key = spec.unique.clone();
         let failed = self.holder_of(key.as_ref()).filter(|id| self.is_to_run_again(*id));
-        let hidden: Vec<JobId> = match failed.filter(|_| self.level >= FeatureLevel(7)) {
+        let hidden: Vec<JobId> = match failed.filter(|_| self.level.rules().schedules_ignore_failed_jobs) {
             Some(_) => self.live().filter(|job| job.spec.unique == key).map(|job| job.id).collect(),
             None => Vec::new(),
         };

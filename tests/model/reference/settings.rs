@@ -5,7 +5,6 @@ use std::sync::Arc;
 use raftq_types::{
     applied::CommandResponse,
     command::{PolicyChange, PoolChange},
-    feature_level::FeatureLevel,
     ids::ClusterMs,
     refusal::Refusal,
     settings::Drain,
@@ -46,7 +45,7 @@ impl Model {
         let end = Some(self.now.cluster.after(for_ms));
         let queue = queue.unwrap_or_else(|| Arc::from(""));
         let lasts_longer = |before: &Option<ClusterMs>| before.is_none() || *before >= end;
-        if self.level >= FeatureLevel(7) && self.paused.get(&queue).is_some_and(lasts_longer) {
+        if self.level.rules().longer_pause_wins && self.paused.get(&queue).is_some_and(lasts_longer) {
             return CommandResponse::Done;
         }
         let before = self.paused.insert(queue, end);

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{CommandResponse, Submitted},
-    feature_level::FeatureLevel,
+    applied::{CommandResponse, SubmitOutcome, Submitted},
     ids::{JobId, Priority, WallMs},
-    job::{Depends, Hold, JobCounts, JobRef, Needs, OpResult, OpSpec, Spec, StartTime, Status},
+    job::{Depends, JobCounts, JobRef, Needs, OpResult, OpSpec, Spec, StartTime, Status},
     refusal::Refusal,
 };
 
@@ -15,6 +14,7 @@ use super::{
     Model,
     attempts::too_heavy,
     dependencies::{Latch, Target, Targets, on_group},
+    hold::Hold,
     job::{Job, Lasting, Op, OpStatus},
     limits::{allow, too_many_jobs, wrong_policy},
     plan::Plan,
@@ -37,7 +37,7 @@ impl Model {
         match self.drained() {
             Some(drained) => CommandResponse::Refused(drained),
             None => match allow(too_many_jobs(jobs.len())) {
-                Ok(()) if self.level > FeatureLevel::FIRST && self.lacks_environment(jobs) => {
+                Ok(()) if self.level.rules().missing_environment_rejects_request && self.lacks_environment(jobs) => {
                     CommandResponse::Refused(Refusal::EnvironmentGone)
                 }
                 Ok(()) => CommandResponse::Submitted(submit(self)),
@@ -94,7 +94,7 @@ impl Model {
     /// Whether the job has failed. A lost job that must not run twice is left for an operator.
     pub(super) fn is_to_run_again(&self, id: JobId) -> bool {
         let job = &self.jobs[&id];
-        job.has_failed() && !(self.level >= FeatureLevel(8) && job.is_in_doubt())
+        job.has_failed() && !(self.level.rules().resubmission_skips_lost_jobs && job.is_in_doubt())
     }
 
     fn carry_out(&mut self, plan: Plan, id: JobId, ids: &[Option<JobId>]) -> Submitted {
@@ -108,17 +108,17 @@ impl Model {
                 self.stirred.insert(id);
                 self.effects.news.insert(id);
                 self.bury_stirred();
-                Submitted { id, existed: false }
+                Submitted { id, outcome: SubmitOutcome::Created }
             }
             Plan::Existing(spec, _) | Plan::Twin(spec, _) => {
                 self.join(id, &spec);
-                Submitted { id, existed: true }
+                Submitted { id, outcome: SubmitOutcome::Existing }
             }
             Plan::Done(spec, id) => {
-                if self.level >= FeatureLevel(7) {
+                if self.level.rules().skipped_jobs_merge_groups {
                     self.join(id, &spec);
                 }
-                Submitted { id, existed: true }
+                Submitted { id, outcome: SubmitOutcome::Existing }
             }
         }
     }
@@ -199,7 +199,7 @@ impl Model {
 
     /// The first job that has succeeded with a unique key.
     pub(super) fn succeeded_with(&self, unique: Option<&Arc<str>>) -> Option<JobId> {
-        let unique = unique.filter(|_| self.level >= FeatureLevel(4))?;
+        let unique = unique.filter(|_| self.level.rules().submit_once)?;
         let mut successes = self.jobs.values().filter(|job| job.status() == Status::Success);
         successes.find(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id)
     }
@@ -207,7 +207,9 @@ impl Model {
     /// For a job that must not run twice, returns the newest job with the same key, if that job failed after it was
     /// lost.
     pub(super) fn lost_with(&self, spec: &Spec) -> Option<JobId> {
-        spec.unique.as_ref().filter(|_| self.level >= FeatureLevel(9) && !spec.policy.rerun_on_loss)?;
+        spec.unique
+            .as_ref()
+            .filter(|_| self.level.rules().resubmission_skips_finished_lost_jobs && !spec.policy.rerun_on_loss)?;
         let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique)?;
         (newest.status() == Status::Error && newest.is_in_doubt()).then_some(newest.id)
     }
@@ -229,7 +231,7 @@ impl Model {
                 Some(_) if self.limits.contains_key(name) => (),
                 Some(max) => {
                     self.limits.insert(name.clone(), *max);
-                    if self.level >= FeatureLevel(8) {
+                    if self.level.rules().unused_groups_are_evicted {
                         self.brought_limits.insert(name.clone());
                     }
                 }
@@ -281,7 +283,7 @@ impl Model {
             StartTime::Now => Lasting::exactly(Hold::None),
             StartTime::Delay(ms) => self.delayed(ms),
             StartTime::RunAt(WallMs(0)) => Lasting::exactly(Hold::None),
-            StartTime::RunAt(at) if at <= self.now.wall && self.level == FeatureLevel::FIRST => {
+            StartTime::RunAt(at) if at <= self.now.wall && !self.level.rules().run_at_waits_for_tick => {
                 Lasting::exactly(Hold::None)
             }
             StartTime::RunAt(at) => Lasting::exactly(Hold::RunAt(at)),

@@ -4,13 +4,13 @@
 use raftq_types::{
     applied::CommandResponse,
     command::FinishReport,
-    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
-    job::{Hold, LeaderTerm, LeaseEnd},
+    job::{LeaderTerm, LeaseEnd},
 };
 
 use super::{
     Model,
+    hold::Hold,
     job::{Job, Lasting, Lease, OpStatus},
 };
 
@@ -118,7 +118,7 @@ impl Model {
     /// according to its spec.
     pub(super) fn lose(&mut self, id: JobId, op: usize, lease: &Lease) {
         // A job that a pool prefetched counts as reserved.
-        if self.level >= FeatureLevel(8) && lease.leader_term.is_some() && lease.pid == 0 {
+        if self.level.rules().prefetch && lease.leader_term.is_some() && lease.pid == 0 {
             let of = &mut self.jobs.get_mut(&id).expect("its lease was found").ops[op];
             if matches!(of.status, OpStatus::Running(_)) {
                 (of.attempts, of.exec_at) = (of.attempts - 1, None);
@@ -144,7 +144,7 @@ impl Model {
 
     /// Reruns the job as often as its spec allows, and then applies `on_failure`.
     pub(super) fn lose_once(&mut self, id: JobId, op: usize) {
-        let (today, now) = (self.level >= FeatureLevel(7), self.now.wall);
+        let (today, now) = (self.level.rules().long_runs_reset_losses, self.now.wall);
         let job = self.jobs.get_mut(&id).expect("its lease was found");
         // After a day of work, a worker crash is no evidence against the job, so earlier losses are reset.
         let ran_ms = job.ops[op].exec_at.map_or(0, |since| now.0.saturating_sub(since.0));

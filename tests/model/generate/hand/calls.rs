@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{Claim, ClaimTarget, FinishReport, Free, LeaseAction, LeaseActionModifier, LeaseItem},
-    feature_level::FeatureLevel,
     ids::{JobId, LeaseId, Priority},
     job::Json,
 };
@@ -13,18 +12,15 @@ use super::{
     Hand, KINDS, QUEUES, free,
     picked::{id, ids, recent},
 };
-use crate::{
-    generate::{
-        leases::{ActionSeed, Beyond, ClaimSeed, FreeSeed, ItemSeed, RefusedChildren, ReportSeed, ResultSeed, Whose},
-        picks::Pick,
-    },
-    reference::{Job, Model},
+use crate::generate::{
+    StateView,
+    leases::{ActionSeed, Beyond, ClaimSeed, FreeSeed, ItemSeed, RefusedChildren, ReportSeed, ResultSeed, Whose},
+    picks::Pick,
 };
 
 impl Hand {
-    pub(super) fn item(&mut self, model: &Model, seed: &ItemSeed) -> LeaseItem {
-        let held: Vec<(JobId, LeaseId)> =
-            model.jobs.values().filter_map(|job| job.held().map(|(_, lease)| (job.id, lease.id))).collect();
+    pub(super) fn item(&mut self, state: &dyn StateView, seed: &ItemSeed) -> LeaseItem {
+        let held: Vec<(JobId, LeaseId)> = state.jobs().filter_map(|job| Some((job.id, job.lease?))).collect();
         let (job, lease) = match seed.whose {
             Whose::Again(pick) if !self.calls.is_empty() => {
                 return recent(&self.calls, pick).expect("there are some").clone();
@@ -32,15 +28,15 @@ impl Hand {
             Whose::Held(pick) | Whose::Again(pick) if !held.is_empty() => held[pick % held.len()],
             Whose::Granted(pick) if !self.granted.is_empty() => *recent(&self.granted, pick).expect("there are some"),
             Whose::Latest => self.granted.last().copied().unwrap_or((JobId(1), LeaseId(1))),
-            Whose::MadeUp(pick) => (id(model, pick), LeaseId(model.last_lease.0 + 7)),
-            Whose::Held(pick) | Whose::Granted(pick) | Whose::Again(pick) => (id(model, Pick::Any(pick)), LeaseId(1)),
+            Whose::MadeUp(pick) => (id(state, pick), LeaseId(state.last_lease().0 + 7)),
+            Whose::Held(pick) | Whose::Granted(pick) | Whose::Again(pick) => (id(state, Pick::Any(pick)), LeaseId(1)),
         };
-        let item = LeaseItem { job, lease, action: self.action(model, job, &seed.action) };
+        let item = LeaseItem { job, lease, action: self.action(state, job, &seed.action) };
         self.calls.push(item.clone());
         item
     }
 
-    fn action(&self, model: &Model, job: JobId, seed: &ActionSeed) -> LeaseAction {
+    fn action(&self, state: &dyn StateView, job: JobId, seed: &ActionSeed) -> LeaseAction {
         match seed {
             ActionSeed::Start { pid } => {
                 LeaseAction::Start { host: pid.map(|pid| format!("host{pid}").into()), pid: *pid }
@@ -58,7 +54,7 @@ impl Hand {
                 LeaseAction::Touch { log, log_seq: *seq, progress, checkpoint }
             }
             ActionSeed::Success { children, refused, result: has, report: seed, remove } => {
-                let (result, jobs) = (result(model.jobs.get(&job), *has), self.specs(model, children));
+                let (result, jobs) = (result(state.free_bytes(job), *has), self.specs(state, children));
                 let report = Box::new(report(seed));
                 let success = match refused {
                     RefusedChildren::AreKept => LeaseAction::SuccessKeepingJobs { result, jobs, report },
@@ -91,12 +87,12 @@ fn with(priority: Option<i64>, action: LeaseAction) -> LeaseAction {
 /// The memory of each machine, which equals the request of the largest regular job.
 const MACHINE_MB: u64 = 500;
 
-pub fn claim(model: &Model, seed: &ClaimSeed) -> Claim {
+pub fn claim(state: &dyn StateView, seed: &ClaimSeed) -> Claim {
     let worker = format!("worker{}", seed.worker);
     let wanted = match &seed.ids {
-        Some(picks) if seed.any_state => ClaimTarget::AnyState(ids(model, picks)),
-        Some(picks) => ClaimTarget::Ids(ids(model, picks)),
-        None if seed.pool && seed.start && model.level >= FeatureLevel(8) => {
+        Some(picks) if seed.any_state => ClaimTarget::AnyState(ids(state, picks)),
+        Some(picks) => ClaimTarget::Ids(ids(state, picks)),
+        None if seed.pool && seed.start && state.rules().prefetch => {
             ClaimTarget::Ahead { queues: queues(seed), slots: seed.max / 2 }
         }
         None => ClaimTarget::Queues(queues(seed)),
@@ -104,18 +100,17 @@ pub fn claim(model: &Model, seed: &ClaimSeed) -> Claim {
     Claim {
         free: seed.free.as_ref().map(|seed| match seed {
             FreeSeed::Amounts(amounts) => free(amounts),
-            FreeSeed::Left => left(model, &worker),
+            FreeSeed::Left => left(state, &worker),
         }),
-        worker: worker.into(),
         host: "host".into(),
         pid: 40 + seed.worker as u32,
         pool: seed.pool,
-        wanted,
         kinds: seed.kind.map(|kind| vec![KINDS[kind].into()]),
         resource_groups: seed.resource_group.map(|group| vec![format!("rg{group}").into()]),
         max: seed.max,
         lease_ms: seed.lease_ms,
         start: seed.start,
+        ..Claim::of(&worker, wanted)
     }
 }
 
@@ -123,9 +118,8 @@ fn queues(seed: &ClaimSeed) -> Vec<Arc<str>> {
     seed.queues.iter().map(|queue| QUEUES[*queue].into()).collect()
 }
 
-fn left(model: &Model, worker: &str) -> Free {
-    let held = model.live().filter(|job| job.held().is_some_and(|(_, lease)| &*lease.worker == worker));
-    let taken_mb = held.fold(0, |taken_mb: u64, job| taken_mb.saturating_add(model.needs(job).ram_mb));
+fn left(state: &dyn StateView, worker: &str) -> Free {
+    let taken_mb = state.held_ram_mb(worker).into_iter().fold(0, u64::saturating_add);
     Free { ram_mb: Some(MACHINE_MB.saturating_sub(taken_mb)), ..Free::default() }
 }
 
@@ -138,8 +132,7 @@ pub fn text(bytes: usize) -> Box<str> {
 }
 
 /// Builds a result that reaches or exceeds the job's size limit, given the data that the job already stores.
-fn result(job: Option<&Job>, seed: ResultSeed) -> Option<Json> {
-    let room = job.map_or(0, Job::room);
+fn result(room: usize, seed: ResultSeed) -> Option<Json> {
     match seed {
         ResultSeed::None => None,
         ResultSeed::Small => Some(Json("{\"rows\": 3}".into())),
@@ -163,6 +156,7 @@ fn report(seed: &ReportSeed) -> FinishReport {
         shell: seed.more.map(|_| "bash".into()),
         log: lines(seed.lines, seed.line_bytes),
         log_seq: seed.seq,
+        ..FinishReport::default()
     };
     match seed.beyond {
         Some(Beyond::Error) => report.error = Some(text(4_097)),

@@ -1,4 +1,4 @@
-//! Turns an abstract step into a concrete request that is meaningful in the model's current state.
+//! Turns an abstract step into a concrete request that is meaningful in the current state.
 
 mod calls;
 mod odd;
@@ -14,7 +14,6 @@ use raftq_types::{
         Autoarchive, CancelHow, ClaimTarget, Command, CommandRequest, EntryClocks, Free, IdempotencyKey, JobEdit,
         LeaseAction, LeaseItem, Notification, PolicyChange, PoolChange, WorkerChange,
     },
-    feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     job::{Json, LeaderTerm},
     refusal::Refusal,
@@ -22,11 +21,11 @@ use raftq_types::{
 
 use self::picked::{id, ids, recent};
 use super::{
+    StateView,
     entries::{EntrySeed, KeySeed, OfficeSeed},
     settings::{AgeRule, Amounts, PoolSeed, SettingsSeed, WorkerSeed},
     steps::{Chosen, Step},
 };
-use crate::reference::Model;
 
 const KINDS: [&str; 3] = ["exec", "sleep", "etl.load"];
 const QUEUES: [&str; 3] = ["default", "slow", "q.$3"];
@@ -80,18 +79,18 @@ impl Hand {
         (self.clocks, self.leader_term)
     }
 
-    /// Builds a restore of the model's current state.
-    pub fn restoration(&self, model: &Model, paused: bool) -> RestorePoint {
+    /// Builds a restore of the current state.
+    pub fn restoration(&self, state: &dyn StateView, paused: bool) -> RestorePoint {
         RestorePoint {
-            index: Index(model.index.0 + JUMP),
+            index: Index(state.index().0 + JUMP),
             wall: self.clocks.wall,
-            last_job: JobId(model.last_job.0 + JUMP),
-            last_lease: LeaseId(model.last_lease.0 + JUMP),
+            last_job: JobId(state.last_job().0 + JUMP),
+            last_lease: LeaseId(state.last_lease().0 + JUMP),
             paused,
         }
     }
 
-    pub fn request(&mut self, model: &Model, key: KeySeed, step: &Step) -> CommandRequest {
+    pub fn request(&mut self, state: &dyn StateView, key: KeySeed, step: &Step) -> CommandRequest {
         // The leader's own commands have no key.
         let key = if let Step::Tick { .. } = step { KeySeed::None } else { key };
         if let KeySeed::Again { pick } | KeySeed::Conflict { pick } = key
@@ -99,13 +98,13 @@ impl Hand {
         {
             let mut request = earlier.clone();
             if let KeySeed::Conflict { .. } = key {
-                request.command = self.command(model, step);
+                request.command = self.command(state, step);
                 request.key.as_mut().expect("it was kept for its key").digest = self.digest();
             }
             return request;
         }
         let (principal, key) = self.key(key);
-        let request = CommandRequest { principal: principal.into(), key, command: self.command(model, step) };
+        let request = CommandRequest { principal: principal.into(), key, command: self.command(state, step) };
         if request.key.is_some() {
             self.asked.push(request.clone());
         }
@@ -160,61 +159,61 @@ impl Hand {
         self.digests
     }
 
-    fn command(&mut self, model: &Model, step: &Step) -> Command {
+    fn command(&mut self, state: &dyn StateView, step: &Step) -> Command {
         match step {
             Step::Tick { hold_wall } => Command::Tick { hold_wall: *hold_wall },
             Step::Submit { specs, atomic, once } => {
-                let (jobs, atomic) = (self.specs(model, specs), *atomic);
+                let (jobs, atomic) = (self.specs(state, specs), *atomic);
                 match once {
-                    true if model.level >= FeatureLevel(10) => {
-                        let earlier = JobId(if self.digests.is_multiple_of(2) { model.last_job.0 } else { 0 });
+                    true if state.rules().list_replacement => {
+                        let earlier = JobId(if self.digests.is_multiple_of(2) { state.last_job().0 } else { 0 });
                         Command::SubmitAgain { jobs, atomic, earlier }
                     }
                     true => Command::SubmitOnce { jobs, atomic },
                     false => Command::Submit { jobs, atomic },
                 }
             }
-            Step::Claim(seed) => Command::Claim(calls::claim(model, seed)),
+            Step::Claim(seed) => Command::Claim(calls::claim(state, seed)),
             Step::Leases { items, claim } => Command::Leases {
-                items: items.iter().map(|item| self.item(model, item)).collect(),
-                claim: claim.as_ref().map(|seed| calls::claim(model, seed)),
+                items: items.iter().map(|item| self.item(state, item)).collect(),
+                claim: claim.as_ref().map(|seed| calls::claim(state, seed)),
             },
             Step::Cancel { picks, how, says } => {
                 let how = [CancelHow::Waiting, CancelHow::Kill, CancelHow::AfterOp][*how as usize];
-                Command::Cancel { ids: ids(model, picks), how, reason: reason(*says) }
+                Command::Cancel { ids: ids(state, picks), how, reason: reason(*says) }
             }
-            Step::Kick(picks) => Command::Kick { ids: ids(model, picks) },
-            Step::Bury { picks, says } => Command::Bury { ids: ids(model, picks), reason: reason(*says) },
+            Step::Kick(picks) => Command::Kick { ids: ids(state, picks) },
+            Step::Bury { picks, says } => Command::Bury { ids: ids(state, picks), reason: reason(*says) },
             Step::Priority { picks, priority } => {
-                Command::Priority { ids: ids(model, picks), priority: Priority(*priority) }
+                Command::Priority { ids: ids(state, picks), priority: Priority(*priority) }
             }
-            Step::Archive(picks) => Command::Archive { ids: ids(model, picks) },
+            Step::Archive(picks) => Command::Archive { ids: ids(state, picks) },
             Step::Autoarchive { age_ms, limit, follow } => {
                 let after = self.cursor.filter(|_| *follow);
                 Command::Autoarchive(Autoarchive { age_ms: *age_ms, limit: *limit, after })
             }
-            Step::Delete(picks) => Command::Delete { ids: ids(model, picks) },
+            Step::Delete(picks) => Command::Delete { ids: ids(state, picks) },
             Step::Edit { pick, to, is_current } => {
-                let id = id(model, *pick);
-                let spec = Ok(to.as_ref().and_then(|seed| self.edited(model, id, seed)));
-                let read_at = is_current.map(|is_current| version(model, id, is_current));
+                let id = id(state, *pick);
+                let spec = Ok(to.as_ref().and_then(|seed| self.edited(state, id, seed)));
+                let read_at = is_current.map(|is_current| version(state, id, is_current));
                 let edit = Box::new(JobEdit { spec, read_at });
-                match model.level >= FeatureLevel(10) && to.as_ref().is_some_and(|seed| seed.says) {
+                match state.rules().explicit_needs_edits && to.as_ref().is_some_and(|seed| seed.says) {
                     true => Command::EditNeeds { id, edit },
                     false => Command::Edit { id, edit },
                 }
             }
-            Step::Beyond { verb, many } => beyond(self.command(model, verb), *many),
+            Step::Beyond { verb, many } => beyond(self.command(state, verb), *many),
             Step::Odd { step, which, odd } => {
-                let mut command = self.command(model, step);
+                let mut command = self.command(state, step);
                 odd::put(&mut command, *which, *odd);
                 command
             }
-            Step::Chunk { verb, chosen } => chunk(model, self.command(model, verb), *chosen),
+            Step::Chunk { verb, chosen } => chunk(state, self.command(state, verb), *chosen),
             Step::If { pick, is_current, then } => {
-                let id = id(model, *pick);
-                let version = version(model, id, *is_current);
-                Command::IfVersion { id, version, command: Box::new(self.command(model, then)) }
+                let id = id(state, *pick);
+                let version = version(state, id, *is_current);
+                Command::IfVersion { id, version, command: Box::new(self.command(state, then)) }
             }
             Step::Drain { drained, reason: says } => Command::Drain { drained: *drained, reason: reason(*says) },
             Step::Pause { queue, paused } => {
@@ -230,9 +229,9 @@ impl Hand {
                 Command::PolicyAndFailureCommand(settings(policy), command.map(specs::failure_command))
             }
             Step::Tell { pick, job } => {
-                let notices = &model.failures.notices;
+                let notices = state.notices();
                 let notice = notices.keys().nth(pick % notices.len().max(1)).copied().unwrap_or_default();
-                let job = job.as_ref().and_then(|seed| self.spec(model, seed).ok());
+                let job = job.as_ref().and_then(|seed| self.spec(state, seed).ok());
                 Command::Tell(vec![Notification { notice, job }])
             }
             Step::Worker { id, change } => Command::Worker(worker(format!("worker{id}").into(), change)),
@@ -242,18 +241,18 @@ impl Hand {
                 Command::Environment { digest: *number as u128, value: Json("{\"LANG\": \"C\"}".into()) }
             }
             Step::Schedule { name, change } => {
-                Command::Schedule(self.schedule(model, format!("s{name}").into(), change))
+                Command::Schedule(self.schedule(state, format!("s{name}").into(), change))
             }
         }
     }
 }
 
-fn version(model: &Model, id: JobId, is_current: bool) -> Index {
-    let now = model.jobs.get(&id).map_or(Index(0), |job| job.version);
+fn version(state: &dyn StateView, id: JobId, is_current: bool) -> Index {
+    let now = state.job(id).map_or(Index(0), |job| job.version);
     if is_current { now } else { Index(now.0 + 1) }
 }
 
-fn chunk(model: &Model, command: Command, chosen: Chosen) -> Command {
+fn chunk(state: &dyn StateView, command: Command, chosen: Chosen) -> Command {
     let (Command::Cancel { ids, .. }
     | Command::Kick { ids }
     | Command::Bury { ids, .. }
@@ -266,8 +265,8 @@ fn chunk(model: &Model, command: Command, chosen: Chosen) -> Command {
     let (ids, next) = (ids.clone(), ids.last().copied());
     let versions = match chosen {
         Chosen::ByName => Vec::new(),
-        Chosen::AsTheyAre => ids.iter().map(|id| version(model, *id, true)).collect(),
-        Chosen::AsSomeWere => ids.iter().enumerate().map(|(at, id)| version(model, *id, at % 2 == 0)).collect(),
+        Chosen::AsTheyAre => ids.iter().map(|id| version(state, *id, true)).collect(),
+        Chosen::AsSomeWere => ids.iter().enumerate().map(|(at, id)| version(state, *id, at % 2 == 0)).collect(),
     };
     Command::Chunk { command: Box::new(command), ids, versions, next }
 }

@@ -135,7 +135,9 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
         }
         LeaseAction::Release { delay_ms, .. } => vec![Number::U64(delay_ms)],
         LeaseAction::Bury { .. } => Vec::new(),
-        LeaseAction::With(action, LeaseActionModifier::Remove) => of_action(action),
+        LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::DelayLimit { .. }) => {
+            of_action(action)
+        }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             let mut numbers = of_action(action);
             numbers.push(Number::I64(&mut priority.0));
@@ -161,6 +163,6 @@ fn of_worker(change: &mut WorkerChange) -> Vec<Number<'_>> {
             resources.iter_mut().flat_map(of_free).chain([Number::U64(ttl_ms)]).collect()
         }
         WorkerChange::Pool { resources, .. } => of_free(resources).collect(),
-        WorkerChange::Remove { .. } => Vec::new(),
+        WorkerChange::Remove { .. } | WorkerChange::Register(_) | WorkerChange::Evict { .. } => Vec::new(),
     }
 }

@@ -1,44 +1,52 @@
-//! Resolves a pick to a job in the model's current state.
+//! Resolves a pick to a job in the current state.
 
 use raftq_types::ids::JobId;
 
-use crate::{generate::picks::Pick, reference::Model};
+use crate::generate::{StateView, picks::Pick, view::JobSummary};
 
-pub fn ids(model: &Model, picks: &[Pick]) -> Vec<JobId> {
-    picks.iter().flat_map(|pick| all(model, *pick)).collect()
+pub fn ids(state: &dyn StateView, picks: &[Pick]) -> Vec<JobId> {
+    picks.iter().flat_map(|pick| all(state, *pick)).collect()
 }
 
 /// Never returns an empty list, because commands require at least one job.
-fn all(model: &Model, pick: Pick) -> Vec<JobId> {
+fn all(state: &dyn StateView, pick: Pick) -> Vec<JobId> {
     const RANGE: usize = 10;
     let several: Vec<JobId> = match pick {
         Pick::Group(group) => {
             let group = format!("g{group}");
-            model.jobs.values().filter(|job| job.spec.groups.contains(&*group)).map(|job| job.id).collect()
+            matching(state, |job| state.spec(job.id).is_some_and(|spec| spec.groups.contains(&*group)))
         }
-        Pick::From(from) => model.jobs.keys().copied().skip(from % model.jobs.len().max(1)).take(RANGE).collect(),
+        Pick::From(from) => {
+            let ids = matching(state, |_| true);
+            let first = from % ids.len().max(1);
+            ids.into_iter().skip(first).take(RANGE).collect()
+        }
         _ => Vec::new(),
     };
-    if several.is_empty() { vec![id(model, pick)] } else { several }
+    if several.is_empty() { vec![id(state, pick)] } else { several }
 }
 
-pub fn id(model: &Model, pick: Pick) -> JobId {
-    let unknown = JobId(model.last_job.0 + 5);
+pub fn id(state: &dyn StateView, pick: Pick) -> JobId {
+    let unknown = JobId(state.last_job().0 + 5);
     let chosen = |ids: Vec<JobId>, pick: usize| nth(&ids, pick).copied().unwrap_or(unknown);
     match pick {
-        Pick::Live(pick) => chosen(model.live().map(|job| job.id).collect(), pick),
+        Pick::Live(pick) => chosen(matching(state, |job| job.is_live), pick),
         Pick::Held(pick) => {
-            let held: Vec<JobId> = model.live().filter(|job| job.held().is_some()).map(|job| job.id).collect();
-            nth(&held, pick).copied().unwrap_or_else(|| id(model, Pick::Live(pick)))
+            let held = matching(state, |job| job.lease.is_some());
+            nth(&held, pick).copied().unwrap_or_else(|| id(state, Pick::Live(pick)))
         }
         Pick::Failed(pick) => {
-            let failed: Vec<JobId> = model.live().filter(|job| job.has_failed()).map(|job| job.id).collect();
-            nth(&failed, pick).copied().unwrap_or_else(|| id(model, Pick::Live(pick)))
+            let failed = matching(state, |job| job.awaits_retry);
+            nth(&failed, pick).copied().unwrap_or_else(|| id(state, Pick::Live(pick)))
         }
-        Pick::Any(pick) | Pick::Group(pick) | Pick::From(pick) => chosen(model.jobs.keys().copied().collect(), pick),
-        Pick::Newest => model.last_job,
+        Pick::Any(pick) | Pick::Group(pick) | Pick::From(pick) => chosen(matching(state, |_| true), pick),
+        Pick::Newest => state.last_job(),
         Pick::Unknown => unknown,
     }
+}
+
+fn matching(state: &dyn StateView, is_match: impl Fn(&JobSummary) -> bool) -> Vec<JobId> {
+    state.jobs().filter(is_match).map(|job| job.id).collect()
 }
 
 fn nth<T>(all: &[T], pick: usize) -> Option<&T> {

@@ -14,26 +14,24 @@ use raftq_types::{
 };
 
 use super::{Hand, KINDS, QUEUES, calls::text, free, limit_group, picked::id};
-use crate::{
-    generate::{
-        schedules::ScheduleSeed,
-        settings::Amounts,
-        specs::{DependsSeed, FailureCommand, Fault, OnSeed, OpSeed, SpecSeed},
-    },
-    reference::Model,
+use crate::generate::{
+    StateView,
+    schedules::ScheduleSeed,
+    settings::Amounts,
+    specs::{DependsSeed, FailureCommand, Fault, OnSeed, OpSeed, SpecSeed},
 };
 
 impl Hand {
-    pub(super) fn schedule(&self, model: &Model, name: Arc<str>, seed: &ScheduleSeed) -> ScheduleChange {
+    pub(super) fn schedule(&self, state: &dyn StateView, name: Arc<str>, seed: &ScheduleSeed) -> ScheduleChange {
         match seed {
             ScheduleSeed::Remove => ScheduleChange::Remove { name },
             ScheduleSeed::Pause(paused) => ScheduleChange::Pause { name, paused: *paused },
             ScheduleSeed::Run => ScheduleChange::Run { name },
-            ScheduleSeed::Advance { .. } => ScheduleChange::Advance(self.advance(model, name, seed)),
+            ScheduleSeed::Advance { .. } => ScheduleChange::Advance(self.advance(state, name, seed)),
             ScheduleSeed::Put { spec, every_ms, skip, paused, if_absent } => {
                 // A spec that cannot be decoded never reaches this point.
                 let fault = spec.fault.filter(|fault| !matches!(fault, Fault::Undecodable));
-                let spec = self.spec(model, &SpecSeed { fault, ..SpecSeed::clone(spec) }).expect("it can be decoded");
+                let spec = self.spec(state, &SpecSeed { fault, ..SpecSeed::clone(spec) }).expect("it can be decoded");
                 let (missed, overlap) = (Missed::Once, if *skip { Overlap::Skip } else { Overlap::Allow });
                 let timing = Timing::Every { ms: *every_ms };
                 let definition = Box::new(Definition { timing, missed, overlap, paused: *paused, spec });
@@ -42,11 +40,10 @@ impl Hand {
         }
     }
 
-    fn advance(&self, model: &Model, name: Arc<str>, seed: &ScheduleSeed) -> ScheduleAdvance {
+    fn advance(&self, state: &dyn StateView, name: Arc<str>, seed: &ScheduleSeed) -> ScheduleAdvance {
         let ScheduleSeed::Advance { stale, age_ms, missed, next } = seed else { panic!("the caller has looked") };
         let now = self.clocks.wall;
-        let (version, from) =
-            model.schedules.get(&name).map_or((Index(0), NextSlot::Unplanned), |it| (it.version, it.next));
+        let (version, from) = state.schedule_position(&name).unwrap_or((Index(0), NextSlot::Unplanned));
         let at = WallMs(now.0.saturating_add_signed(-age_ms));
         let slot = DueSlot { at, text: "a time".into(), missed: *missed };
         ScheduleAdvance {
@@ -58,11 +55,11 @@ impl Hand {
         }
     }
 
-    pub(super) fn specs(&self, model: &Model, seeds: &[SpecSeed]) -> Vec<Result<Arc<Spec>, Refusal>> {
-        seeds.iter().map(|seed| self.spec(model, seed)).collect()
+    pub(super) fn specs(&self, state: &dyn StateView, seeds: &[SpecSeed]) -> Vec<Result<Arc<Spec>, Refusal>> {
+        seeds.iter().map(|seed| self.spec(state, seed)).collect()
     }
 
-    pub(super) fn spec(&self, model: &Model, seed: &SpecSeed) -> Result<Arc<Spec>, Refusal> {
+    pub(super) fn spec(&self, state: &dyn StateView, seed: &SpecSeed) -> Result<Arc<Spec>, Refusal> {
         let mut spec = Spec {
             queue: QUEUES[seed.queue].into(),
             name: None,
@@ -79,9 +76,8 @@ impl Hand {
             keep_output: seed.says,
             batch_name: seed.batch_name.map(batch_name),
             environment: seed.environment.map(|number| number as u128),
-            ops: seed.ops.iter().map(|op| op_spec(model, op)).collect(),
-            submitted_by: None,
-            parent: None,
+            ops: seed.ops.iter().map(|op| op_spec(state, op)).collect(),
+            ..Spec::of_ops(Vec::new())
         };
         if let Some(bytes) = seed.payload_bytes {
             spec.ops[0].payload = Payload::Args(Json(text(bytes)));
@@ -100,9 +96,9 @@ impl Hand {
     }
 
     /// Takes the editable fields from the seed, and the remaining fields from the job.
-    pub(super) fn edited(&self, model: &Model, id: JobId, seed: &SpecSeed) -> Option<Arc<Spec>> {
-        let old = &model.jobs.get(&id)?.spec;
-        let mut new = Spec::clone(self.spec(model, seed).as_ref().ok()?);
+    pub(super) fn edited(&self, state: &dyn StateView, id: JobId, seed: &SpecSeed) -> Option<Arc<Spec>> {
+        let old = state.spec(id)?;
+        let mut new = Spec::clone(self.spec(state, seed).as_ref().ok()?);
         let ops = old.ops.iter().zip(new.ops.iter().cycle());
         new.ops = ops
             .map(|(old, new)| {
@@ -151,6 +147,7 @@ fn policy(seed: &SpecSeed) -> RunPolicy {
         lease_ms: seed.lease_ms,
         needs_override: seed.needs_override,
         resource_group: seed.resource_group.map(|group| format!("rg{group}").into()),
+        max_fails: None,
     }
 }
 
@@ -164,10 +161,10 @@ fn needs(amounts: &Amounts) -> Needs {
     }
 }
 
-fn op_spec(model: &Model, seed: &OpSeed) -> OpSpec {
+fn op_spec(state: &dyn StateView, seed: &OpSeed) -> OpSpec {
     let depends = |seed: &DependsSeed| Depends {
         on: match seed.on {
-            OnSeed::Job(pick) => JobRef::Id(id(model, pick)),
+            OnSeed::Job(pick) => JobRef::Id(id(state, pick)),
             OnSeed::Back(back) => JobRef::Back(back),
             OnSeed::Named(name) => JobRef::Named(batch_name(name)),
             OnSeed::Group(group) => JobRef::Group(format!("g{group}").into()),

@@ -1,0 +1,147 @@
+//! Applies random logs at the newest feature level, which the reference model does not cover.
+//!
+//! Responses are not compared with anything. The guarantees, the invariants and the size limits must hold after every
+//! entry, a restart must load the same state, and every job must be able to finish.
+
+use raftq_types::{
+    command::{CancelHow, Claim, ClaimTarget, Command, CommandRequest, LimitChange, PolicyChange, QueueEntry},
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Job, Status},
+    resources::{Supplies, Supply},
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use crate::{
+    agreement::Happened,
+    generate::{EntrySeed, Hand, features},
+    log::{request, success},
+    promises::Promises,
+    random::for_each_seed,
+    reference::NEWEST_MODELED_LEVEL,
+    replica::Replica,
+    simulation::log,
+};
+
+const ENTRIES: usize = 250;
+/// An entry with more requests than this is a storm, in which each request depends on the previous response.
+const REQUESTS_PER_ENTRY_MAX: usize = 4;
+/// Far above the number of ops of a job times the length of a dependency chain.
+const ROUNDS_MAX: usize = 200;
+const DAY_MS: u64 = 86_400_000;
+
+/// A replica and the generator of its log.
+pub struct RandomRun {
+    pub replica: Replica,
+    hand: Hand,
+    random: StdRng,
+    promises: Promises,
+}
+
+#[test]
+fn apply_random_logs_at_newest_level_preserves_guarantees() {
+    for_each_seed(8, |seed| {
+        let (mut run, _) = RandomRun::complete(seed, ENTRIES);
+        run.finish_all_jobs();
+    });
+}
+
+impl RandomRun {
+    pub fn at(level: FeatureLevel, seed: u64) -> Self {
+        let random = StdRng::seed_from_u64(seed);
+        Self { replica: Replica::at(level), hand: Hand::new(), random, promises: Promises::default() }
+    }
+
+    /// Applies the log of a seed and returns its entries. With an odd seed, the level rises in the middle of the log.
+    pub fn complete(seed: u64, entries: usize) -> (Self, Vec<Happened>) {
+        let first_level = if seed.is_multiple_of(2) { FeatureLevel::NEWEST } else { NEWEST_MODELED_LEVEL };
+        let (mut run, mut applied) = (Self::at(first_level, seed), Vec::new());
+        for (number, entry) in log(seed, entries).iter().enumerate() {
+            if number == entries / 2 {
+                run.replica.state.set_level(FeatureLevel::NEWEST);
+            }
+            applied.extend(run.step(entry));
+            if number % 10 == 0 {
+                run.replica.reload();
+            }
+        }
+        (run, applied)
+    }
+
+    /// Applies the entries that one seed produces in the current state.
+    pub fn step(&mut self, seed: &EntrySeed) -> Vec<Happened> {
+        let mut restoration = seed.restore.map(|paused| self.hand.restoration(&self.replica, paused));
+        if let Some(point) = &restoration {
+            self.replica.restore(point);
+            self.promises.restored();
+        }
+        let (clocks, leader_term) = self.hand.begin(seed);
+        let per_entry = if seed.requests.len() > REQUESTS_PER_ENTRY_MAX { 1 } else { REQUESTS_PER_ENTRY_MAX };
+        let (level, mut applied) = (self.replica.state.level(), Vec::new());
+        for steps in seed.requests.chunks(per_entry) {
+            let mut requests: Vec<CommandRequest> =
+                steps.iter().map(|(key, step)| self.hand.request(&self.replica, *key, step)).collect();
+            if level > NEWEST_MODELED_LEVEL {
+                requests.iter_mut().for_each(|request| features::extend(&mut request.command, &mut self.random));
+                requests.extend(self.random.random_bool(0.2).then(|| request(features::command(&mut self.random))));
+            }
+            let entry = QueueEntry { clocks, leader_term, requests };
+            self.apply(&entry);
+            applied.push(Happened { level, restoration: restoration.take(), entry });
+        }
+        applied
+    }
+
+    fn apply(&mut self, entry: &QueueEntry) {
+        let applied = self.replica.apply(entry);
+        applied.answers.iter().for_each(|response| self.hand.answered(response));
+        let verdict = self.promises.see(entry, &applied, self.replica.state.next_deadline(), &self.replica.store);
+        verdict.unwrap_or_else(|problem| panic!("{problem}"));
+    }
+
+    /// Checks P12: an operator who lifts every restriction and a worker that has everything can finish all jobs.
+    fn finish_all_jobs(&mut self) {
+        let replica = &mut self.replica;
+        let ids = |replica: &Replica, is_selected: fn(&Job) -> bool| -> Vec<JobId> {
+            replica.live_jobs().filter(|job| is_selected(job)).map(|job| job.id).collect()
+        };
+        for _ in 0..ROUNDS_MAX {
+            if replica.state.live_count() == 0 {
+                return replica.reload();
+            }
+            lift_restrictions(replica);
+            replica.advance(DAY_MS);
+            let canceling = ids(replica, |job| job.status() == Status::Canceling);
+            replica.run(Command::Cancel { ids: canceling, how: CancelHow::Kill, reason: None });
+            replica.run(Command::Kick {
+                ids: ids(replica, |job| matches!(job.status(), Status::Buried | Status::Delayed)),
+            });
+            // A job that is still suspended has a dependency that it can never accept.
+            let suspended = ids(replica, |job| job.status() == Status::Buried);
+            replica.run(Command::Cancel { ids: suspended, how: CancelHow::Waiting, reason: None });
+            replica.claim(claim_everything());
+            for id in ids(replica, |job| job.lease().is_some()) {
+                replica.call(id, success(None));
+            }
+        }
+        let left: Vec<_> = replica.live_jobs().map(|job| (job.id, replica.state.wait_reasons(job.id))).collect();
+        panic!("P12: these jobs never finish: {left:?}");
+    }
+}
+
+fn lift_restrictions(replica: &mut Replica) {
+    let state = &replica.state;
+    let paused = state.paused_queues().cloned().map(Some).chain([None]);
+    let resume = paused.map(|queue| Command::Pause { queue, paused: false });
+    let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: Some(0) };
+    let unlimit = state.limits().into_keys().map(|name| Command::EditLimit { name: name.clone(), change });
+    let policy = Command::Policy(PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() });
+    let commands: Vec<Command> = resume.chain(unlimit).chain([policy]).collect();
+    commands.into_iter().for_each(|command| replica.accept(command));
+}
+
+fn claim_everything() -> Claim {
+    let queues = ClaimTarget::Queues(["default", "slow", "q.$3"].map(Into::into).to_vec());
+    let named_resources = Supplies(["gpu", "io", "avx512"].map(|name| (name.into(), Supply::Label)).into());
+    Claim { max: 1_000, start: true, named_resources, ..Claim::of("last", queues) }
+}

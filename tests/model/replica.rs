@@ -1,0 +1,214 @@
+//! The core and its rows, without the reference model.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use raftq_core::{
+    RestorePoint, State,
+    rows::{Row, RowKey},
+    state::invariants,
+};
+use raftq_types::{
+    applied::{ApplyResult, ClaimGrant, CommandResponse, Effect, Submitted},
+    command::{Claim, Command, CommandRequest, EntryClocks, LeaseAction, LeaseItem, QueueEntry},
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, Index, JobId, WallMs},
+    job::{Job, LeaderTerm, Spec, Status},
+};
+
+use crate::{
+    agreement::{same_memory, short},
+    log::request,
+    sizes,
+    store::Store,
+};
+
+/// How many of the most recent entries are printed if a test fails.
+const TRACE_ENTRIES: usize = 40;
+/// More consecutive ticks than this mean that a deadline never clears, which would flood the log.
+const TICKS_AT_ONCE_MAX: usize = 1_000;
+
+#[derive(Clone)]
+pub struct Replica {
+    pub state: State,
+    pub store: Store,
+    /// The timestamps of the next entry.
+    pub clocks: EntryClocks,
+    pub leader_term: LeaderTerm,
+    /// The effects that the test has not consumed yet.
+    pub effects: Vec<Effect>,
+    /// Whether to check sizes and invariants after every entry. These checks take time proportional to the state.
+    pub checks_every_entry: bool,
+    trace: VecDeque<(Index, QueueEntry, Vec<CommandResponse>)>,
+}
+
+impl Replica {
+    pub fn new() -> Self {
+        Self::at(FeatureLevel::NEWEST)
+    }
+
+    pub fn at(level: FeatureLevel) -> Self {
+        let mut state = State::default();
+        state.set_level(level);
+        Self {
+            state,
+            store: Store::default(),
+            clocks: EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) },
+            leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 },
+            effects: Vec::new(),
+            checks_every_entry: true,
+            trace: VecDeque::new(),
+        }
+    }
+
+    pub fn now(&self) -> u64 {
+        self.clocks.cluster.0
+    }
+
+    pub fn apply(&mut self, entry: &QueueEntry) -> ApplyResult {
+        let index = Index(self.state.position().index.0 + 1);
+        (self.clocks, self.leader_term) = (entry.clocks, entry.leader_term);
+        if self.trace.len() == TRACE_ENTRIES {
+            self.trace.pop_front();
+        }
+        self.trace.push_back((index, entry.clone(), Vec::new()));
+        let applied = self.state.apply(&self.store, index, entry);
+        self.trace.back_mut().expect("the entry was just added").2 = applied.answers.clone();
+        let changes = self.state.take_changes();
+        if self.checks_every_entry {
+            sizes::check(entry, &applied, &changes).unwrap_or_else(|problem| panic!("{problem}"));
+            invariants::check(&self.state);
+        }
+        self.store.take(changes);
+        applied
+    }
+
+    pub fn send(&mut self, request: CommandRequest) -> CommandResponse {
+        let entry = QueueEntry { clocks: self.clocks, leader_term: self.leader_term, requests: vec![request] };
+        let mut applied = self.apply(&entry);
+        self.effects.extend(applied.effects);
+        applied.answers.remove(0)
+    }
+
+    /// Proposes a command as a node does, without the hints that the feature level does not support.
+    pub fn run(&mut self, mut command: Command) -> CommandResponse {
+        command.downgrade(self.state.level().rules());
+        self.send(request(command))
+    }
+
+    /// Runs a command that must not be rejected.
+    #[track_caller]
+    pub fn accept(&mut self, command: Command) {
+        match self.run(command) {
+            CommandResponse::Refused(refusal) => panic!("{refusal}"),
+            CommandResponse::Jobs(results) => assert!(results.iter().all(Result::is_ok), "{results:?}"),
+            _ => {}
+        }
+    }
+
+    #[track_caller]
+    pub fn submit_all(&mut self, specs: impl IntoIterator<Item = Spec>) -> Vec<Submitted> {
+        let jobs = specs.into_iter().map(|spec| Ok(Arc::new(spec))).collect();
+        let response = self.run(Command::Submit { jobs, atomic: false });
+        let CommandResponse::Submitted(results) = response else { panic!("cannot submit: {response:?}") };
+        results.into_iter().map(|result| result.expect("the job is valid")).collect()
+    }
+
+    #[track_caller]
+    pub fn submit(&mut self, spec: Spec) -> JobId {
+        self.submit_all([spec])[0].id
+    }
+
+    #[track_caller]
+    pub fn claim(&mut self, claim: Claim) -> Vec<ClaimGrant> {
+        let response = self.run(Command::Claim(claim));
+        let CommandResponse::Claimed(results) = response else { panic!("cannot claim: {response:?}") };
+        results.into_iter().map(|result| result.expect("the job is claimable")).collect()
+    }
+
+    /// Sends a call under the job's current lease.
+    #[track_caller]
+    pub fn call(&mut self, job: JobId, action: LeaseAction) {
+        let lease = self.job(job).lease().expect("the job has a lease").id;
+        let response = self.run(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
+        assert!(matches!(&response, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{response:?}");
+    }
+
+    /// Returns the cluster time at which the state requests the next tick.
+    pub fn next_tick(&self) -> Option<u64> {
+        let deadline = self.state.next_deadline();
+        let wall = deadline.wall.map(|at| self.now().saturating_add(at.0.saturating_sub(self.clocks.wall.0)));
+        deadline.cluster.map(|at| at.0.max(self.now())).into_iter().chain(wall).min()
+    }
+
+    /// Advances both clocks. Like a leader, the replica ticks only when the state requests a tick.
+    pub fn advance(&mut self, ms: u64) {
+        let end = self.now() + ms;
+        let mut ticks_at_once = 0;
+        while let Some(at) = self.next_tick().filter(|at| *at <= end) {
+            ticks_at_once = if at == self.now() { ticks_at_once + 1 } else { 0 };
+            assert!(ticks_at_once < TICKS_AT_ONCE_MAX, "ticks do not clear {:?}", self.state.next_deadline());
+            self.set_time(at);
+            self.run(Command::Tick { hold_wall: false });
+        }
+        self.set_time(end);
+    }
+
+    fn set_time(&mut self, cluster_ms: u64) {
+        let wall = WallMs(self.clocks.wall.0 + (cluster_ms - self.now()));
+        self.clocks = EntryClocks { cluster: ClusterMs(cluster_ms), wall };
+    }
+
+    /// Replaces the state with the state that a restart loads, which must be identical.
+    pub fn reload(&mut self) {
+        let mut loaded = State::load(&self.store);
+        loaded.set_level(self.state.level());
+        assert!(loaded.is_same(&self.state), "{:?}", same_memory(&self.state, &self.store));
+        invariants::check(&self.state);
+        self.state = loaded;
+    }
+
+    pub fn restore(&mut self, point: &RestorePoint) {
+        self.reload();
+        self.state.restore(&self.store, point);
+        self.store.take(self.state.take_changes());
+    }
+
+    pub fn live_jobs(&self) -> impl Iterator<Item = &Job> {
+        self.state.jobs_after(JobId(0))
+    }
+
+    /// Returns the live, finished and archived jobs.
+    pub fn all_jobs(&self) -> impl Iterator<Item = &Job> {
+        let rows = |key: fn(JobId) -> RowKey| self.store.rows.range(key(JobId(0))..=key(JobId(u64::MAX)));
+        let finished = rows(RowKey::Ended).chain(rows(RowKey::Archived)).map(|(key, row)| match row {
+            Row::Job(job) | Row::Done(job, _) => &**job,
+            other => panic!("row {key:?} contains {other:?}"),
+        });
+        self.live_jobs().chain(finished)
+    }
+
+    #[track_caller]
+    pub fn job(&self, id: JobId) -> &Job {
+        self.state.job(id).or_else(|| self.all_jobs().find(|job| job.id == id)).expect("the job exists")
+    }
+
+    #[track_caller]
+    pub fn status(&self, id: JobId) -> Status {
+        self.job(id).status()
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for (index, entry, responses) in &self.trace {
+            eprintln!("entry {index} at {:?}", entry.clocks);
+            for (position, request) in entry.requests.iter().enumerate() {
+                let response = responses.get(position);
+                eprintln!("  {}\n    -> {}", short(&format!("{request:?}")), short(&format!("{response:?}")));
+            }
+        }
+    }
+}
