@@ -1,0 +1,161 @@
+//! The newest commands and options respect the roles and the scope of tokens.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    access::{AuthMode, Role, Roles},
+    applied::CommandResponse,
+    command::{
+        Command, CommandRequest, LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken, TokenChange,
+    },
+    ids::JobId,
+    job::{OnConflict, Payload, Spec, Status},
+    refusal::Refusal,
+};
+
+use super::{
+    eviction::{evict, register},
+    in_group, in_limit_group,
+};
+use crate::{
+    generate::StateView,
+    log::{claim, spec},
+    replica::Replica,
+};
+
+/// A token and its user.
+struct Client {
+    id: Arc<str>,
+    user: &'static str,
+}
+
+#[test]
+fn change_scheduler_settings_requires_role_and_scope() {
+    let fair = Command::Fair { queue: "default".into(), fair: true };
+    let change = LimitChange { delay_ms: Some(1_000), ..LimitChange::default() };
+    let limit = Command::EditLimit { name: "smtp".into(), change };
+    let pause = Command::PauseWorker { id: "w".into(), paused: true };
+    let table = [
+        (Role::Submit, "*", [false, false, false]),
+        (Role::Work, "*", [false, false, false]),
+        (Role::Operate, "other", [false, false, false]),
+        (Role::Operate, "default", [true, false, false]),
+        (Role::Operate, "*", [true, true, false]),
+        (Role::Admin, "*", [true, true, true]),
+    ];
+    for (role, queue, expected) in table {
+        let mut replica = with_tokens();
+        replica.accept(register());
+        let client = Client::new(&mut replica, "bob", role, queue);
+        let is_allowed = |command: &Command| {
+            !matches!(client.run(&mut replica, command.clone()), CommandResponse::Refused(Refusal::Denied(_)))
+        };
+        assert_eq!([&fair, &limit, &pause].map(is_allowed), expected, "{role:?} on {queue}");
+        let state = &replica.state;
+        let changed =
+            [state.is_fair("default"), state.limit("smtp").blocked_until.is_some(), state.is_worker_paused("w")];
+        assert_eq!(changed, expected, "{role:?} on {queue}");
+    }
+}
+
+#[test]
+fn evict_worker_of_another_user_requires_admin() {
+    for is_registered in [true, false] {
+        let mut replica = with_tokens();
+        let [owner, stranger] = ["ann", "bob"].map(|user| Client::new(&mut replica, user, Role::Work, "*"));
+        let job = replica.submit(spec());
+        if is_registered {
+            owner.run(&mut replica, register());
+        }
+        owner.run(&mut replica, Command::Claim(claim(true)));
+        stranger.run(&mut replica, evict(true));
+        assert_eq!((replica.status(job), replica.state.workers().contains_key("w")), (Status::Running, is_registered));
+        Client::new(&mut replica, "eve", Role::Admin, "*").run(&mut replica, evict(true));
+        assert_eq!(replica.status(job), Status::Queued);
+    }
+}
+
+#[test]
+fn resubmit_key_of_another_user_never_changes_that_job() {
+    for (policy, has_failed) in
+        [(OnConflict::Replace, false), (OnConflict::RetryFailed, true), (OnConflict::SkipSucceeded, true)]
+    {
+        let mut replica = with_tokens();
+        let [owner, stranger] = ["ann", "bob"].map(|user| Client::new(&mut replica, user, Role::Submit, "*"));
+        let original = Spec { unique: Some("key".into()), ..spec() };
+        let mut new = Spec { on_conflict: Some(policy), ..original.clone() };
+        new.ops[0].payload = Payload::Text("new".into());
+        let id = JobId(1);
+        owner.submit(&mut replica, original);
+        if has_failed {
+            replica.run_to_failure(id);
+        }
+        let before = replica.job(id).clone();
+        stranger.submit(&mut replica, new.clone());
+        assert_eq!(*replica.job(id), before, "{policy:?}");
+        owner.submit(&mut replica, new.clone());
+        assert_eq!(replica.spec(id).expect("the job exists").ops, new.ops, "{policy:?}");
+    }
+}
+
+#[test]
+fn fail_job_with_max_fails_does_not_hold_members_without_that_option() {
+    let mut replica = with_tokens();
+    let [owner, stranger] = ["ann", "bob"].map(|user| Client::new(&mut replica, user, Role::Submit, "*"));
+    owner.submit(&mut replica, in_group("batch"));
+    let mut failing = in_group("batch");
+    failing.policy.max_fails = Some(1);
+    stranger.submit(&mut replica, failing);
+    replica.run_to_failure(JobId(2));
+    assert_eq!(replica.status(JobId(1)), Status::Queued);
+}
+
+#[test]
+fn release_with_delay_limit_cannot_delay_unrelated_group() {
+    let mut replica = with_tokens();
+    let worker = Client::new(&mut replica, "bob", Role::Work, "default");
+    let job = replica.submit(in_limit_group("smtp"));
+    replica.submit(Spec { queue: "other".into(), ..in_limit_group("sms") });
+    worker.run(&mut replica, Command::Claim(claim(true)));
+    let lease = replica.job(job).lease().expect("the job is running").id;
+    let delay = LeaseActionModifier::DelayLimit { name: Some("sms".into()), delay_ms: 30_000 };
+    let action = LeaseAction::With(Box::new(LeaseAction::Release { delay_ms: 0, reason: None }), delay);
+    worker.run(&mut replica, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
+    assert_eq!(replica.state.limit("sms").blocked_until, None);
+}
+
+fn with_tokens() -> Replica {
+    let mut replica = Replica::new();
+    Client::new(&mut replica, "ops", Role::Admin, "*");
+    replica.accept(Command::AuthMode(AuthMode::RequireApart));
+    replica
+}
+
+impl Client {
+    /// Creates a token for a user whose name has three letters.
+    fn new(replica: &mut Replica, user: &'static str, role: Role, queue: &str) -> Self {
+        let token = NewToken {
+            name: user.into(),
+            user: user.into(),
+            roles: Roles::from_roles([role]),
+            queues: if queue == "*" { Vec::new() } else { vec![queue.into()] },
+            speaks_for_others: false,
+            run_as: None,
+            digest: [user.as_bytes()[0]; 32],
+            expires_at: None,
+        };
+        let id: Arc<str> = format!("token{user}").into();
+        replica.accept(Command::Token(TokenChange::Create { id: id.clone(), token: Box::new(token) }));
+        Self { id, user }
+    }
+
+    fn run(&self, replica: &mut Replica, command: Command) -> CommandResponse {
+        let command = Command::As(self.id.clone(), Box::new(command));
+        replica.send(CommandRequest { principal: self.user.into(), key: None, command })
+    }
+
+    fn submit(&self, replica: &mut Replica, spec: Spec) {
+        let spec = Spec { submitted_by: Some(self.user.into()), ..spec };
+        self.run(replica, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
+    }
+}

@@ -1,0 +1,135 @@
+//! Rate limits and delayed limit groups.
+
+use std::collections::BTreeMap;
+
+use raftq_types::{
+    applied::Effect,
+    command::{LeaseAction, LeaseActionModifier, LimitChange},
+    job::Spec,
+    rate::Rate,
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{failure, in_limit_group};
+use crate::{
+    log::{spec, success},
+    random::{for_each_seed, pick},
+    replica::Replica,
+};
+
+#[test]
+fn claim_through_failovers_never_exceeds_rate_and_finishes_all_jobs() {
+    const JOBS_PER_GROUP: u32 = 30;
+    for_each_seed(10, |seed| {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut rate = || Rate { count: random.random_range(1..8), per_ms: pick(random, &[250, 1_000, 60_000]) };
+        let rates = BTreeMap::from(["smtp", "sms", "api"].map(|name| (name, rate())));
+        let mut replica = Replica::new();
+        replica.checks_every_entry = false;
+        replica.submit_all((0..JOBS_PER_GROUP).flat_map(|_| rates.iter().map(|(name, rate)| with_rate(name, *rate))));
+        let mut grant_times: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        while replica.state.live_count() > 0 {
+            let granted = replica.take(random.random_range(1..5));
+            for id in &granted {
+                let group = replica.job(*id).limits().first().expect("the job has a group").to_string();
+                grant_times.entry(group).or_default().push(replica.now());
+                replica.call(*id, success(None));
+            }
+            if granted.is_empty() {
+                wait_for_announcement(&mut replica);
+            }
+            replica.advance(random.random_range(0..5));
+            if random.random_bool(0.1) {
+                (replica.leader_term.term, replica.leader_term.node) =
+                    (replica.leader_term.term + 1, random.random_range(1..4));
+                replica.reload();
+            }
+        }
+        for (name, rate) in rates {
+            let (times, count) = (&grant_times[name], rate.count as usize);
+            assert!(
+                times.windows(count + 1).all(|window| window[count] - window[0] >= rate.per_ms),
+                "{rate}: {times:?}"
+            );
+            // The slack covers the window's slices and the time that the other groups' claims take.
+            let most_ms = u64::from(JOBS_PER_GROUP.div_ceil(rate.count)) * (rate.per_ms * 11 / 10 + 100);
+            assert!(times[times.len() - 1] - times[0] <= most_ms, "{rate} is not reached: {times:?}");
+        }
+    });
+}
+
+#[test]
+fn submit_after_group_has_emptied_still_obeys_rate() {
+    let (mut replica, rate) = (Replica::new(), Rate { count: 1, per_ms: 10_000 });
+    let first = replica.submit(with_rate("smtp", rate));
+    replica.run_to_success(first);
+    replica.advance(9_999);
+    replica.reload();
+    let second = replica.submit(with_rate("smtp", rate));
+    assert_eq!(replica.take(1), []);
+    replica.advance(1);
+    assert_eq!(replica.take(1), [second]);
+}
+
+#[test]
+fn submit_different_rate_leaves_existing_group_unchanged() {
+    let (mut replica, rate) = (Replica::new(), Rate { count: 1, per_ms: 10_000 });
+    replica.submit(with_rate("smtp", rate));
+    replica.submit(with_rate("smtp", Rate { count: 100, per_ms: 1_000 }));
+    assert_eq!(replica.state.limit("smtp").rate, Some(rate));
+    assert_eq!(replica.take(10).len(), 1);
+}
+
+#[test]
+fn end_lease_with_delay_limit_blocks_only_that_group_until_delay_expires() {
+    let release = LeaseAction::Release { delay_ms: 0, reason: None };
+    for (action, name) in [(release.clone(), None), (release, Some("smtp")), (failure(), None)] {
+        let mut replica = Replica::new();
+        let throttled = replica.submit(in_limit_group("smtp"));
+        replica.start(throttled);
+        let [same_group, other_group] = ["smtp", "sms"].map(|name| replica.submit(in_limit_group(name)));
+        let delay = LeaseActionModifier::DelayLimit { name: name.map(Into::into), delay_ms: 30_000 };
+        replica.call(throttled, LeaseAction::With(Box::new(action), delay));
+        let expires_at = replica.now() + 30_000;
+        replica.reload();
+        assert_eq!(replica.take(10), [other_group]);
+        wait_for_announcement(&mut replica);
+        assert_eq!(replica.now(), expires_at);
+        assert!(replica.take(10).contains(&same_group));
+    }
+}
+
+#[test]
+fn edit_limit_to_lift_restriction_announces_waiting_jobs() {
+    let rate = Rate { count: 1, per_ms: 60_000 };
+    let lifts = [
+        LimitChange { rate: Some(None), ..LimitChange::default() },
+        LimitChange { rate: Some(Some(Rate { count: 2, ..rate })), ..LimitChange::default() },
+    ];
+    for change in lifts {
+        let mut replica = Replica::new();
+        let jobs = replica.submit_all([with_rate("smtp", rate), in_limit_group("smtp")]);
+        assert_eq!(replica.take(10), [jobs[0].id]);
+        replica.effects.clear();
+        replica.edit_limit("smtp", change);
+        assert!(is_announced(&replica));
+        assert_eq!(replica.take(10), [jobs[1].id]);
+    }
+}
+
+pub fn with_rate(name: &str, rate: Rate) -> Spec {
+    Spec { limits: vec![(name.into(), None)], rates: [(name.into(), rate)].into(), ..spec() }
+}
+
+/// Ticks at the state's deadlines until an effect wakes the waiting claims.
+fn wait_for_announcement(replica: &mut Replica) {
+    replica.effects.clear();
+    while !is_announced(replica) {
+        let at = replica.next_tick().expect("a deadline wakes the waiting jobs");
+        replica.advance(at - replica.now());
+    }
+}
+
+fn is_announced(replica: &Replica) -> bool {
+    replica.effects.iter().any(|effect| matches!(effect, Effect::Ready { .. }))
+}

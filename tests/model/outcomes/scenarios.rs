@@ -1,0 +1,147 @@
+//! Specific clusters. The first three scenarios violate the main property under the previous rules, which shows that the
+//! property can detect a wrong heuristic.
+
+use raftq_types::{
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{LEASE_MS_MAX, Status},
+};
+
+use super::{
+    cluster::{Cluster, Starvation},
+    task::Task,
+    worker::{Machine, POOL},
+};
+use crate::reference::NEWEST_MODELED_LEVEL;
+
+const MINUTE_MS: u64 = 60_000;
+
+/// Prepares a cluster, and returns the job that must start on the worker named `idle`.
+type Scenario = fn(&mut Cluster) -> JobId;
+
+#[test]
+fn run_mistyped_commands_starves_healthy_worker_only_under_previous_rules() {
+    let mut previous = Cluster::at(NEWEST_MODELED_LEVEL);
+    let job = mistyped_commands(&mut previous);
+    assert!(previous.run_for(MINUTE_MS).is_err_and(|starvation| starvation.worker == "idle"));
+    assert_eq!(previous.replica.status(job), Status::Queued);
+
+    let cluster = assert_succeeds_under_newest_rules(mistyped_commands);
+    assert!(cluster.tasks.values().all(|task| task.grants == 1), "a worker tries each command once");
+    let state = &cluster.replica.state;
+    assert_eq!(state.unhealthy(&state.workers()["idle"]), None);
+}
+
+#[test]
+fn exceed_memory_beside_disabled_pool_starves_job_only_under_previous_rules() {
+    assert_starves_under_previous_rules(disabled_pool);
+    assert_succeeds_under_newest_rules(disabled_pool);
+}
+
+#[test]
+fn exceed_memory_before_large_worker_leaves_starves_job_only_under_previous_rules() {
+    assert_starves_under_previous_rules(departed_large_worker);
+    assert_succeeds_under_newest_rules(departed_large_worker);
+}
+
+#[test]
+fn raise_level_with_starving_job_starts_the_job() {
+    for scenario in [mistyped_commands, disabled_pool, departed_large_worker] {
+        let mut cluster = Cluster::at(NEWEST_MODELED_LEVEL);
+        let job = scenario(&mut cluster);
+        assert!(cluster.run_for(10 * MINUTE_MS).is_err());
+        cluster.replica.state.set_level(FeatureLevel::NEWEST);
+        cluster.replica.advance(0);
+        // A waiting claim times out eventually, and the worker sends a new claim.
+        cluster.workers.values_mut().for_each(|worker| worker.has_news = true);
+        assert_eq!(cluster.run_for(2 * MINUTE_MS), Ok(()));
+        assert_eq!(cluster.replica.status(job), Status::Success);
+    }
+}
+
+#[test]
+fn restart_worker_with_installed_program_runs_excluded_job() {
+    let (mut cluster, job) = job_excluded_from_idle_worker();
+    cluster.start_worker(Machine { programs: vec!["sh", "ffmpeg"], ..Machine::new("idle", &["q"], 4, 1_000) });
+    assert_eq!(cluster.run_for(MINUTE_MS), Ok(()));
+    assert_eq!(cluster.replica.status(job), Status::Success);
+}
+
+#[test]
+fn stop_last_untried_worker_fails_excluded_job() {
+    let (mut cluster, job) = job_excluded_from_idle_worker();
+    cluster.stop_worker("busy");
+    assert_eq!(cluster.run_for(6 * MINUTE_MS), Ok(()));
+    assert!(cluster.replica.job(job).has_failed());
+}
+
+#[test]
+fn run_excluded_job_elsewhere_marks_first_worker_unhealthy() {
+    let (mut cluster, job) = job_excluded_from_idle_worker();
+    let is_unhealthy =
+        |cluster: &Cluster| cluster.replica.state.unhealthy(&cluster.replica.state.workers()["idle"]).is_some();
+    assert!(!is_unhealthy(&cluster));
+    cluster.start_worker(Machine { programs: vec!["ffmpeg"], ..Machine::new("other", &["q"], 1, 1_000) });
+    assert_eq!(cluster.run_for(MINUTE_MS), Ok(()));
+    assert_eq!(cluster.replica.status(job), Status::Success);
+    assert!(is_unhealthy(&cluster));
+}
+
+fn assert_starves_under_previous_rules(scenario: Scenario) {
+    let mut cluster = Cluster::at(NEWEST_MODELED_LEVEL);
+    let job = scenario(&mut cluster);
+    assert_eq!(cluster.run_for(10 * MINUTE_MS), Err(Starvation { job, worker: "idle" }));
+}
+
+fn assert_succeeds_under_newest_rules(scenario: Scenario) -> Cluster {
+    let mut cluster = Cluster::at(FeatureLevel::NEWEST);
+    let job = scenario(&mut cluster);
+    assert_eq!(cluster.run_for(10 * MINUTE_MS), Ok(()));
+    assert_eq!(cluster.replica.status(job), Status::Success);
+    cluster
+}
+
+/// A valid command waits behind 100 mistyped commands, while the only other worker is busy.
+fn mistyped_commands(cluster: &mut Cluster) -> JobId {
+    start_idle_and_busy_workers(cluster);
+    for _ in 0..100 {
+        cluster.submit(Task::new("q", "mistyped"));
+    }
+    cluster.submit(Task::new("q", "sh"))
+}
+
+/// A job runs out of memory on the only worker. The pool's machine is larger, but the pool is off.
+fn disabled_pool(cluster: &mut Cluster) -> JobId {
+    cluster.start_worker(Machine::new(POOL, &["default"], 4, 16_000));
+    cluster.stop_worker(POOL);
+    cluster.start_worker(Machine::new("idle", &["default"], 1, 1_000));
+    cluster.submit(Task::new("default", "sh").exceeding_memory())
+}
+
+/// A job runs out of memory and then requests more than the remaining worker has. Nothing else causes a tick.
+fn departed_large_worker(cluster: &mut Cluster) -> JobId {
+    cluster.start_worker(Machine::new("large", &["q"], 1, 16_000));
+    let job = cluster.submit(Task::new("q", "sh").exceeding_memory());
+    assert_eq!(cluster.run_for(3_000), Ok(()));
+    cluster.stop_worker("large");
+    cluster.start_worker(Machine::new("idle", &["q"], 1, 1_000));
+    job
+}
+
+fn job_excluded_from_idle_worker() -> (Cluster, JobId) {
+    let mut cluster = Cluster::at(FeatureLevel::NEWEST);
+    start_idle_and_busy_workers(&mut cluster);
+    let job = cluster.submit(Task::new("q", "ffmpeg"));
+    assert_eq!(cluster.run_for(2 * MINUTE_MS), Ok(()));
+    assert_eq!((cluster.replica.status(job), cluster.tasks[&job].grants), (Status::Queued, 1));
+    (cluster, job)
+}
+
+fn start_idle_and_busy_workers(cluster: &mut Cluster) {
+    cluster.start_worker(Machine::new("idle", &["q"], 4, 1_000));
+    cluster.start_worker(Machine::new("busy", &["q", "long"], 1, 1_000));
+    let mut long = Task { run_ms: 60 * MINUTE_MS, ..Task::new("long", "sh") };
+    long.spec.policy.lease_ms = LEASE_MS_MAX;
+    cluster.submit(long);
+    assert_eq!(cluster.run_for(1_000), Ok(()));
+}

@@ -1,0 +1,71 @@
+//! The work behind a simulated job, and what has happened to the job so far.
+
+use std::collections::BTreeSet;
+
+use raftq_types::{
+    command::{AttemptFacts, FinishReport, LeaseAction},
+    fail_reason,
+    job::{Needs, Spec},
+};
+
+use crate::log::{spec, success};
+
+#[derive(Clone)]
+pub struct Task {
+    pub spec: Spec,
+    pub program: &'static str,
+    pub run_ms: u64,
+    /// Whether the next run exceeds its memory limit.
+    pub exceeds_memory: bool,
+    pub ran_out_of_memory: bool,
+    /// The worker processes that could not find the program, by instance.
+    pub missing_on: BTreeSet<u64>,
+    pub grants: u32,
+}
+
+impl Task {
+    pub fn new(queue: &str, program: &'static str) -> Self {
+        Self {
+            spec: Spec { queue: queue.into(), ..spec() },
+            program,
+            run_ms: 2_000,
+            exceeds_memory: false,
+            ran_out_of_memory: false,
+            missing_on: BTreeSet::new(),
+            grants: 0,
+        }
+    }
+
+    /// Makes the first run exceed its memory limit, and allows retries.
+    pub fn exceeding_memory(mut self) -> Self {
+        self.exceeds_memory = true;
+        (self.spec.policy.retries, self.spec.policy.backoff_base_ms) = (2, 10_000);
+        self
+    }
+
+    pub fn needs(&self) -> Needs {
+        self.spec.needs.unwrap_or_default()
+    }
+
+    /// Completes a run and returns the worker's report.
+    pub fn finish(&mut self) -> LeaseAction {
+        if !std::mem::take(&mut self.exceeds_memory) {
+            return success(None);
+        }
+        self.ran_out_of_memory = true;
+        failure(fail_reason::RAM, FinishReport { peak_ram_mb: Some(900), ..FinishReport::default() })
+    }
+
+    /// Records that a worker process lacks the program, and returns the worker's report.
+    pub fn fail_to_start(&mut self, instance: u64) -> LeaseAction {
+        self.missing_on.insert(instance);
+        let facts = AttemptFacts { process_started: Some(false), ..AttemptFacts::default() };
+        let error = Some(format!("cannot find {}", self.program).into());
+        let report = FinishReport { wall_ms: Some(0), peak_ram_mb: Some(0), error, facts, ..FinishReport::default() };
+        failure(fail_reason::NOT_FOUND, report)
+    }
+}
+
+fn failure(reason: &str, report: FinishReport) -> LeaseAction {
+    LeaseAction::Failure { fail_reason: reason.into(), retryable: None, delay_ms: None, report: Box::new(report) }
+}
