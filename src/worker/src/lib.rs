@@ -3,6 +3,7 @@
 //! - `runner` accepts tasks and returns reports. It does not know where jobs come from.
 //! - `supervisor` is the process that owns the commands, and `protocol` has its messages.
 //! - `leases` tracks the leases of the running jobs and the calls that report to the queue.
+//! - `resources` assigns GPUs and other named resources to the leases.
 //! - `remote` is the event loop of `raftq worker`.
 //! - `autoscaler` implements `raftq runners`, which starts workers in a batch system.
 //! - `sys` accesses users, processes and cgroups.
@@ -34,7 +35,9 @@
 pub mod autoscaler;
 pub mod leases;
 mod protocol;
+mod registration;
 pub mod remote;
+pub mod resources;
 pub mod runner;
 pub mod supervisor;
 pub mod sys;
@@ -43,6 +46,7 @@ pub use protocol::CapturedOutput;
 pub use protocol::capture::{LOG_PREFIX, source_byte_count};
 pub use protocol::failure_reason::FailureReason;
 pub use raftq_common::clock::boottime::Boottime;
+pub use runner::environment::parse_variable_name;
 pub use runner::exec_args::{KINDS, Shell, claimable_kinds};
 pub use runner::missing_paths::missing_paths;
 pub use runner::report::{AttemptOutcome, AttemptReport};

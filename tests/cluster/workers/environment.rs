@@ -1,4 +1,4 @@
-//! Tests that `--env-inherit` passes the submitter's environment to commands in the pool and on remote workers.
+//! Tests of the variables that commands inherit from their submitter and from their worker.
 
 use serde_json::json;
 
@@ -48,4 +48,27 @@ fn submit_large_batch_preserves_each_environment() {
         let id = submitted[build]["id"].as_u64().expect("an id");
         assert_eq!(world.job(id)["ops"][0]["result"], build.to_string());
     }
+}
+
+#[test]
+fn worker_passes_machine_variables_but_no_credentials() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let own = [("CUDA_VISIBLE_DEVICES", "1"), ("SLURM_JOB_ID", "77"), ("SLURM_JWT", "secret"), ("A", "a"), ("B", "b")];
+    let _worker = Process::start_with(&cluster, "worker", &own, &["worker", "--queue", "remote", "--pass-env", "A"]);
+    let show = r#"test -n "$USER" && test "$USER" = "$LOGNAME" &&
+        printf '"%s"' "$CUDA_VISIBLE_DEVICES,$SLURM_JOB_ID,$SLURM_JWT,$A,$B,$RAFTQ_CORES" > "$RAFTQ_RESULT_FILE""#;
+    let id = world.submit(&json!({"queue": "remote", "shell": show, "environment": {"CUDA_VISIBLE_DEVICES": "0"}}));
+    assert_eq!(world.wait_status(id, "success")["ops"][0]["result"], "1,77,,a,,1");
+}
+
+#[test]
+fn worker_with_gpus_overrides_the_jobs_own_device_list() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--gpus", "0", "--cores", "4"]);
+    let show = r#"printf '"%s"' "${CUDA_VISIBLE_DEVICES-unset},$RAFTQ_CORES" > "$RAFTQ_RESULT_FILE""#;
+    let list = json!({"CUDA_VISIBLE_DEVICES": "0"});
+    let spec = json!({"queue": "remote", "shell": show, "environment": list, "env": list, "needs": {"cores": 2.5}});
+    assert_eq!(world.wait_status(world.submit(&spec), "success")["ops"][0]["result"], ",3");
 }

@@ -7,6 +7,7 @@ mod gpu_sweep;
 mod output_store;
 mod outputs;
 mod remote;
+mod resources;
 mod runs;
 pub mod supervisor;
 mod users;

@@ -1,12 +1,12 @@
 //! Tests of how `raftq worker` claims jobs, reports results and shuts down. Scenario 19 (lost leases) is in
 //! `leases.rs`, and scenario 25 (commands that kill their worker) is in `failure.rs`.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, World, eventually, stays};
+use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually, stays};
 
 fn command(world: &World, line: &str, more: Value) -> u64 {
     let mut spec = json!({"queue": "remote", "shell": line});
@@ -304,4 +304,66 @@ fn first_signal_to_stopping_worker_preserves_grace_period() {
     eventually("its command is asked to end", Duration::from_secs(20), || asked.exists().then_some(()));
     worker.end_with(Signal::SIGTERM, Duration::from_secs(20));
     assert!(kept.exists(), "it had its time to keep what it had done");
+}
+
+#[test]
+fn hang_up_worker_releases_its_jobs() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let id = command(&world, "sleep 300", json!({}));
+    // The test runner might ignore SIGHUP, and the worker would inherit that.
+    let worker = start_with_hangup_action(&cluster, "DEFAULT");
+    world.wait_status(id, "running");
+    worker.hang_up();
+    assert_eq!(worker.end_with(Signal::SIGHUP, SETTLE), Some(0));
+    let job = world.job(id);
+    assert_eq!((&job["status"], &job["lost"]), (&json!("queued"), &json!(0)), "{job}");
+}
+
+#[test]
+fn hang_up_worker_that_ignores_the_signal_keeps_running() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let worker = start_with_hangup_action(&cluster, "IGNORE");
+    for _ in 0..3 {
+        world.wait_status(command(&world, "true", json!({})), "success");
+        worker.hang_up();
+    }
+}
+
+/// Starts a worker that inherits this action for SIGHUP.
+fn start_with_hangup_action(cluster: &Cluster, action: &str) -> Process {
+    let script = format!("$SIG{{HUP}} = '{action}'; exec @ARGV");
+    let arguments = ["-e", &script, env!("CARGO_BIN_EXE_raftq"), "worker", "--queue", "remote"];
+    Process::start_version(Path::new("perl"), cluster, "worker", &arguments)
+}
+
+#[test]
+fn worker_with_cores_defaults_to_one_slot_per_core() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    for (cores, expected) in [("0.5", 1), ("70", 70)] {
+        let name = format!("cores-{cores}");
+        let _worker = Process::start(&cluster, &name, &["worker", "--name", &name, "--cores", cores]);
+        let slots = eventually("the worker registers", SETTLE, || {
+            let response = world.get("/v1/workers").ok();
+            response["workers"].as_array()?.iter().find(|worker| worker["id"] == name)?["slots"].as_u64()
+        });
+        assert_eq!(slots, expected, "--cores {cores}");
+    }
+}
+
+#[test]
+fn kill_command_with_signal_reports_typed_facts() {
+    let cluster = Cluster::of_one();
+    super::resources::wait_for_newest_level(&cluster);
+    let world = World::new(&cluster, "q");
+    let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote"]);
+    for queue in ["remote", "default"] {
+        let id = command(&world, "kill -USR1 $$", json!({"queue": queue, "retries": 0}));
+        let attempt = eventually("the attempt fails", SETTLE, || {
+            Some(world.job(id)["ops"][0]["history"][0].clone()).filter(|attempt| attempt["fail_reason"] == "signal")
+        });
+        assert_eq!((&attempt["signal"], &attempt["process_started"]), (&json!(Signal::SIGUSR1 as i32), &json!(true)));
+    }
 }

@@ -5,7 +5,10 @@ use std::{net::SocketAddr, path::PathBuf};
 use raftq_common::output_store::OutputLimits;
 use raftq_raft::Timers;
 
-use super::{Address, Addresses, CommandSettings, Config, InitialPoolSettings, LogConfig, LogFormat, Member, Shell};
+use super::{
+    Address, Addresses, CommandSettings, Config, InitialPoolSettings, LogConfig, LogFormat, Member,
+    PoolMachineSettings, Shell,
+};
 
 /// Short timeouts suffice, because an election does not wait for other voters.
 const TIMERS: Timers = Timers { heartbeat_ms: 50, election_min_ms: 100, election_max_ms: 150 };
@@ -29,6 +32,7 @@ impl Config {
             init_if_new: true,
             is_alone: true,
             pool: InitialPoolSettings { active: false, size: 0, queues: vec!["default".to_owned()], timeout_ms: 2_000 },
+            pool_machine: PoolMachineSettings::default(),
             timing: TIMERS,
             crash_hint: true,
             commands: CommandSettings { user: None, users: Vec::new(), kinds: Vec::new(), same_user: false },

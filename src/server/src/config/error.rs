@@ -63,6 +63,8 @@ pub enum ConfigError {
     BadQueue { queue: String, why: String },
     #[error("invalid pool.size '{size}'; set it to at most {most}")]
     PoolSize { size: u32, most: u32 },
+    #[error("{message}; correct the [pool] settings")]
+    PoolResources { message: String },
     #[error("invalid `shell` '{text}'; set it to auto or to the absolute path of a shell")]
     BadShell { text: String },
     #[error(

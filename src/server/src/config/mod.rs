@@ -15,6 +15,7 @@ mod error;
 pub mod home;
 mod local;
 mod macros;
+mod pool_resources;
 mod raw;
 mod tls;
 
@@ -35,6 +36,7 @@ use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
 pub use commands::{CommandSettings, RawCommands};
 pub use error::ConfigError;
+pub use pool_resources::{PoolMachineSettings, RawGpus};
 pub use raw::{Overrides, RawLogging, RawOutput, RawPool, RawRaft};
 pub use tls::RawTls;
 
@@ -70,6 +72,7 @@ pub struct Config {
     /// Whether the node is an embedded single-node cluster that only this process uses.
     pub is_alone: bool,
     pub pool: InitialPoolSettings,
+    pub pool_machine: PoolMachineSettings,
     pub timing: Timers,
     /// Whether a voter starts an election as soon as it sees that the leader's process is gone, without waiting for its
     /// election timeout.
@@ -186,6 +189,7 @@ impl Config {
             leave_out_of: typed.leave_out_of,
             init_if_new: typed.init_if_new.unwrap_or(false),
             is_alone: false,
+            pool_machine: typed.pool.machine_settings()?,
             pool: initial_pool_settings(typed.pool, &timing, pool_timeout_ms)?,
             timing,
             crash_hint: raft.crash_hint.unwrap_or(true),

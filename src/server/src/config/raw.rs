@@ -59,6 +59,9 @@ settings! {
         size: u32 = "RAFTQ_POOL_SIZE",
         queues: Vec<String> = "RAFTQ_POOL_QUEUES",
         timeout_ms: u64 = "RAFTQ_POOL_TIMEOUT_MS",
+        gpus: super::RawGpus = "RAFTQ_POOL_GPUS",
+        resources: Vec<String> = "RAFTQ_POOL_RESOURCES",
+        pass_env: Vec<String> = "RAFTQ_POOL_PASS_ENV",
     }
 }
 

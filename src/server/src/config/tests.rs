@@ -245,6 +245,9 @@ fn override_variable_exists_for_every_key() {
         ("RAFTQ_POOL_QUEUES", "a,b"),
         ("RAFTQ_POOL_ACTIVE", "true"),
         ("RAFTQ_POOL_TIMEOUT_MS", "9000"),
+        ("RAFTQ_POOL_GPUS", "0,1"),
+        ("RAFTQ_POOL_RESOURCES", "io=4,avx512"),
+        ("RAFTQ_POOL_PASS_ENV", "http_proxy"),
         ("RAFTQ_PROFILE", "wan"),
         ("RAFTQ_HEARTBEAT_MS", "50"),
         ("RAFTQ_ELECTION_MIN_MS", "300"),
@@ -348,4 +351,20 @@ fn tls_section_specifies_files_for_both_ports() {
         assert!(refused.contains(says), "{refused}");
     }
     assert_eq!(load(FILE).expect("valid").tls, None);
+}
+
+#[test]
+fn load_pool_resources_accepts_lists_and_rejects_invalid_values() {
+    let with = |pool: &str| load(&format!("{FILE}\n[pool]\n{pool}\n"));
+    assert_eq!(with("gpus = [0, 1]").expect("valid"), with("gpus = \"0,1\"").expect("valid"));
+    assert_eq!(with("gpus = []"), with(""));
+    for (setting, expected) in [
+        ("gpus = \"all\"", "invalid pool.gpus 'all': expected auto"),
+        ("resources = [\"io=x\"]", "invalid pool.resources 'io=x': expected an amount"),
+        ("resources = [\"io\", \"io=2\"]", "invalid resource 'io': expected each name once"),
+        ("pass_env = [\"A=1\"]", "invalid pool.pass_env 'A=1': expected the name"),
+    ] {
+        let error = with(setting).expect_err("the value is invalid").to_string();
+        assert!(error.starts_with(expected), "{error}");
+    }
 }

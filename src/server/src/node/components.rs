@@ -17,7 +17,7 @@ use raftq_types::{
     command::PoolChange,
     ids::{JobId, LeaseId},
 };
-use raftq_worker::{ClusterAccess, Runner, SupervisorHandle};
+use raftq_worker::{ClusterAccess, Runner, SupervisorHandle, resources::ResourceInventory};
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -82,6 +82,10 @@ impl NodeComponents {
         link_thread: Arc<RuntimeThread>,
         changeable: ReloadableSettings,
     ) -> Result<Self, ServerError> {
+        let resources = config.pool_machine.resources.detect().await;
+        if resources.found_no_gpu() {
+            tracing::warn!("pool.gpus is auto, but no GPU was found; the pool runs only jobs that request no GPU");
+        }
         let clock = Clock::system();
         let shares = DescriptorBudget::from_limit(rlimit::limit());
         let peer = listeners::into_async(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
@@ -105,7 +109,7 @@ impl NodeComponents {
         }
         node.serve_peers(peer);
         node.start_cluster_discovery(config.init_if_new);
-        let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), &tls));
+        let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
             handover: duties.drain_handle(),
             live: duties.live_output(),
@@ -288,7 +292,13 @@ fn node_options(config: &Config, clock: &Clock, changeable: &ReloadableSettings,
     }
 }
 
-fn leader_config(config: &Config, clock: Clock, runner: Runner, tls: &TlsPorts) -> LeaderConfig {
+fn leader_config(
+    config: &Config,
+    clock: Clock,
+    runner: Runner,
+    resources: ResourceInventory,
+    tls: &TlsPorts,
+) -> LeaderConfig {
     let others = config.members.iter().filter(|member| member.id != config.id).map(|member| &member.addresses.api);
     let servers: Vec<String> = std::iter::once(&config.advertise.api).chain(others).map(ToString::to_string).collect();
     let api_port = Arc::clone(&tls.api);
@@ -301,6 +311,8 @@ fn leader_config(config: &Config, clock: Clock, runner: Runner, tls: &TlsPorts) 
         kinds: raftq_worker::claimable_kinds(&config.commands.kinds).into_iter().map(Arc::from).collect(),
         exposes_the_node: config.commands.exposes_node_files(),
         machine: runner.machine_capacity(),
+        named_resources: resources.supplies,
+        gpus: resources.gpus,
         free_disk_mb: {
             let runner = runner.clone();
             Arc::new(move || runner.free_disk_mb())

@@ -169,6 +169,7 @@ fn start_supervisor(config: &Config) -> Result<SupervisorHandle, ServerError> {
     let options = raftq_worker::SupervisorOptions {
         shell,
         users,
+        pass_env: config.pool_machine.pass_env.clone(),
         outputs: OutputSink::Store(outputs),
         ..raftq_worker::SupervisorOptions::new(&scratch)
     };

@@ -3,7 +3,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use raftq_types::{
-    command::{self, LeaseAction},
+    command::{self, AttemptFacts, LeaseAction},
     job::Json,
     limits,
 };
@@ -68,6 +68,7 @@ pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bo
         shell: report.shell.as_deref().map(|shell| limits::truncate_text(shell, limits::NAME_BYTES_MAX).into()),
         log: lines(rest),
         log_seq: Some(number),
+        facts: failure_facts(report),
     });
     let action = match report.outcome {
         AttemptOutcome::Success => LeaseAction::Success {
@@ -87,9 +88,23 @@ pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bo
 ///
 /// The queue normally treats an interruption as a release, which is not counted, but treats it as a lost attempt for a
 /// job that must not run twice. In that case the reason is `start_failed`, which the queue accepts five times in a row.
-pub fn unstarted_outcome(report: Box<command::FinishReport>, reruns: bool) -> LeaseAction {
+pub fn unstarted_outcome(mut report: Box<command::FinishReport>, reruns: bool) -> LeaseAction {
+    report.facts.process_started = Some(false);
     let reason = if reruns { FailureReason::Interrupted } else { FailureReason::StartFailed };
     LeaseAction::Failure { fail_reason: reason.as_str().into(), retryable: Some(true), delay_ms: Some(0), report }
+}
+
+/// A success has no facts, which keeps its log entry small.
+fn failure_facts(report: &AttemptReport) -> AttemptFacts {
+    match report.outcome {
+        AttemptOutcome::Success => AttemptFacts::default(),
+        AttemptOutcome::Failure(_) => AttemptFacts {
+            process_started: Some(report.process_started),
+            signal: report.signal,
+            disk_full: report.disk_full,
+            ..AttemptFacts::default()
+        },
+    }
 }
 
 /// A failed attempt. The queue treats the reason `interrupted` as a release.

@@ -37,12 +37,17 @@ pub use table::{GrantState, HolderInstruction, LeaseGrant, LeaseTable};
 pub use tasks::{FoundOnPeer, PeerFileProbe, TaskEvent};
 
 use raftq_types::{
-    command::LeaseAction,
+    command::{FinishReport, LeaseAction},
     ids::{JobId, LeaseId},
+    resources::{ResourceRequests, Supplies},
 };
 
 use self::tasks::LeasedTasks;
-use super::{AttemptOutcome, AttemptReport, Runner, Task, TaskHandle, TaskUpdates, leases::actions::FinishCall};
+use super::{
+    AttemptOutcome, AttemptReport, FailureReason, Runner, Task, TaskHandle, TaskUpdates,
+    leases::actions::FinishCall,
+    resources::{ResourceInventory, ResourceLedger},
+};
 
 /// How long to collect log lines and progress before a touch carries them.
 const TOUCH_BATCH_DELAY: Duration = Duration::from_millis(100);
@@ -86,6 +91,7 @@ const START_FAILURES_PER_WARNING: u32 = 3;
 pub struct LeaseHolder {
     table: LeaseTable,
     runs: LeasedTasks,
+    resources: ResourceLedger,
     /// Leases with updates for the next touch.
     talking: BTreeSet<LeaseId>,
     /// Leases for whose next touch the holder itself has something to add.
@@ -97,6 +103,8 @@ pub struct LeaseHolder {
     loss_grace: Duration,
     /// Whether touches carry command output.
     sends_output: bool,
+    /// Whether the worker has reached the end of its lifetime.
+    has_expired: bool,
 }
 
 impl LeaseHolder {
@@ -104,12 +112,14 @@ impl LeaseHolder {
         Self {
             table: LeaseTable::default(),
             runs: LeasedTasks::new(runner, None),
+            resources: ResourceLedger::default(),
             talking: BTreeSet::new(),
             noted: BTreeSet::new(),
             touch_at: None,
             not_started: 0,
             loss_grace,
             sends_output: false,
+            has_expired: false,
         }
     }
 
@@ -124,13 +134,49 @@ impl LeaseHolder {
         Self { sends_output: true, ..self }
     }
 
+    /// Gives the holder named resources to assign to its jobs.
+    pub fn with_resources(self, inventory: ResourceInventory) -> Self {
+        Self { resources: ResourceLedger::new(inventory), ..self }
+    }
+
+    /// Returns the named resources that the next claim offers. A command retains its resources until its process tree
+    /// is gone, even if its lease was lost. Call this only while no claim is in flight.
+    pub fn offer_resources(&mut self) -> Supplies {
+        self.resources.retain(|lease| self.table.active_grant(lease).is_some());
+        self.resources.offer()
+    }
+
+    /// Allocates a granted job's named resources from the last offer. Call this in the order of the grants. If the job
+    /// does not fit, the holder releases the job and returns false.
+    pub fn allocate_resources(&mut self, grant: LeaseGrant, requests: &ResourceRequests) -> bool {
+        let fits = self.resources.allocate(grant.lease, requests);
+        if !fits {
+            let error = Some("the requested resources are not available on this worker".into());
+            let report = Box::new(FinishReport { error, ..FinishReport::default() });
+            self.table.release(grant, actions::unstarted_outcome(report, grant.reruns));
+        }
+        fits
+    }
+
+    /// Whether any job uses named resources.
+    pub fn uses_resources(&self) -> bool {
+        !self.resources.is_idle()
+    }
+
+    /// Attributes all later interruptions to the end of the worker's lifetime.
+    pub fn mark_expired(&mut self) {
+        self.has_expired = true;
+    }
+
     pub fn table(&self) -> &LeaseTable {
         &self.table
     }
 
     /// Runs a job in response to [`HolderInstruction::Run`].
     pub fn start(&mut self, task: Task) -> TaskHandle {
-        self.runs.start(task)
+        let cores_milli = self.table.active_grant(task.lease).map_or(0, |grant| grant.needs.cores_milli.into());
+        let assignment = self.resources.assignment(task.lease, cores_milli);
+        self.runs.start(task, assignment)
     }
 
     /// Removes a granted job that was deleted before it could start.
@@ -214,7 +260,7 @@ impl LeaseHolder {
     fn start_failure_warning(&mut self, report: &AttemptReport) -> Option<String> {
         match report.outcome {
             AttemptOutcome::Success => self.not_started = 0,
-            AttemptOutcome::Failure(reason) if reason.may_be_machine_specific() || report.ran_out_of_space() => {
+            AttemptOutcome::Failure(reason) if reason.may_be_machine_specific() || report.disk_full => {
                 self.not_started += 1;
                 if self.not_started.is_multiple_of(START_FAILURES_PER_WARNING) {
                     let (jobs, last) = (self.not_started, report.error.as_deref().unwrap_or(reason.as_str()));
@@ -238,15 +284,22 @@ impl LeaseHolder {
             self.table.touch(lease, |number| actions::touch(updates, number));
         }
         self.runs.forget(lease);
-        self.table.handle_exit(lease, |number, grant| {
+        let had_resources = self.resources.release(lease);
+        let was_interrupted = report.started && report.outcome == AttemptOutcome::Failure(FailureReason::Interrupted);
+        let worker_expired = self.has_expired && was_interrupted;
+        let had_needs = self.table.handle_exit(lease, |number, grant| {
             let mut finish = actions::finish(report, rest, number, grant.reruns);
-            if let LeaseAction::Failure { retryable, .. } = &mut finish.action
-                && had_elsewhere
-            {
-                *retryable = Some(true);
+            if let LeaseAction::Failure { retryable, report, .. } = &mut finish.action {
+                report.facts.worker_expired = worker_expired;
+                report.facts.available_on_peer = had_elsewhere;
+                // Below feature level 11, the log has no facts, and this flag has the same meaning.
+                if had_elsewhere {
+                    *retryable = Some(true);
+                }
             }
             finish
-        })
+        });
+        had_needs || had_resources
     }
 
     /// Reports the command's process ID. The claim could only include the holder's process ID.

@@ -8,7 +8,10 @@ use raftq_types::{
     job::CancelSignal,
 };
 
-use crate::{AttemptOutcome, AttemptReport, CancelMode, FailureReason, Runner, Task, TaskHandle, TaskUpdates};
+use crate::{
+    AttemptOutcome, AttemptReport, CancelMode, FailureReason, Runner, Task, TaskHandle, TaskUpdates,
+    resources::ResourceAssignment,
+};
 
 /// How long a command runs before its process ID is reported to the queue.
 const PID_REPORT_DELAY: Duration = Duration::from_millis(100);
@@ -55,9 +58,9 @@ impl LeasedTasks {
         }
     }
 
-    pub fn start(&mut self, task: Task) -> TaskHandle {
+    pub fn start(&mut self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
         let (lease, op) = (task.lease, (task.job, task.op));
-        let handle = self.runner.run(task);
+        let handle = self.runner.run_with(task, assignment);
         if self.ask_others.is_some() {
             self.ops.insert(lease, op);
         }

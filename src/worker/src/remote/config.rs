@@ -5,6 +5,11 @@ use std::{path::PathBuf, time::Duration};
 use raftq_api::{ClaimedJob, Cores, LeasesAnswer, LeasesRequest};
 use raftq_client::Client;
 
+use crate::{Capacity, resources::ResourceConfig};
+
+/// The maximum number of concurrent jobs that a user can configure.
+pub const SLOTS_MAX: u32 = 1000;
+
 /// The settings of a remote worker. A capacity that is `None` defaults to that of the whole machine.
 #[derive(Clone, Debug)]
 pub struct RemoteWorkerConfig {
@@ -12,10 +17,14 @@ pub struct RemoteWorkerConfig {
     pub name: Option<String>,
     pub queues: Vec<String>,
     pub kinds: Vec<String>,
+    /// Defaults to the number of whole cores that jobs can use.
     pub slots: Option<u32>,
     pub cores: Option<Cores>,
     pub ram_mb: Option<u64>,
     pub disk_mb: Option<u64>,
+    pub resources: ResourceConfig,
+    /// Whether to claim the largest jobs that fit before smaller jobs.
+    pub largest_first: bool,
     /// The lifetime of the worker. The worker claims no job that needs more than the remaining time.
     pub max_time: Option<Duration>,
     pub exit_when_idle: bool,
@@ -23,6 +32,19 @@ pub struct RemoteWorkerConfig {
     pub idle_time: Option<Duration>,
     /// Overrides the lease duration of each job.
     pub lease: Option<Duration>,
+}
+
+impl RemoteWorkerConfig {
+    /// Returns the capacity for jobs: the entire machine, or the part that the settings allow.
+    pub(super) fn capacity_on(&self, machine: Capacity) -> Capacity {
+        let slots_for_cores = self.cores.map(|cores| (cores.milli / 1000).clamp(1, SLOTS_MAX.into()) as u32);
+        Capacity {
+            slots: self.slots.or(slots_for_cores).unwrap_or(machine.slots),
+            cores_milli: self.cores.map_or(machine.cores_milli, |cores| cores.milli),
+            ram_mb: self.ram_mb.unwrap_or(machine.ram_mb),
+            disk_mb: self.disk_mb.unwrap_or(machine.disk_mb),
+        }
+    }
 }
 
 /// The worker's connections to the outside.

@@ -3,13 +3,17 @@
 use std::{cell::Cell, sync::Arc, time::Duration};
 
 use super::config::WorkerContext;
-use raftq_api::{FreeSpec, LOSES_OUTPUT, WorkerListResponse};
-use raftq_client::{Call, ClientError, Method, path_segment};
+use raftq_api::{FreeSpec, LOSES_OUTPUT, NamedResources, WorkerListResponse};
+use raftq_client::{Call, ClientError, Method};
 use raftq_common::output_store::OutputStore;
+use raftq_types::resources::Supplies;
 use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::Capacity;
+use crate::{
+    Capacity,
+    registration::{entry_path, put_entry},
+};
 
 /// The web UI marks a worker as silent when a heartbeat is 5 s late. The entry expires about a minute later.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -75,7 +79,10 @@ pub struct Registration<'a> {
     pub context: WorkerContext<'a>,
     pub name: String,
     pub host: String,
+    /// Distinguishes this process from an earlier process with the same name, host and process ID.
+    pub instance: String,
     pub room: Capacity,
+    pub named_resources: Supplies,
     pub disk: &'a ReportedDiskSpace,
     pub loss: OutputLoss,
     pub queues: Vec<String>,
@@ -110,6 +117,7 @@ impl Registration<'_> {
             "kind": "runner",
             "host": self.host,
             "pid": std::process::id(),
+            "instance": self.instance,
             "version": env!("CARGO_PKG_VERSION"),
             "slots": self.room.slots,
             "resources": FreeSpec::from(room.to_claim_resources(self.time_s)),
@@ -123,8 +131,10 @@ impl Registration<'_> {
         if self.loss.is_recent() {
             entry["metadata"][LOSES_OUTPUT] = true.into();
         }
-        let call = Call::write(Method::PUT, self.path(), &entry, Instant::now() + HEARTBEAT_TIMEOUT)?;
-        self.context.client.call(call).await.map(drop)
+        if !self.named_resources.is_empty() {
+            entry["named_resources"] = json!(NamedResources::from(self.named_resources.clone()));
+        }
+        put_entry(self.context.client, &self.name, entry, HEARTBEAT_TIMEOUT).await
     }
 
     /// Removes the entry. An expired entry is treated as removed. An entry of another process with the same name is
@@ -139,15 +149,11 @@ impl Registration<'_> {
         if known.workers.iter().any(|entry| entry.id == self.name && entry.pid != Some(std::process::id())) {
             return Ok(());
         }
-        let call = Call::write(Method::DELETE, self.path(), &json!({}), Instant::now() + patience)?;
+        let call = Call::write(Method::DELETE, entry_path(&self.name), &json!({}), Instant::now() + patience)?;
         match self.context.client.call(call).await {
             Err(error) if error.code() != Some("not_found") => Err(error),
             _ => Ok(()),
         }
-    }
-
-    fn path(&self) -> String {
-        format!("/v1/workers/{}", path_segment(&self.name))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Translates lease calls into API requests, and API responses into input for the lease holder.
 
 use raftq_api::{ErrorBody, LeaseItem, LeaseResult};
+use raftq_types::command::AttemptFacts;
 use serde_json::value::RawValue;
 
 use super::live_output::LiveOutputCollector;
@@ -12,6 +13,19 @@ pub fn to_lease_item(call: LeaseCall, live: &mut LiveOutputCollector) -> LeaseIt
     let LeaseCall { job, lease, action, children } = call;
     let jobs = children.iter().filter_map(|text| child_spec_json(text)).collect();
     LeaseItem { job, lease, output, jobs, ..action.into() }
+}
+
+/// Removes the facts of a finish, for a cluster that might not accept them.
+pub fn remove_facts(call: &mut LeaseCall) {
+    if let Some(report) = call.action.report_mut() {
+        report.facts = AttemptFacts::default();
+    }
+}
+
+/// Whether the error rejects a field with this name, as an older release does with fields that it does not know.
+pub fn rejects_field(error: &ErrorBody, name: &str) -> bool {
+    let field = error.details.get("field").and_then(|field| field.as_str());
+    &*error.code == "invalid" && field.and_then(|field| field.rsplit('.').next()) == Some(name)
 }
 
 /// Wraps a line that is not JSON in a string. The cluster then rejects the invalid spec, as it does for the pool.
@@ -60,6 +74,12 @@ mod tests {
                     "checkpoint": "c",
                     "log": [{ "type": "message", "text": "... 2 lines dropped ..." }, { "type": "message", "text": "b" }] })
         );
+    }
+
+    #[test]
+    fn rejects_field_matches_nested_field_by_name() {
+        let error = ErrorBody::new("invalid", "unknown field").with("field", "claim.largest_first");
+        assert!(rejects_field(&error, "largest_first") && !rejects_field(&error, "first"));
     }
 
     #[test]

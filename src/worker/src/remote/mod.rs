@@ -1,43 +1,39 @@
 //! The worker's event loop, which claims jobs, reports to the cluster and decides when to exit.
 
+mod claims;
 mod config;
 mod heartbeat;
 mod lease_deadlines;
 mod lease_requests;
 mod live_output;
 mod output_upload;
+mod stop_signals;
 mod task_input;
 
-pub use config::{Observer, RemoteWorkerConfig, WorkerContext};
+pub use config::{Observer, RemoteWorkerConfig, SLOTS_MAX, WorkerContext};
 pub use heartbeat::TTL_MS;
+pub(crate) use lease_requests::rejects_field;
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef};
+use raftq_api::{ClaimAnswer, ClaimedJob, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef};
 use raftq_client::{Call, ClientError, Method};
-use raftq_common::{
-    clock::boottime::Boottime,
-    os::{shutdown_signals::TerminationSignals, systemd},
-};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::Instant,
-};
+use raftq_common::{clock::boottime::Boottime, os::systemd};
+use tokio::time::Instant;
 
 use self::{
     heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
     lease_deadlines::LeaseRenewals,
     live_output::LiveOutputCollector,
     output_upload::OutputUploader,
+    stop_signals::{StopSignal, StopSignals},
 };
 use crate::{
     Capacity, ClusterAccess, Runner, SupervisorHandle,
-    leases::{FinishedTasks, HolderInstruction, LeaseGrant, LeaseHolder, RejectionKind, actions},
+    leases::{FinishedTasks, HolderInstruction, LeaseGrant, LeaseHolder, RejectionKind},
+    resources::ResourceInventory,
 };
 
-/// The long-poll duration of a claim. A worker that is shutting down must wait for the response, because the leases in
-/// a dropped response are treated as lost.
-const CLAIM_WAIT: Duration = Duration::from_secs(3);
 /// How long a claim can spend finding a leader.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// A report without a response is rebuilt with newer touches after this time.
@@ -93,6 +89,12 @@ struct RemoteWorker<'a> {
     /// cause.
     claims_apart: bool,
     claiming: PendingRequest<'a, Result<ClaimAnswer, ClientError>>,
+    /// Whether the last long poll offered all resources. Otherwise, an empty response does not show that the worker is
+    /// idle, because jobs might be waiting for the resources that were in use.
+    offers_everything: bool,
+    largest_first: bool,
+    /// Whether the cluster is known to accept the facts of a finish.
+    sends_facts: bool,
     not_before: Instant,
     /// The last problem that was printed, so that an outage is reported once instead of on every retry.
     problem: Option<String>,
@@ -121,15 +123,30 @@ pub async fn run(
     let runner = Runner::new(supervisor);
     let host = crate::host_name();
     let name = config.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
-    let room = job_capacity(config, &runner);
+    let room = config.capacity_on(runner.machine_capacity());
+    let resources = config.resources.detect().await;
+    if resources.found_no_gpu() {
+        context.observer.note("--gpus auto found no GPU; this worker runs only jobs that request no GPU");
+    }
     let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
     let time_s = config.max_time.map(|time| time.saturating_sub(SHUTDOWN_GRACE).as_secs());
     let disk = &ReportedDiskSpace::new(room.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
-    let registration =
-        Registration { context, name: name.clone(), host: host.clone(), room, disk, loss, queues, kinds, time_s };
+    let registration = Registration {
+        context,
+        name: name.clone(),
+        host: host.clone(),
+        instance: format!("{:016x}", rand::random::<u64>()),
+        room,
+        named_resources: resources.supplies.clone(),
+        disk,
+        loss,
+        queues,
+        kinds,
+        time_s,
+    };
     let me = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
-    let station = RemoteWorker::new(context, config, me, (room, disk), runner.clone());
+    let station = RemoteWorker::new(context, config, me, (room, disk), resources, runner.clone());
     let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
     let sending = async {
         match &mut outputs {
@@ -152,23 +169,13 @@ pub async fn run(
     ended
 }
 
-/// Returns the capacity for jobs: the entire machine, or the part that the flags allow.
-fn job_capacity(config: &RemoteWorkerConfig, runner: &Runner) -> Capacity {
-    let machine = runner.machine_capacity();
-    Capacity {
-        slots: config.slots.unwrap_or(machine.slots),
-        cores_milli: config.cores.map_or(machine.cores_milli, |cores| cores.milli),
-        ram_mb: config.ram_mb.unwrap_or(machine.ram_mb),
-        disk_mb: config.disk_mb.unwrap_or(machine.disk_mb),
-    }
-}
-
 impl<'a> RemoteWorker<'a> {
     fn new(
         context: WorkerContext<'a>,
         config: &'a RemoteWorkerConfig,
         me: WorkerRef,
         (room, disk): (Capacity, &'a ReportedDiskSpace),
+        resources: ResourceInventory,
         runner: Runner,
     ) -> Self {
         let now = Instant::now();
@@ -178,7 +185,7 @@ impl<'a> RemoteWorker<'a> {
             me,
             room,
             disk,
-            holder: LeaseHolder::new(runner.clone(), Duration::ZERO).with_output_in_touches(),
+            holder: LeaseHolder::new(runner.clone(), Duration::ZERO).with_output_in_touches().with_resources(resources),
             runner,
             renewals: LeaseRenewals::default(),
             live: LiveOutputCollector::default(),
@@ -187,6 +194,9 @@ impl<'a> RemoteWorker<'a> {
             telling_claims: false,
             claims_apart: false,
             claiming: None,
+            offers_everything: true,
+            largest_first: config.largest_first,
+            sends_facts: false,
             not_before: now,
             problem: None,
             ends_at: config.max_time.map(|time| now + time),
@@ -200,9 +210,7 @@ impl<'a> RemoteWorker<'a> {
     }
 
     async fn run(mut self) -> Result<(), WorkerError> {
-        let mut ending = TerminationSignals::listen()?;
-        // LSF sends SIGUSR2 when an allocation expires.
-        let mut time_is_over = signal(SignalKind::user_defined2())?;
+        let mut signals = StopSignals::listen()?;
         systemd::notify("READY=1\nSTATUS=accepting jobs");
         self.context.observer.worker_started(&self.config.queues, self.room.slots);
         loop {
@@ -220,18 +228,22 @@ impl<'a> RemoteWorker<'a> {
                     self.handle_exit(&ended);
                 }
                 lease = self.live.next() => self.holder.request_touch(lease),
-                _ = ending.next() => self.handle_stop_signal(),
-                _ = time_is_over.recv() => self.handle_stop_signal(),
+                signal = signals.next() => self.handle_stop_signal(signal),
                 () = tokio::time::sleep_until(wake) => {}
             }
             if self.ends_at.is_some_and(|at| Instant::now() + SHUTDOWN_GRACE >= at) {
-                self.begin_shutdown();
+                self.expire();
             }
         }
     }
 
-    /// Handles a shutdown signal. A second signal skips the grace period.
-    fn handle_stop_signal(&mut self) {
+    /// Handles a shutdown signal. A second signal skips the grace period, unless that signal is a hangup.
+    fn handle_stop_signal(&mut self, signal: StopSignal) {
+        match signal {
+            StopSignal::Hangup => return self.begin_shutdown(),
+            StopSignal::AllocationExpired => self.expire(),
+            StopSignal::Terminate => {}
+        }
         // Track signals separately, because the worker may have started to shut down without a signal.
         if !std::mem::replace(&mut self.was_told, true) {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
@@ -240,6 +252,14 @@ impl<'a> RemoteWorker<'a> {
         self.context.observer.note("killing running jobs");
         self.hastened_at.get_or_insert_with(Instant::now);
         self.interrupt_all(Duration::ZERO);
+    }
+
+    /// Shuts down at the end of the worker's lifetime. An earlier shutdown remains the cause of its interruptions.
+    fn expire(&mut self) {
+        if self.ending_since.is_none() {
+            self.holder.mark_expired();
+        }
+        self.begin_shutdown();
     }
 
     /// Stops claiming, interrupts the running jobs and releases them.
@@ -313,7 +333,10 @@ impl<'a> RemoteWorker<'a> {
         if !self.holder.collect_touches() {
             return;
         }
-        let calls = self.holder.take_request();
+        let mut calls = self.holder.take_request();
+        if !self.sends_facts {
+            calls.iter_mut().for_each(lease_requests::remove_facts);
+        }
         let items: Vec<_> = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live)).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
         let may_claim = finishes && self.claiming.is_none() && !self.claims_apart;
@@ -330,47 +353,6 @@ impl<'a> RemoteWorker<'a> {
         }));
     }
 
-    /// Sends a long poll for free slots.
-    fn send_claim(&mut self) {
-        let now = Instant::now();
-        let is_asking = self.claiming.is_some() || (self.telling.is_some() && self.telling_claims);
-        if is_asking || now < self.not_before {
-            return;
-        }
-        let Some(request) = self.next_claim(CLAIM_WAIT) else { return };
-        let call =
-            Call::write(Method::POST, "/v1/claim", &request, now + CLAIM_TIMEOUT).map(|call| call.waiting(CLAIM_WAIT));
-        let (client, sent) = (self.context.client, Boottime::now());
-        self.claiming = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
-    }
-
-    /// Builds the next claim. A claim that accompanies a finish starts its jobs immediately, because the worker is
-    /// known to be running. A long poll can complete while the worker is frozen, so its jobs are started by a separate
-    /// call and use no attempt until then.
-    fn next_claim(&self, wait: Duration) -> Option<ClaimRequest> {
-        let room = match self.config.disk_mb {
-            Some(_) => self.room,
-            None => self.room.with_disk(self.runner.free_disk_mb(), self.holder.table().resource_requests()),
-        };
-        self.disk.update(room.disk_mb);
-        let left = room.remaining_after(self.holder.table().resource_requests());
-        if left.slots == 0 || self.ending_since.is_some() || self.fault.is_some() {
-            return None;
-        }
-        let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + SHUTDOWN_GRACE).as_secs());
-        Some(ClaimRequest {
-            worker: self.me.clone(),
-            queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
-            kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
-            max: Some(left.slots),
-            wait_ms: wait.as_millis() as u64,
-            lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
-            start: wait.is_zero(),
-            free: Some(left.to_claim_resources(time_s).into()),
-            ..ClaimRequest::default()
-        })
-    }
-
     fn handle_exit(&mut self, ended: &FinishedTasks) {
         for lease in &ended.leases {
             self.last_ended = Instant::now();
@@ -380,40 +362,6 @@ impl<'a> RemoteWorker<'a> {
         if let Some(complaint) = &ended.complaint {
             self.context.observer.note(complaint);
         }
-    }
-
-    fn handle_claim_response(&mut self, answer: Result<ClaimAnswer, ClientError>) {
-        self.claiming = None;
-        match answer {
-            Ok(answer) => {
-                self.idle = answer.jobs.is_empty();
-                self.record_success();
-                self.claims_apart = false;
-                for grant in self.take_grants(answer.jobs) {
-                    match self.ending_since {
-                        None => self.holder.reserve(grant, actions::start(&self.me.host, self.me.pid)),
-                        Some(_) => self.holder.release(grant, actions::release()),
-                    }
-                }
-            }
-            Err(error) => self.handle_error(error),
-        }
-    }
-
-    /// Stores the job of each granted lease until it runs.
-    fn take_grants(&mut self, jobs: Vec<ClaimedJob>) -> Vec<LeaseGrant> {
-        let mut grants = Vec::new();
-        for claimed in jobs {
-            let Some(grant) = task_input::to_grant(&claimed) else {
-                let id = claimed.job.id;
-                self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
-                continue;
-            };
-            self.idle = false;
-            self.granted.insert(grant.lease, claimed);
-            grants.push(grant);
-        }
-        grants
     }
 
     fn handle_report_response(
@@ -446,6 +394,10 @@ impl<'a> RemoteWorker<'a> {
 
     /// Handles the rejection of an entire request, which the claim, one report or something else can cause.
     fn handle_rejection(&mut self, error: ErrorBody) -> Vec<HolderInstruction> {
+        if self.drop_rejected_preference(&error) {
+            self.holder.handle_no_response();
+            return Vec::new();
+        }
         let refused = lease_requests::to_rejection(&error);
         if refused.kind() != RejectionKind::InvalidContent {
             self.holder.handle_no_response();

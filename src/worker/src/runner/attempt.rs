@@ -1,8 +1,6 @@
 //! One attempt, from its task to its report: a timer, or a command that the supervisor starts.
 
 use std::{
-    collections::BTreeMap,
-    ffi::OsStr,
     fs, io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -17,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::{
     RunnerInner, Task,
+    environment::CommandEnvironment,
     exec_args::{BuiltinOp, CommandLine, ExecOp, Shell, WorkingDir},
     inherit_cwd::inherit_from_parent,
     report::{AttemptOutcome, AttemptReport},
@@ -26,9 +25,9 @@ use super::{
 };
 use crate::{
     protocol::{
-        CStringArray, EnvFile, ExitKind, ExitReport, LEASE_VARIABLE, MARKER_VARIABLE, StartRequest, ToSupervisor,
-        failure_reason::FailureReason,
+        CStringArray, EnvFile, ExitKind, ExitReport, StartRequest, ToSupervisor, failure_reason::FailureReason,
     },
+    resources::ResourceAssignment,
     sys::{blocking::run_blocking, user::OsUser},
 };
 
@@ -36,18 +35,18 @@ use crate::{
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an attempt that was stopped still waits for an operation on its files.
 const FILE_GRACE: Duration = Duration::from_secs(2);
-const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub async fn run_attempt(
     shared: &Arc<RunnerInner>,
     task: Task,
+    assignment: &ResourceAssignment,
     run: &Arc<TaskState>,
     ended: oneshot::Receiver<ExitReport>,
 ) -> AttemptReport {
     match BuiltinOp::parse(&task.kind, &task.args) {
         Err(error) => AttemptReport::failure(FailureReason::EnvInvalid, false, error),
         Ok(BuiltinOp::Sleep(time)) => sleep(shared, run, time).await,
-        Ok(BuiltinOp::Exec(exec)) => execute(shared, &task, &exec, run, ended).await,
+        Ok(BuiltinOp::Exec(exec)) => execute(shared, &task, assignment, &exec, run, ended).await,
     }
 }
 
@@ -100,6 +99,7 @@ async fn sleep(shared: &RunnerInner, run: &TaskState, time: Duration) -> Attempt
 async fn execute(
     shared: &Arc<RunnerInner>,
     task: &Task,
+    assignment: &ResourceAssignment,
     exec: &ExecOp,
     run: &Arc<TaskState>,
     mut ended: oneshot::Receiver<ExitReport>,
@@ -118,7 +118,7 @@ async fn execute(
         }
     };
     let ended = loop {
-        if let Err(report) = start(shared, task, exec, run, &scratch).await {
+        if let Err(report) = start(shared, task, assignment, exec, run, &scratch).await {
             tokio::select! {
                 () = clean_scratch(shared, scratch) => {}
                 _ = wait_until_abandoned(run, None) => {}
@@ -154,11 +154,12 @@ fn annotate_with_shell(shell: &Shell, report: AttemptReport) -> AttemptReport {
 async fn start(
     shared: &RunnerInner,
     task: &Task,
+    assignment: &ResourceAssignment,
     exec: &ExecOp,
     run: &TaskState,
     scratch: &ScratchDir,
 ) -> Result<(), AttemptReport> {
-    let start = |until| Box::new(start_message(shared, task, exec, scratch, until));
+    let start = |until| Box::new(start_message(shared, task, assignment, exec, scratch, until));
     loop {
         wait_for_permit(shared, run).await?;
         let started = run.start(|until| shared.outbox.send(&ToSupervisor::Start(start(until))));
@@ -312,11 +313,11 @@ async fn collect_report(
         error = cleaning => error,
         _ = wait_until_abandoned(run, stopped) => None,
     };
-    AttemptReport { error: space_error.or(report.error), ..report }
+    AttemptReport { disk_full: space_error.is_some(), error: space_error.or(report.error), ..report }
 }
 
 /// Returns an error if the command failed because the scratch disk is full. Its own files have been removed by now, so
-/// it did not fill the disk itself.
+/// it did not fill the disk itself. Clusters below feature level 11 recognize this failure by the error's prefix.
 async fn space_error(shared: &RunnerInner, report: &AttemptReport) -> Option<String> {
     if report.outcome != AttemptOutcome::Failure(FailureReason::ExitNonzero)
         || !report.stderr.text.contains("No space left on device")
@@ -357,26 +358,23 @@ fn release_scratch(shared: &RunnerInner, scratch: Arc<ScratchDir>) {
 fn start_message(
     shared: &RunnerInner,
     task: &Task,
+    assignment: &ResourceAssignment,
     exec: &ExecOp,
     scratch: &ScratchDir,
     until: Option<Boottime>,
 ) -> StartRequest {
-    let (inherited, own) = (inherited_env(task), raftq_env(shared, task));
-    let account = scratch.owner().map_or_else(BTreeMap::new, OsUser::login_env);
-    let variables = environment(&[&shared.base_env, &inherited, &account, &exec.env], &own, scratch);
+    let CommandEnvironment { variables, above_env_file } =
+        CommandEnvironment::new(shared, task, assignment, exec, scratch);
     let output_file = |name: &Option<String>| expand_file_name(name.as_ref()?, task.job.0).map(PathBuf::from);
     let mut env = CStringArray::default();
-    variables.iter().for_each(|(name, value)| env.push(&[name, "=", value]));
-    let env_file = exec.env_file.as_ref().map(|path| {
-        let own = own.iter().chain(scratch.variables()).map(|(name, _)| (*name).to_owned());
-        EnvFile { path: path.clone(), above: exec.env.keys().cloned().chain(own).collect() }
-    });
+    variables.iter().for_each(|(name, value)| env.push(&[name.as_str(), "=", value.as_str()]));
+    let env_file = exec.env_file.as_ref().map(|path| EnvFile { path: path.clone(), above: above_env_file });
     StartRequest {
         job: task.job.0,
         lease: task.lease.0,
         account: scratch.owner().cloned(),
         argv: argv(shared, exec, scratch),
-        path: variables.get("PATH").copied().unwrap_or_default().to_owned(),
+        path: variables.get("PATH").cloned().unwrap_or_default(),
         env,
         env_file,
         cwd: exec.cwd.path().to_owned(),
@@ -404,50 +402,4 @@ fn argv(shared: &RunnerInner, exec: &ExecOp, scratch: &ScratchDir) -> CStringArr
     let mut argv = CStringArray::default();
     words.iter().for_each(|word| argv.push(&[word]));
     argv
-}
-
-/// Later variables override earlier variables. raftq's variables come last, so that a job cannot impersonate another
-/// job.
-fn environment<'a>(
-    given: &[&'a BTreeMap<String, String>],
-    own: &'a [(&'static str, String)],
-    scratch: &'a ScratchDir,
-) -> BTreeMap<&'a str, &'a str> {
-    let given = given.iter().flat_map(|variables| variables.iter());
-    let given = given.map(|(name, value)| (name.as_str(), value.as_str()));
-    let own = own.iter().chain(scratch.variables()).map(|(name, value)| (*name, value.as_str()));
-    given.chain(own).collect()
-}
-
-/// The submitter's environment. The queue checked it at submission; if it can't be read here, the command inherits
-/// nothing.
-fn inherited_env(task: &Task) -> BTreeMap<String, String> {
-    let Some(text) = task.environment.as_deref() else { return BTreeMap::new() };
-    serde_json::from_str(text).unwrap_or_else(|error| {
-        tracing::warn!(job = task.job.0, %error, "inherited environment not readable");
-        BTreeMap::new()
-    })
-}
-
-fn raftq_env(shared: &RunnerInner, task: &Task) -> Vec<(&'static str, String)> {
-    let ca = task.cluster.ca.as_ref().map(|path| ("RAFTQ_CA", path.to_string_lossy().into_owned()));
-    let own = [
-        ("RAFTQ_SERVER", task.cluster.servers.clone()),
-        ("RAFTQ_JOB_ID", task.job.to_string()),
-        ("RAFTQ_OP", task.op.to_string()),
-        ("RAFTQ_ATTEMPT", task.attempt.to_string()),
-        (LEASE_VARIABLE, task.lease.to_string()),
-        (MARKER_VARIABLE, shared.marker.clone()),
-    ];
-    own.into_iter().chain(ca).collect()
-}
-
-/// Returns the variables that commands inherit from this process. The set is minimal, so that environments do not
-/// differ between nodes by accident.
-pub fn base_env() -> BTreeMap<String, String> {
-    let inherited = |name: &str, otherwise: &str| {
-        let value = std::env::var_os(name).as_deref().and_then(OsStr::to_str).unwrap_or(otherwise).to_owned();
-        (name.to_owned(), value)
-    };
-    [inherited("PATH", PATH_DEFAULT), inherited("HOME", "/"), inherited("LANG", "C.UTF-8")].into()
 }

@@ -1,6 +1,7 @@
 //! The [`Runner`], which accepts tasks, runs them through the supervisor, and returns reports.
 
 mod attempt;
+pub mod environment;
 pub mod exec_args;
 mod inherit_cwd;
 mod jobs_file;
@@ -15,7 +16,7 @@ pub mod supervisor_client;
 pub mod task_state;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     path::PathBuf,
     sync::{
         Arc, Mutex,
@@ -35,8 +36,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     protocol::{FromSupervisor, ToSupervisor, failure_reason::FailureReason},
+    resources::ResourceAssignment,
     runner::{
-        attempt::{base_env, run_attempt},
+        attempt::run_attempt,
+        environment::HostEnvironment,
         report::AttemptReport,
         scratch::ScratchPool,
         scratch_root::HEARTBEAT_INTERVAL,
@@ -133,7 +136,7 @@ pub(crate) struct RunnerInner {
     /// The number of consecutive pings without a response.
     pub(crate) unanswered: AtomicU32,
     pub(crate) scratches: ScratchPool,
-    pub(crate) base_env: BTreeMap<String, String>,
+    pub(crate) host_env: HostEnvironment,
     runs: Mutex<HashMap<u64, Arc<TaskState>>>,
     /// The final tails of recent commands that wrote more than their reports hold, oldest first. These serve clients
     /// that follow the output.
@@ -163,7 +166,7 @@ impl Runner {
             shutdown: CancellationToken::new(),
             unanswered: AtomicU32::new(0),
             scratches: ScratchPool::new(Arc::clone(&supervisor.directory)),
-            base_env: base_env(),
+            host_env: HostEnvironment::capture(&supervisor.options.pass_env),
             runs: Mutex::default(),
             last_tails: Mutex::default(),
             running: watch::Sender::new(0),
@@ -222,6 +225,11 @@ impl Runner {
 
     /// Starts a task. An invalid task produces a report that describes the error.
     pub fn run(&self, task: Task) -> TaskHandle {
+        self.run_with(task, ResourceAssignment::default())
+    }
+
+    /// Starts a task, and tells its command which cores and devices to use.
+    pub fn run_with(&self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
         let (ended, when_ended) = oneshot::channel();
         let until = match task.permit {
             RunPermit::Leadership => None,
@@ -243,7 +251,7 @@ impl Runner {
         let shared = self.shared.clone();
         self.shared.drivers.spawn(async move {
             let lease = task.lease.0;
-            let done = run_attempt(&shared, task, &run, when_ended).await;
+            let done = run_attempt(&shared, task, &assignment, &run, when_ended).await;
             // Publish the report before updating the count, so that a caller that waits for zero finds every report.
             report.send_replace(Some(Arc::new(done)));
             shared.forget(lease);

@@ -1,7 +1,5 @@
 //! Builds the report of a run from what the supervisor saw and what the command wrote.
 
-use raftq_types::fail_reason::NO_SPACE;
-
 use super::scratch::ScratchResults;
 use crate::protocol::{CapturedOutput, ExitKind, ExitReport, failure_reason::FailureReason};
 
@@ -17,8 +15,14 @@ pub struct AttemptReport {
     pub outcome: AttemptOutcome,
     /// Whether this counts as an attempt: a process ran, or the program can't be run.
     pub started: bool,
+    /// Whether a process might have run. Unlike `started`, this is false if the program cannot be run.
+    pub process_started: bool,
     /// Also set if the program can't be run: to 126 or 127, as a shell would.
     pub exit_code: Option<i32>,
+    /// The signal that terminated the command's main process.
+    pub signal: Option<i32>,
+    /// Whether the command failed because other files had filled the scratch disk.
+    pub disk_full: bool,
     pub error: Option<String>,
     pub stdout: CapturedOutput,
     pub stderr: CapturedOutput,
@@ -42,10 +46,6 @@ impl AttemptReport {
         Self { outcome: AttemptOutcome::Failure(reason), error: Some(error.into()), ..Self::empty(started) }
     }
 
-    pub(crate) fn ran_out_of_space(&self) -> bool {
-        self.error.as_deref().is_some_and(|error| error.starts_with(NO_SPACE))
-    }
-
     pub(crate) fn for_sleep(wall_ms: u64) -> Self {
         Self { wall_ms, ..Self::empty(true) }
     }
@@ -54,7 +54,10 @@ impl AttemptReport {
         Self {
             outcome: AttemptOutcome::Success,
             started,
+            process_started: started,
             exit_code: None,
+            signal: None,
+            disk_full: false,
             error: None,
             stdout: CapturedOutput::default(),
             stderr: CapturedOutput::default(),
@@ -75,6 +78,7 @@ impl AttemptReport {
         let report = Self {
             outcome: failure.map_or(AttemptOutcome::Success, AttemptOutcome::Failure),
             exit_code,
+            signal: if let ExitKind::Signaled(signal) = ended.end { Some(signal) } else { None },
             error: ended.note.or(error),
             stdout: ended.stdout,
             stderr: ended.stderr,
@@ -82,6 +86,7 @@ impl AttemptReport {
             cpu_ms: ended.cpu_ms,
             peak_ram_mb: ended.peak_ram_mb,
             pid: ended.pid,
+            process_started: !never_ran,
             ..Self::empty(!never_ran || exit_code.is_some())
         };
         if failure.is_some() {
@@ -138,6 +143,14 @@ mod tests {
     ) {
         let report = report(end, stopped);
         assert_eq!((report.outcome, report.started, report.exit_code), (outcome, started, exit_code));
+    }
+
+    #[test]
+    fn report_of_exit_states_signal_and_process_start() {
+        let killed = report(ExitKind::Signaled(9), None);
+        assert_eq!((killed.signal, killed.process_started), (Some(9), true));
+        let missing = report(ExitKind::Refused { reason: FailureReason::NotFound, error: "missing".into() }, None);
+        assert_eq!((missing.signal, missing.process_started), (None, false));
     }
 
     #[test]

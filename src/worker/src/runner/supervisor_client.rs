@@ -79,6 +79,8 @@ pub struct SupervisorOptions {
     /// before it raised its own, because programs that call `select` can't use more.
     pub open_files: u64,
     pub users: RunAsPolicy,
+    /// The names of additional variables that commands inherit from this process.
+    pub pass_env: Vec<String>,
     /// Where to store command output that does not fit into reports.
     pub outputs: OutputSink,
 }
@@ -115,6 +117,7 @@ impl SupervisorOptions {
             umask: own_umask().unwrap_or_default(),
             open_files: getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_OPEN_FILE_LIMIT, |(soft, _)| soft),
             users: RunAsPolicy::default(),
+            pass_env: Vec::new(),
             outputs: OutputSink::Discard,
         }
     }

@@ -132,9 +132,13 @@ async fn command_gets_clean_environment_plus_job_variables() {
     let bench = Bench::new();
     let names = bench.run(json!({"argv": ["env"], "env": {"MINE": "1", "RAFTQ_JOB_ID": "forged"}})).await;
     let mut names: Vec<&str> = names.stdout.text.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
+    // The machine-specific variables depend on where the test runs.
+    let machine_specific = ["TMPDIR", "DEVICE", "SLURM", "LSB_", "LSF_", "ZE_"];
+    names.retain(|name| !machine_specific.iter().any(|part| name.contains(part)));
     names.sort_unstable();
-    let expected = "HOME LANG MINE PATH PWD RAFTQ_ATTEMPT RAFTQ_CHECKPOINT_FILE RAFTQ_JOBS_FILE RAFTQ_JOB_ID RAFTQ_LEASE \
-                    RAFTQ_OP RAFTQ_RESULTS_FILE RAFTQ_RESULT_FILE RAFTQ_SERVER RAFTQ_SUPERVISOR";
+    let expected = "HOME LANG LOGNAME MINE PATH PWD RAFTQ_ATTEMPT RAFTQ_CHECKPOINT_FILE RAFTQ_CORES RAFTQ_JOBS_FILE \
+                    RAFTQ_JOB_ID RAFTQ_LEASE RAFTQ_OP RAFTQ_RESULTS_FILE RAFTQ_RESULT_FILE RAFTQ_SERVER \
+                    RAFTQ_SUPERVISOR USER";
     assert_eq!(names.join(" "), expected);
     let line =
         "echo $RAFTQ_SERVER $RAFTQ_JOB_ID $RAFTQ_OP $RAFTQ_ATTEMPT $RAFTQ_LEASE; pwd; cat; ls /proc/self/fd | wc -l";

@@ -13,7 +13,7 @@
 //! cluster stores them. The worker uses the same [`LeaseHolder`](raftq_worker::leases::LeaseHolder) as a node's own
 //! pool.
 //!
-//! On SIGTERM or Ctrl-C, the worker stops its commands and releases their jobs. A second signal kills the commands
+//! On SIGTERM, SIGHUP or Ctrl-C, the worker stops its commands and releases their jobs. A second signal kills the commands
 //! immediately. If no node responds, the worker waits only briefly, and the cluster recovers the jobs when the leases
 //! expire.
 
@@ -29,8 +29,9 @@ use std::{
 use raftq_api::Cores;
 use raftq_common::output_store::OutputLimits;
 use raftq_worker::{
-    OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions,
-    remote::{self, RemoteWorkerConfig, WorkerContext},
+    OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions, parse_variable_name,
+    remote::{self, RemoteWorkerConfig, SLOTS_MAX, WorkerContext},
+    resources::{GpuSelection, NamedSupply, ResourceConfig},
     set_non_dumpable,
 };
 
@@ -49,8 +50,8 @@ pub struct WorkerArgs {
     /// Comma-separated queues to claim jobs from
     #[arg(long, short, default_value = "default", value_delimiter = ',')]
     queue: Vec<String>,
-    /// Maximum number of concurrent jobs [default: the number of cores]
-    #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    /// Maximum number of concurrent jobs [default: the value of --cores, or the number of cores]
+    #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(SLOTS_MAX)))]
     slots: Option<u32>,
     /// CPU cores available to jobs [default: all]
     #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = units::parse_cores)]
@@ -61,6 +62,17 @@ pub struct WorkerArgs {
     /// Disk space available to jobs, such as 100G [default: all free space]
     #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     disk: Option<u64>,
+    /// GPUs to assign to jobs: device IDs such as 0,1, or `auto` for all visible devices. Jobs that request no GPU see
+    /// none [default: none]
+    #[arg(help_heading = "Capacity", long, value_name = "IDS|auto")]
+    gpus: Option<GpuSelection>,
+    /// Named resource available to jobs, such as io=4. A name without an amount is a label that any number of jobs can
+    /// request. Can be repeated [default: none]
+    #[arg(help_heading = "Capacity", long, value_name = "NAME[=AMOUNT]", value_delimiter = ',')]
+    resource: Vec<NamedSupply>,
+    /// Claim the largest jobs that fit before smaller jobs
+    #[arg(help_heading = "Capacity", long)]
+    largest_first: bool,
     /// Exit after this time. The worker skips jobs whose estimate exceeds the remaining time, and requeues running jobs
     /// on exit [default: unlimited]
     #[arg(help_heading = "Lifetime", long, value_name = "TIME", value_parser = units::parse_duration)]
@@ -92,6 +104,9 @@ pub struct WorkerArgs {
     /// Additional users that a job can select [default: none]
     #[arg(help_heading = "Job commands", long, value_name = "USER", value_delimiter = ',', requires = "run_as")]
     run_as_allowed: Vec<String>,
+    /// Additional variable that commands inherit from the worker. Can be repeated [default: none]
+    #[arg(help_heading = "Job commands", long, value_name = "NAME", value_delimiter = ',', value_parser = parse_variable_name)]
+    pass_env: Vec<String>,
     /// Maximum output to buffer per stream until a node has stored the output, in MiB [default: 64]
     #[arg(help_heading = "Job commands", long, value_name = "MB", env = "RAFTQ_OUTPUT_STREAM_MB")]
     output_stream_mb: Option<u64>,
@@ -107,8 +122,8 @@ pub struct WorkerArgs {
 }
 
 impl WorkerArgs {
-    fn config(&self) -> RemoteWorkerConfig {
-        RemoteWorkerConfig {
+    fn config(&self) -> Result<RemoteWorkerConfig, CliError> {
+        Ok(RemoteWorkerConfig {
             name: self.name.clone(),
             queues: self.queue.clone(),
             kinds: self.kinds.clone(),
@@ -116,17 +131,20 @@ impl WorkerArgs {
             cores: self.cores,
             ram_mb: self.ram,
             disk_mb: self.disk,
+            resources: ResourceConfig::new(self.gpus.clone(), &self.resource).map_err(CliError::usage)?,
+            largest_first: self.largest_first,
             max_time: self.max_time,
             exit_when_idle: self.exit_when_idle,
             idle_time: self.idle_time,
             lease: self.lease,
-        }
+        })
     }
 }
 
 /// Runs the worker. Call this before any thread is started, because the supervisor must come first.
 pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     set_non_dumpable();
+    let config = args.config()?;
     let users = RunAsPolicy { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
     users.check().map_err(|error| CliError::usage(format!("--run-as: {error}")))?;
     let scratch = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -134,6 +152,7 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     limits.stream_bytes = args.output_stream_mb.map_or(limits.stream_bytes, |mb| mb.saturating_mul(1 << 20));
     let supervisor = SupervisorHandle::start(SupervisorOptions {
         users,
+        pass_env: args.pass_env.clone(),
         outputs: OutputSink::Scratch(limits),
         ..SupervisorOptions::new(&scratch)
     })
@@ -143,7 +162,7 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     let working = async {
         let observer = ProgressPrinter::new(context.output);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
-        let ended = remote::run(worker, &args.config(), supervisor).await;
+        let ended = remote::run(worker, &config, supervisor).await;
         if args.exit_when_idle {
             idle_exit_warning::warn_waiting_jobs(&context, &args.queue).await;
         }

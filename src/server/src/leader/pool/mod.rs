@@ -48,11 +48,14 @@ use raftq_types::{
     command::{Command, FinishReport, LeaseItem},
     ids::{JobId, LeaseId},
     job::{LeaderTerm, Needs, is_command},
+    resources::Supplies,
 };
 use raftq_worker::{
     Capacity, ClusterAccess, Runner,
     leases::{GrantState, HolderInstruction, LeaseGrant, LeaseHolder, PeerFileProbe, actions::unstarted_outcome},
-    missing_paths, run_blocking,
+    missing_paths,
+    resources::{Gpus, ResourceInventory},
+    run_blocking,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -95,6 +98,10 @@ pub struct PoolOptions {
     pub exposes_the_node: bool,
     /// The capacity of this node's machine. The slot count is ignored, because the pool size is a replicated setting.
     pub machine: Capacity,
+    /// The total named resources of this node's machine, including its GPUs.
+    pub named_resources: Supplies,
+    /// The GPUs that the pool assigns to jobs, if the pool manages GPUs.
+    pub gpus: Option<Gpus>,
     /// Returns the disk space that is currently available to jobs.
     pub free_disk_mb: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
@@ -142,7 +149,10 @@ impl<Q: QueueHandle> Pool<Q> {
     /// Runs the pool in every leader term of this node. Returns when the duties stop.
     pub async fn run(mut self, leader_term: watch::Receiver<Option<LeaderTerm>>) {
         let ask_others = peer_file_checker(self.queue.clone(), self.options.write_result);
+        let inventory =
+            ResourceInventory { supplies: self.options.named_resources.clone(), gpus: self.options.gpus.clone() };
         let mut holder = LeaseHolder::new(self.runner.clone(), LEADERSHIP_LOSS_GRACE)
+            .with_resources(inventory)
             .with_peer_file_probe(self.runner.clone(), ask_others);
         while let Some(mut term) = ActiveTerm::next(&leader_term).await {
             let mut session = PoolSession::begin(&mut self, &mut holder, term.leader_term);

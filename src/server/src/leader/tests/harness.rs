@@ -19,6 +19,7 @@ use raftq_types::{
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, WallMs},
     job::{Job, Json, LeaderTerm, Needs, OpSpec, Payload, Spec, Status},
+    resources::{GPU, Supplies, Supply},
     schedule::{Missed, Overlap, Timing},
 };
 use raftq_worker::{Capacity, ClusterAccess, Runner, SupervisorHandle};
@@ -190,6 +191,8 @@ impl LeaderHarness {
             kinds: raftq_worker::KINDS.map(Arc::from).to_vec(),
             exposes_the_node: true,
             machine: Capacity { slots: 0, cores_milli: 2_000, ram_mb: 1_000, disk_mb: 1_000 },
+            named_resources: Supplies([(GPU.into(), Supply::Devices(vec![1000; 2]))].into()),
+            gpus: None,
             free_disk_mb: Arc::new(|| 1_000),
         };
         let change = PoolChange { active: Some(true), size: Some(size), queues: None };
@@ -296,6 +299,10 @@ impl LeaderHarness {
         spec.needs = Some(needs);
         spec.policy.resource_group = resource_group.map(Arc::from);
         self.submit(spec)
+    }
+
+    pub fn submit_sleep_on_gpu(&self, seconds: f64, gpu_milli: u64) -> JobId {
+        self.submit(Spec { resources: [(GPU.into(), gpu_milli)].into(), ..sleep(seconds) })
     }
 
     fn submit(&self, spec: Spec) -> JobId {

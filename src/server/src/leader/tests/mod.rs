@@ -4,6 +4,7 @@
 pub mod harness;
 mod notifications;
 mod prefetch;
+mod resources;
 
 use std::{
     sync::Arc,

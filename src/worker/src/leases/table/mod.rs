@@ -140,6 +140,11 @@ impl LeaseTable {
         self.held.contains_key(&lease)
     }
 
+    /// Returns the grant of a lease whose command is running, is still stopping, or might yet start.
+    pub fn active_grant(&self, lease: LeaseId) -> Option<LeaseGrant> {
+        self.held.get(&lease).filter(|held| held.stage != LeaseStage::Reported).map(|held| held.grant)
+    }
+
     /// Every lease that is known.
     pub fn leases(&self) -> BTreeSet<LeaseId> {
         self.held.keys().copied().collect()

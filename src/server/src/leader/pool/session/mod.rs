@@ -13,7 +13,6 @@ use raftq_raft::AppliedBatch;
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse, Effect},
     command::{Claim, ClaimTarget, Command},
-    feature_level::FeatureLevel,
     job::{Job, LeaderTerm, Lease, Needs, OpStatus},
     refusal::Refusal,
     settings,
@@ -202,7 +201,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         Capacity { slots, ..self.options.machine }.remaining_after(self.holder.table().resource_requests()).slots
     }
 
-    fn claim(&self, asked: ClaimSize) -> Claim {
+    fn claim(&mut self, asked: ClaimSize) -> Claim {
+        let named_resources = self.holder.offer_resources();
         // Query free disk space only here, because the session wakes for every log entry but rarely claims.
         let held = || self.holder.table().resource_requests();
         let free_capacity =
@@ -227,6 +227,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             // never will (docs/guarantees.md, P4).
             start: true,
             free: Some(free_capacity.to_claim_resources(None)),
+            named_resources,
+            largest_first: false,
         }
     }
 
@@ -276,7 +278,9 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     fn reconcile(&mut self) {
         let worker = &self.options.worker;
-        let states = self.queue.with_state(|state, _| grant_states(state, worker, self.process));
+        let mut states = self.queue.with_state(|state, _| grant_states(state, worker, self.process));
+        // Devices must be allocated in the order of the grants.
+        states.sort_by_key(|state| state.grant.lease);
         super::release_unacknowledged(self.holder, states.iter().filter(|state| state.ends));
         let instructions = self.holder.reconcile(&states);
         if !instructions.is_empty() {
@@ -357,8 +361,18 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             }
         }
         if !grants.is_empty() {
+            self.allocate_resources(&mut grants);
             self.start_or_hold(grants);
         }
+    }
+
+    /// Allocates the named resources of new grants, and removes any grant that does not fit.
+    fn allocate_resources(&mut self, grants: &mut Vec<LeaseGrant>) {
+        self.queue.with_state(|state, _| {
+            grants.retain(|grant| {
+                state.job(grant.job).is_none_or(|job| self.holder.allocate_resources(*grant, &job.shape.resources))
+            });
+        });
     }
 
     fn start(&mut self, grants: Vec<LeaseGrant>) {
