@@ -3,7 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use raftq_common::os::{shutdown_signals::TerminationSignals, systemd};
-use raftq_worker::autoscaler::{Autoscaler, AutoscalerConfig, BackendKind, WorkerTemplate};
+use raftq_worker::{
+    autoscaler::{Autoscaler, AutoscalerConfig, BackendKind, WorkerTemplate},
+    parse_variable_name,
+    resources::{NamedSupply, ResourceConfig},
+};
 
 use crate::{
     context::CliContext,
@@ -47,6 +51,13 @@ pub struct RunnersArgs {
     /// Path of the raftq binary on the batch system's machines [default: the path of this binary]
     #[arg(long, value_name = "PATH", value_parser = units::parse_path())]
     program: Option<PathBuf>,
+    /// Named resource or label that every worker offers. GPUs are requested automatically. Can be repeated [default:
+    /// none]
+    #[arg(long, value_name = "NAME[=AMOUNT]", value_delimiter = ',')]
+    resource: Vec<NamedSupply>,
+    /// Additional variable that commands inherit from their worker. Can be repeated [default: none]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_variable_name)]
+    pass_env: Vec<String>,
     /// Additional options for sbatch or bsub
     #[arg(last = true, value_name = "OPTION")]
     options: Vec<String>,
@@ -93,6 +104,8 @@ fn launch(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTemplate, Cl
         token_file: context.token_file.clone(),
         queues: args.queue.clone(),
         log: args.log.as_deref().map(std::path::absolute).transpose()?,
+        resources: ResourceConfig::new(None, &args.resource).map_err(CliError::usage)?.without_gpus().clone(),
+        pass_env: args.pass_env.clone(),
         options: args.options.clone(),
         ..WorkerTemplate::default()
     })

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_api::{DemandAnswer, DemandView, WorkerRef};
+use raftq_api::{DemandAnswer, DemandView, WorkerRef, to_requests};
 use raftq_client::{Call, Client, ClientError, path_with_query};
 use tokio::time::Instant;
 
@@ -95,7 +95,7 @@ impl<'a> Autoscaler<'a> {
         };
         Ok(Self {
             duty: LeaderLock::new(client.clone(), name.clone(), me),
-            notice: StatusHeartbeat::new(client.clone(), name, via, host, launch.queues.clone()),
+            notice: StatusHeartbeat::new(client.clone(), name, via, host, &launch),
             system: Backend { via, launch },
             client,
             orders,
@@ -197,7 +197,7 @@ impl<'a> Autoscaler<'a> {
         let mut existing = workers_by_size(&self.system.launch, &entries, &answer.busy_workers.unwrap_or_default());
         memory.record_existing(&existing);
         self.refresh_partitions(memory).await?;
-        let mut wanted = demand_by_size(&answer.demand);
+        let mut wanted = demand_by_size(&self.system.launch, &answer.demand);
         let is_calm = wanted.is_empty() && memory.surplus.is_empty();
         wanted.iter_mut().for_each(|one| one.is_refused = memory.is_backing_off(one.size));
         let sizes: Vec<WorkerSize> = wanted.iter().map(|one| one.size).collect();
@@ -334,11 +334,16 @@ fn is_partition_error(refusal: &str) -> bool {
     refusal.contains("partition") || refusal.contains("queue")
 }
 
-/// Aggregates the demand by worker size, preserving priority order.
-fn demand_by_size(demand: &[DemandView]) -> Vec<SizeDemand> {
+/// Aggregates the demand by worker size, preserving priority order. Omits the jobs that request named resources that
+/// the workers lack.
+fn demand_by_size(launch: &WorkerTemplate, demand: &[DemandView]) -> Vec<SizeDemand> {
     let mut wanted: Vec<SizeDemand> = Vec::new();
-    for DemandView { needs, jobs, work_s, .. } in demand {
-        let size = WorkerSize::for_request(needs);
+    for DemandView { needs, resources, jobs, work_s, .. } in demand {
+        let resources = to_requests(resources);
+        if !launch.provides(&resources) {
+            continue;
+        }
+        let size = WorkerSize::for_request(needs, &resources);
         match wanted.iter_mut().find(|one| one.size == size) {
             Some(one) => {
                 one.jobs += jobs;
@@ -401,7 +406,7 @@ mod tests {
             work_s: 60,
             ..DemandView::default()
         };
-        let wanted = demand_by_size(&[one(2048, 1), one(0, 2), one(1024, 4), one(2048, 8)]);
+        let wanted = demand_by_size(&WorkerTemplate::default(), &[one(2048, 1), one(0, 2), one(1024, 4), one(2048, 8)]);
         let sums: Vec<_> = wanted.iter().map(|one| (one.size.ram_mb, one.jobs, one.work_s)).collect();
         assert_eq!(sums, [(2048, 9, 120), (1024, 6, 120)]);
     }

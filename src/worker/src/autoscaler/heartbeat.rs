@@ -6,12 +6,14 @@
 
 use std::{cell::RefCell, time::Duration};
 
-use raftq_api::{Cores, FreeSpec};
-use raftq_client::{Call, Client, Method, path_segment};
+use raftq_api::{Cores, FreeSpec, NamedResources};
+use raftq_client::Client;
+use raftq_types::resources::Supplies;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{backend::BackendKind, partition::Partition};
+use super::{backend::BackendKind, launch::WorkerTemplate, partition::Partition};
+use crate::{registration::put_entry, resources::with_gpus};
 
 /// Long enough for the entry to survive a restart of this process. Without the entry, jobs that fit only in the batch
 /// system would appear unschedulable.
@@ -20,12 +22,16 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 /// A failed update is retried in the next polling round.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The number of GPUs per machine to assume if the batch system does not report the number.
+const ASSUMED_GPUS: u64 = 16;
+
 pub struct StatusHeartbeat {
     client: Client,
     name: String,
     via: BackendKind,
     host: String,
     queues: Vec<String>,
+    resources: Supplies,
     last: RefCell<Option<PublishedStatus>>,
 }
 
@@ -37,8 +43,9 @@ struct PublishedStatus {
 }
 
 impl StatusHeartbeat {
-    pub fn new(client: Client, name: String, via: BackendKind, host: String, queues: Vec<String>) -> Self {
-        Self { client, name, via, host, queues, last: RefCell::new(None) }
+    pub fn new(client: Client, name: String, via: BackendKind, host: String, launch: &WorkerTemplate) -> Self {
+        let (queues, resources) = (launch.queues.clone(), launch.resources.clone());
+        Self { client, name, via, host, queues, resources, last: RefCell::new(None) }
     }
 
     /// Publishes `text` in the worker registry, unless the same text was published recently.
@@ -47,10 +54,7 @@ impl StatusHeartbeat {
         if self.last.borrow().as_ref().is_some_and(is_there) {
             return;
         }
-        let path = format!("/v1/workers/{}", path_segment(&self.name));
-        let call = Call::write(Method::PUT, path, &self.entry(text, largest), Instant::now() + TIMEOUT);
-        let Ok(call) = call else { return };
-        if self.client.call(call).await.is_ok() {
+        if put_entry(&self.client, &self.name, self.entry(text, largest), TIMEOUT).await.is_ok() {
             self.last.replace(Some(PublishedStatus {
                 text: text.to_owned(),
                 largest: largest.clone(),
@@ -70,6 +74,7 @@ impl StatusHeartbeat {
     fn entry(&self, text: &str, largest: &Partition) -> Value {
         let cores = largest.cores.map(|cores| Cores { milli: cores * 1000 });
         let resources = FreeSpec { cores, ram_mb: largest.ram_mb, disk_mb: None, time_s: largest.time_s };
+        let supplies = with_gpus(self.resources.clone(), largest.gpus.unwrap_or(ASSUMED_GPUS) as usize);
         json!({
             "kind": "runners",
             "host": self.host,
@@ -77,6 +82,7 @@ impl StatusHeartbeat {
             "version": env!("CARGO_PKG_VERSION"),
             "slots": 0,
             "resources": resources,
+            "named_resources": NamedResources::from(supplies),
             "metadata": { "queues": self.queues, "runners": format!("{}: {text}", self.via) },
             "ttl_ms": ENTRY_TTL.as_millis() as u64,
         })

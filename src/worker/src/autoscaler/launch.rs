@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use raftq_api::spec::exec_args::format_command_line;
+use raftq_types::resources::{GPU, ResourceRequests, Supplies, Supply, format_milli};
 
 use super::{partition::SHUTDOWN_MARGIN_S, size::WorkerSize};
 
@@ -23,6 +24,10 @@ pub struct WorkerTemplate {
     pub prefix: String,
     /// The workers' log file.
     pub log: Option<PathBuf>,
+    /// The named resources of every worker, other than GPUs.
+    pub resources: Supplies,
+    /// The additional variables that commands inherit from their worker.
+    pub pass_env: Vec<String>,
     /// More arguments for `sbatch` or `bsub`.
     pub options: Vec<String>,
 }
@@ -60,7 +65,12 @@ impl WorkerTemplate {
         Some(size.parse().unwrap_or_default())
     }
 
-    /// The arguments of a worker. `time_s` is how long its allocation lasts.
+    /// Whether a worker with enough GPUs can run a job with these requests.
+    pub fn provides(&self, requests: &ResourceRequests) -> bool {
+        requests.iter().all(|(name, amount)| **name == *GPU || *amount <= self.resources.largest_request(name))
+    }
+
+    /// The arguments of a worker, except for its name and its GPUs. `time_s` is how long its allocation lasts.
     pub fn arguments(&self, size: WorkerSize, time_s: Option<u64>) -> Vec<String> {
         let mut words =
             ["worker", "--server", &self.servers, "--queue", &self.queues.join(",")].map(str::to_owned).to_vec();
@@ -70,6 +80,14 @@ impl WorkerTemplate {
         let WorkerSize { cores, ram_mb, .. } = size;
         // Each worker runs one job at a time, so that job counts translate directly into worker counts.
         words.extend(["--slots", "1", "--cores", &cores.to_string(), "--ram", &ram_mb.to_string()].map(str::to_owned));
+        // Otherwise, a large worker would run small jobs while the job that it was started for waits.
+        words.push("--largest-first".to_owned());
+        for (name, supply) in &self.resources.0 {
+            let amount =
+                if let Supply::Amount(milli) = supply { format!("={}", format_milli(*milli)) } else { String::new() };
+            words.push(format!("--resource={name}{amount}"));
+        }
+        words.extend(self.pass_env.iter().map(|name| format!("--pass-env={name}")));
         if let Some(time_s) = time_s {
             words.extend(["--max-time".to_owned(), format!("{}s", time_s.saturating_sub(SHUTDOWN_MARGIN_S).max(1))]);
         }
@@ -81,7 +99,11 @@ impl WorkerTemplate {
     /// that expands to the entry's ID in the batch system.
     pub fn script(&self, size: WorkerSize, time_s: u64, id: &str) -> String {
         let program = self.program.display().to_string();
-        let words = [vec![program], self.arguments(size, Some(time_s))].concat();
+        let mut words = [vec![program], self.arguments(size, Some(time_s))].concat();
+        if size.gpus > 0 {
+            // The batch system lists the allocation's devices in the worker's environment.
+            words.extend(["--gpus", "auto"].map(str::to_owned));
+        }
         let line = format_command_line(words.iter().map(String::as_str));
         format!("#!/bin/sh\nexec {line} --name \"{}-{id}\"\n", self.name(size))
     }
@@ -90,6 +112,19 @@ impl WorkerTemplate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn script_for_gpu_size_offers_devices_and_named_resources() {
+        let resources = Supplies([("avx512".into(), Supply::Label), ("io".into(), Supply::Amount(1500))].into());
+        let launch = WorkerTemplate { resources, ..WorkerTemplate::default() };
+        let script = launch.script("c1m1024t0g2".parse().expect("a size"), 600, "1");
+        assert!(
+            ["--gpus auto", "--resource=avx512", "--resource=io=1.5"].iter().all(|flag| script.contains(flag)),
+            "{script}"
+        );
+        assert!(launch.provides(&[(GPU.into(), 2000), ("io".into(), 1000)].into()));
+        assert!(!launch.provides(&[("io".into(), 2000)].into()) && !launch.provides(&[("fpga".into(), 1000)].into()));
+    }
 
     #[test]
     fn script_starts_a_worker() {
@@ -104,7 +139,7 @@ mod tests {
         };
         let size = "c2m4096t60".parse().expect("a size");
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
-                        --slots 1 --cores 2 --ram 4096 --max-time 5400s --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
+                        --slots 1 --cores 2 --ram 4096 --largest-first --max-time 5400s --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
         assert_eq!(launch.script(size, 5520, "$ID"), expected);
         for (name, expected) in [
             ("raftq-12ab-c2m4096t60", Some(size)),

@@ -12,6 +12,7 @@ pub struct Partition {
     /// The resources of one machine. `None` if the batch system does not report them.
     pub cores: Option<u64>,
     pub ram_mb: Option<u64>,
+    pub gpus: Option<u64>,
     /// The maximum time limit, or `None` if unlimited.
     pub time_s: Option<u64>,
 }
@@ -48,7 +49,7 @@ pub fn choose(partitions: &[Partition], size: WorkerSize, unknown_s: u64, closed
     let has = |limit: Option<u64>, need: u64| limit.is_none_or(|limit| need <= limit);
     let limit = |one: &Partition| one.time_s.unwrap_or(u64::MAX);
     let mut fitting: Vec<&Partition> = partitions.iter().collect();
-    fitting.retain(|one| has(one.cores, size.cores) && has(one.ram_mb, ram_mb));
+    fitting.retain(|one| has(one.cores, size.cores) && has(one.ram_mb, ram_mb) && has(one.gpus, size.gpus));
     if fitting.iter().any(|one| has(one.time_s, needed_s)) {
         fitting.retain(|one| has(one.time_s, needed_s));
         fitting.sort_by_key(|one| (!one.is_default, limit(one)));
@@ -64,12 +65,13 @@ pub fn choose(partitions: &[Partition], size: WorkerSize, unknown_s: u64, closed
     Some(Allocation { partition: best.name.clone(), ram_mb, time_s, is_ram_known })
 }
 
-/// Returns the maximum cores, memory and time available to a worker. The maximums may come from different partitions.
+/// Returns the maximum cores, GPUs, memory and time available to a worker. The maximums may come from different partitions.
 pub fn largest(partitions: &[Partition]) -> Partition {
     let most =
         |of: fn(&Partition) -> Option<u64>| partitions.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max();
     Partition {
         cores: most(|one| one.cores),
+        gpus: most(|one| one.gpus),
         ram_mb: most(|one| one.ram_mb.map(|ram_mb| ram_mb.saturating_sub(WORKER_RAM_MB))),
         time_s: most(|one| one.time_s.map(|time_s| time_s.saturating_sub(TIME_OVERHEAD_S))),
         ..Partition::default()
@@ -83,7 +85,14 @@ mod tests {
     fn partition(name: &str, cores: u64, ram_gb: u64, hours: Option<u64>) -> Partition {
         let is_default = name == "short";
         let (ram_mb, time_s) = (Some(ram_gb * 1024), hours.map(|hours| hours * 3600));
-        Partition { name: name.into(), is_default, cores: Some(cores), ram_mb, time_s }
+        Partition { name: name.into(), is_default, cores: Some(cores), ram_mb, gpus: Some(0), time_s }
+    }
+
+    #[test]
+    fn choose_for_gpu_size_skips_partitions_without_enough_gpus() {
+        let all = [partition("short", 4, 8, None), Partition { gpus: Some(2), ..partition("gpu", 4, 8, None) }];
+        let chosen = |size: &str| choose(&all, size.parse().expect("a size"), 60, 0).map(|chosen| chosen.partition);
+        assert_eq!((chosen("c1m1024t0g2").as_deref(), chosen("c1m1024t0g3")), (Some("gpu"), None));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use raftq_api::NeedsSpec;
+use raftq_types::resources::{GPU, ResourceRequests, UNIT_MILLI};
 
 /// The minimum worker memory, which also applies to jobs that do not request memory.
 const RAM_MIN_MB: u64 = 1024;
@@ -14,20 +15,24 @@ pub struct WorkerSize {
     pub ram_mb: u64,
     /// The duration of the worker's jobs, or 0 if unspecified.
     pub time_s: u64,
+    pub gpus: u64,
 }
 
 impl WorkerSize {
     /// Returns the size for a resource request. Batch systems do not allocate disk space, so the worker handles that.
-    pub fn for_request(needs: &NeedsSpec) -> Self {
+    /// They allocate only whole GPUs.
+    pub fn for_request(needs: &NeedsSpec, resources: &ResourceRequests) -> Self {
+        let gpus = resources.get(GPU).map_or(0, |milli| milli.div_ceil(UNIT_MILLI));
         let cores = needs.cores.milli.div_ceil(1000).max(1);
-        Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s }
+        Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s, gpus }
     }
 }
 
-/// `c4m8192t60`: cores, megabytes, minutes.
+/// `c4m8192t60`: cores, megabytes, minutes. A size with GPUs has a suffix such as `g2`.
 impl fmt::Display for WorkerSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "c{}m{}t{}", self.cores, self.ram_mb, self.time_s.div_ceil(60))
+        write!(f, "c{}m{}t{}", self.cores, self.ram_mb, self.time_s.div_ceil(60))?;
+        if self.gpus > 0 { write!(f, "g{}", self.gpus) } else { Ok(()) }
     }
 }
 
@@ -35,16 +40,27 @@ impl FromStr for WorkerSize {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
+        let (text, gpus) = text.split_once('g').unwrap_or((text, "0"));
         let (cores, rest) = text.strip_prefix('c').and_then(|rest| rest.split_once('m')).ok_or(())?;
         let (ram_mb, minutes) = rest.split_once('t').ok_or(())?;
         let number = |text: &str| text.parse::<u64>().map_err(drop);
-        Ok(Self { cores: number(cores)?, ram_mb: number(ram_mb)?, time_s: number(minutes)?.saturating_mul(60) })
+        Ok(Self {
+            cores: number(cores)?,
+            ram_mb: number(ram_mb)?,
+            time_s: number(minutes)?.saturating_mul(60),
+            gpus: number(gpus)?,
+        })
     }
 }
 
 /// Formats a size for display, for example `4 cores, 8 GB and 2 h`.
 pub fn describe(size: WorkerSize) -> String {
     let cores = if size.cores == 1 { "1 core".to_owned() } else { format!("{} cores", size.cores) };
+    let cores = match size.gpus {
+        0 => cores,
+        1 => format!("1 GPU, {cores}"),
+        gpus => format!("{gpus} GPUs, {cores}"),
+    };
     let ram = size.ram_mb.div_ceil(1024);
     match size.time_s {
         0 => format!("{cores} and {ram} GB"),
@@ -62,9 +78,10 @@ mod tests {
     #[test]
     fn size_round_trips() {
         let needs = NeedsSpec { cores: Cores { milli: 4000 }, ram_mb: 8192, disk_mb: 5, time_s: 3600 };
-        let size = WorkerSize::for_request(&needs);
+        let size = WorkerSize::for_request(&needs, &ResourceRequests::new());
         assert_eq!((size.to_string().as_str(), size.to_string().parse()), ("c4m8192t60", Ok(size)));
-        assert_eq!(WorkerSize::for_request(&NeedsSpec::default()), WorkerSize { cores: 1, ram_mb: 1024, time_s: 0 });
+        let half_gpu = WorkerSize::for_request(&NeedsSpec::default(), &[(GPU.into(), 500)].into());
+        assert_eq!((half_gpu.to_string().as_str(), half_gpu.to_string().parse()), ("c1m1024t0g1", Ok(half_gpu)));
         for wrong in ["", "c4", "c4m8", "c4m8tx", "4m8t1"] {
             assert_eq!(wrong.parse::<WorkerSize>(), Err(()), "{wrong}");
         }
@@ -74,6 +91,7 @@ mod tests {
     fn size_is_human_readable() {
         for (text, words) in [
             ("c1m1024t0", "1 core and 1 GB"),
+            ("c1m1024t0g2", "2 GPUs, 1 core and 1 GB"),
             ("c4m8192t120", "4 cores, 8 GB and 2 h"),
             ("c2m1024t90", "2 cores, 1 GB and 90 min"),
         ] {

@@ -85,6 +85,19 @@ fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
     assert_eq!(lsf.read("most").trim(), "3");
 }
 
+#[test]
+fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
+    let cluster = Cluster::of_one();
+    crate::workers::resources::wait_for_newest_level(&cluster);
+    let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 0));
+    let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
+    world.submit(&json!({"queue": "etl", "shell": "true", "resources": {"gpu": 2}}));
+    let script =
+        eventually("a worker is submitted", SOON, || Some(lsf.read("script")).filter(|text| text.contains("--name")));
+    assert!(lsf.read("submitted").contains("-gpu num=2"), "{}", lsf.read("submitted"));
+    assert!(script.contains("--gpus auto") && script.contains("--largest-first"), "{script}");
+}
+
 /// Simulates a site that measures memory in GB, reserves memory per core, and has hosts of different speeds. Time
 /// limits are relative to a slow host, and LSF sends SIGUSR2 to all processes when a limit expires.
 #[test]

@@ -21,12 +21,15 @@ use crate::{
         partition::Partition,
         size::WorkerSize,
     },
+    resources::{GpuSelection, Gpus},
+    sys::procfs,
 };
 
-pub fn partitions() -> Vec<Partition> {
+pub async fn partitions() -> Vec<Partition> {
     let machine = Capacity::detect(&std::env::temp_dir());
     let (cores, ram_mb) = (Some(machine.cores_milli / 1000), Some(machine.ram_mb));
-    vec![Partition { name: "this machine".to_owned(), is_default: true, cores, ram_mb, time_s: None }]
+    let gpus = Some(Gpus::detect(&GpuSelection::Auto).await.ids.len() as u64);
+    vec![Partition { name: "this machine".to_owned(), is_default: true, cores, ram_mb, gpus, time_s: None }]
 }
 
 pub fn list_workers(launch: &WorkerTemplate) -> Vec<BatchJob> {
@@ -48,7 +51,7 @@ fn size(launch: &WorkerTemplate, line: &[u8]) -> Option<WorkerSize> {
 }
 
 /// Starts up to `count` workers, as the remaining capacity allows, and returns the number started.
-pub fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Result<u64, BackendError> {
+pub async fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Result<u64, BackendError> {
     let machine = Capacity::detect(&std::env::temp_dir());
     let (mut cores, mut ram_mb) = (machine.cores_milli / 1000, machine.ram_mb);
     for entry in list_workers(launch) {
@@ -56,16 +59,36 @@ pub fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Result<u
         ram_mb = ram_mb.saturating_sub(entry.size.ram_mb);
     }
     let fitting = count.min(cores / size.cores.max(1)).min(ram_mb / size.ram_mb.max(1));
-    (0..fitting).try_for_each(|_| start(launch, size))?;
-    Ok(fitting)
+    if size.gpus == 0 {
+        (0..fitting).try_for_each(|_| start(launch, size, &[]))?;
+        return Ok(fitting);
+    }
+    let free_gpus = unassigned_gpus(launch).await;
+    let assignments: Vec<&[String]> = free_gpus.chunks_exact(size.gpus as usize).take(fitting as usize).collect();
+    assignments.iter().try_for_each(|gpus| start(launch, size, gpus))?;
+    Ok(assignments.len() as u64)
 }
 
-fn start(launch: &WorkerTemplate, size: WorkerSize) -> Result<(), BackendError> {
+/// Returns the IDs of the GPUs that are on no worker's command line.
+async fn unassigned_gpus(launch: &WorkerTemplate) -> Vec<String> {
+    let mut ids = Gpus::detect(&GpuSelection::Auto).await.ids;
+    for worker in list_workers(launch) {
+        let line = procfs::read(format!("/proc/{}/cmdline", worker.id)).unwrap_or_default();
+        let assigned = line.split('\0').skip_while(|word| *word != "--gpus").nth(1).unwrap_or_default();
+        ids.retain(|id| !assigned.split(',').any(|assigned| assigned == id));
+    }
+    ids
+}
+
+fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(), BackendError> {
     let trouble = |error: std::io::Error| {
         BackendError::OutcomeUnknown(format!("cannot start {}: {error}", launch.program.display()))
     };
     let mut command = Command::new(&launch.program);
     command.args(launch.arguments(size, None));
+    if !gpus.is_empty() {
+        command.args(["--gpus", &gpus.join(",")]);
+    }
     command.args(["--name", &format!("{}-{:08x}", launch.name(size), rand::random::<u32>())]);
     // Use a separate process group so that Ctrl-C reaches only this process, which then stops the workers.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).env_remove("NOTIFY_SOCKET");
@@ -109,9 +132,9 @@ mod tests {
         assert_eq!(list_workers(&launch), []);
     }
 
-    #[test]
-    fn machine_has_capacity_for_a_worker() {
-        let machine = &partitions()[0];
+    #[tokio::test]
+    async fn machine_has_capacity_for_a_worker() {
+        let machine = &partitions().await[0];
         assert!(machine.cores >= Some(1) && machine.ram_mb > Some(0) && machine.time_s.is_none(), "{machine:?}");
     }
 }

@@ -43,7 +43,7 @@ impl Backend {
         match self.via {
             BackendKind::Slurm => slurm::partitions(&self.launch).await,
             BackendKind::Lsf => lsf::partitions().await,
-            BackendKind::Local => Ok(local::partitions()),
+            BackendKind::Local => Ok(local::partitions().await),
         }
     }
 
@@ -61,7 +61,7 @@ impl Backend {
         match self.via {
             BackendKind::Slurm => slurm::submit(&self.launch, size, count, allocation).await,
             BackendKind::Lsf => lsf::submit(&self.launch, size, count, allocation).await,
-            BackendKind::Local => local::submit(&self.launch, size, count),
+            BackendKind::Local => local::submit(&self.launch, size, count).await,
         }
     }
 

@@ -14,22 +14,30 @@ const UNKNOWN_RAM_MB: u64 = 1;
 
 pub async fn partitions(launch: &WorkerTemplate) -> Result<Vec<Partition>, BackendError> {
     // With --exact, each distinct machine configuration has a separate line.
-    let answer = run_slurm_command(launch, "sinfo", &["--noheader", "--exact", "--format=%P|%l|%c|%m|%a"]).await?;
+    let answer = run_slurm_command(launch, "sinfo", &["--noheader", "--exact", "--format=%P|%l|%c|%m|%a|%G"]).await?;
     Ok(answer.lines().filter_map(parse_partition).collect())
 }
 
-/// `short*|10:00|4|8000|up`
+/// `short*|10:00|4|8000|up|gpu:4`
 fn parse_partition(line: &str) -> Option<Partition> {
     let fields: Vec<&str> = line.trim().split('|').collect();
-    let [name, time, cores, ram_mb, "up"] = fields[..] else { return None };
+    let [name, time, cores, ram_mb, "up", ref gres @ ..] = fields[..] else { return None };
     let number = |text: &str| text.trim_end_matches('+').parse().ok();
     Some(Partition {
         name: name.trim_end_matches('*').to_owned(),
         is_default: name.ends_with('*'),
         cores: number(cores),
         ram_mb: number(ram_mb).filter(|ram_mb| *ram_mb > UNKNOWN_RAM_MB),
+        gpus: gres.first().map(|gres| count_gpus(gres)),
         time_s: parse_time_limit(time),
     })
+}
+
+/// Counts the GPUs in a list of generic resources, such as `gpu:a100:2(S:0,1),gpu:t4:1,nvme:1` or `(null)`.
+fn count_gpus(gres: &str) -> u64 {
+    let entries = gres.split(',').filter_map(|entry| entry.split('(').next());
+    let gpus = entries.filter(|entry| entry.split(':').next() == Some("gpu"));
+    gpus.map(|entry| entry.rsplit(':').next().and_then(|count| count.parse().ok()).unwrap_or(1)).sum()
 }
 
 /// `1-02:03:04`, `02:03:04`, `03:04` or `infinite`.
@@ -98,6 +106,7 @@ fn arguments(launch: &WorkerTemplate, size: WorkerSize, count: u64, allocation: 
     ];
     // Slurm rejects any memory request if the machines' memory is not configured.
     words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
+    words.extend((size.gpus > 0).then(|| format!("--gres=gpu:{}", size.gpus)));
     words.extend(launch.options.iter().cloned());
     words.extend(["--parsable".to_owned(), format!("--array=1-{count}"), format!("--job-name={}", launch.name(size))]);
     words
@@ -138,8 +147,14 @@ mod tests {
 
     #[test]
     fn slurm_lines_parse() {
-        let short =
-            Partition { name: "short".into(), is_default: true, cores: Some(4), ram_mb: Some(8000), time_s: Some(600) };
+        let short = Partition {
+            name: "short".into(),
+            is_default: true,
+            cores: Some(4),
+            ram_mb: Some(8000),
+            gpus: None,
+            time_s: Some(600),
+        };
         assert_eq!(parse_partition("short*|10:00|4|8000|up"), Some(short));
         let long = parse_partition("long|infinite|4+|8000+|up").expect("it is up");
         assert_eq!((long.is_default, long.cores, long.time_s), (false, Some(4), None));
@@ -150,6 +165,25 @@ mod tests {
         {
             assert_eq!(parse_time_limit(text), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn parse_partition_with_generic_resources_counts_gpus() {
+        for (gres, expected) in [("(null)", 0), ("gpu:4", 4), ("gpu:a100:2(S:0,1),gpu:t4:1,nvme:7", 3), ("gpumem:8", 0)]
+        {
+            let partition = parse_partition(&format!("long|infinite|4|8000|up|{gres}")).expect("the partition is up");
+            assert_eq!(partition.gpus, Some(expected), "{gres}");
+        }
+    }
+
+    #[test]
+    fn submit_gpu_size_requests_generic_resource() {
+        let allocation = Allocation { partition: "gpu".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };
+        let gres = |size: &str| {
+            let words = arguments(&WorkerTemplate::default(), size.parse().expect("a size"), 1, &allocation);
+            words.into_iter().find(|word| word.starts_with("--gres"))
+        };
+        assert_eq!((gres("c1m1024t0g2").as_deref(), gres("c1m1024t0")), (Some("--gres=gpu:2"), None));
     }
 
     #[test]

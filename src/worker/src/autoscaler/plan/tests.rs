@@ -5,7 +5,7 @@ use super::*;
 const BOUNDS: WorkerLimits = WorkerLimits { max: 20, max_waiting: 10 };
 
 fn size(cores: u64) -> WorkerSize {
-    WorkerSize { cores, ram_mb: 1024, time_s: 1800 }
+    WorkerSize { cores, ram_mb: 1024, time_s: 1800, gpus: 0 }
 }
 
 /// Jobs of half an hour each.

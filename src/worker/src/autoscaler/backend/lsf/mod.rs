@@ -126,6 +126,10 @@ pub async fn submit(
     if let Some(limit) = site.memory_limit(*ram_mb) {
         arguments.extend(["-M".to_owned(), limit.to_string()]);
     }
+    if size.gpus > 0 {
+        // By default, LSF lets other jobs share the devices.
+        arguments.extend(["-gpu".to_owned(), format!("num={}:j_exclusive=yes", size.gpus)]);
+    }
     arguments.extend(launch.options.iter().cloned());
     run("bsub", &arguments, &launch.script(size, *time_s, "${LSB_JOBID}_${LSB_JOBINDEX}")).await.map(|_| count)
 }
