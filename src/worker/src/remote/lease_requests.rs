@@ -1,7 +1,6 @@
 //! Translates lease calls into API requests, and API responses into input for the lease holder.
 
 use raftq_api::{ErrorBody, LeaseItem, LeaseResult};
-use raftq_types::command::AttemptFacts;
 use serde_json::value::RawValue;
 
 use super::live_output::LiveOutputCollector;
@@ -13,13 +12,6 @@ pub fn to_lease_item(call: LeaseCall, live: &mut LiveOutputCollector) -> LeaseIt
     let LeaseCall { job, lease, action, children } = call;
     let jobs = children.iter().filter_map(|text| child_spec_json(text)).collect();
     LeaseItem { job, lease, output, jobs, ..action.into() }
-}
-
-/// Removes the facts of a finish, for a cluster that might not accept them.
-pub fn remove_facts(call: &mut LeaseCall) {
-    if let Some(report) = call.action.report_mut() {
-        report.facts = AttemptFacts::default();
-    }
 }
 
 /// Whether the error rejects a field with this name, as an older release does with fields that it does not know.

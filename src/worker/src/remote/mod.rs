@@ -333,11 +333,9 @@ impl<'a> RemoteWorker<'a> {
         if !self.holder.collect_touches() {
             return;
         }
-        let mut calls = self.holder.take_request();
-        if !self.sends_facts {
-            calls.iter_mut().for_each(lease_requests::remove_facts);
-        }
-        let items: Vec<_> = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live)).collect();
+        let calls = self.holder.take_request();
+        let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live));
+        let items: Vec<_> = items.map(|item| if self.sends_facts { item } else { item.without_facts() }).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
         let may_claim = finishes && self.claiming.is_none() && !self.claims_apart;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };

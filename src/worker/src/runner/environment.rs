@@ -115,13 +115,18 @@ pub fn parse_variable_name(name: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
+/// Returns the `PATH` that commands inherit from this process.
+pub fn search_path() -> String {
+    std::env::var("PATH").unwrap_or_else(|_| PATH_DEFAULT.to_owned())
+}
+
 fn base_variables(own: &Variables) -> Variables {
     let own_or = |name: &str, default: &str| own.get(name).map_or(default, String::as_str).to_owned();
     // In a container, the user database might have no entry for the user ID.
     let user = User::from_uid(geteuid()).ok().flatten();
     let user = user.map_or_else(|| own_or("USER", &geteuid().to_string()), |user| user.name);
     [
-        ("PATH", own_or("PATH", PATH_DEFAULT)),
+        ("PATH", search_path()),
         ("HOME", own_or("HOME", "/")),
         ("LANG", own_or("LANG", "C.UTF-8")),
         ("USER", user.clone()),

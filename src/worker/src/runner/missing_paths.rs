@@ -10,7 +10,7 @@ use raftq_api::spec::exec_args::{expand_file_name, is_shell_builtin};
 
 use super::{
     Task,
-    attempt::base_env,
+    environment::search_path,
     exec_args::{BuiltinOp, CommandLine, ExecOp},
 };
 use crate::protocol::failure_reason::FailureReason;
@@ -38,13 +38,11 @@ const WORDS_MAX: usize = 32;
 fn missing_program_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
     let inherited: BTreeMap<String, String> =
         task.environment.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let (own, cwd) = (base_env(), exec.cwd.path());
-    let path = [&exec.env, &inherited, &own].into_iter().find_map(|variables| variables.get("PATH"));
+    let (own, cwd) = (search_path(), exec.cwd.path());
+    let path = exec.env.get("PATH").or_else(|| inherited.get("PATH")).unwrap_or(&own);
     let places = |name: &str| match name.contains('/') {
         true => vec![cwd.join(name)],
-        false => {
-            path.into_iter().flat_map(|path| path.split(':')).map(|directory| cwd.join(directory).join(name)).collect()
-        }
+        false => path.split(':').map(|directory| cwd.join(directory).join(name)).collect(),
     };
     let (programs, words): (Vec<&str>, Vec<&str>) = match &exec.what {
         CommandLine::Argv(argv) => {
