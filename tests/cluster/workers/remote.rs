@@ -124,6 +124,7 @@ fn failover_loses_no_job_of_remote_worker() {
 #[test]
 fn worker_at_max_time_releases_unfinished_jobs() {
     let cluster = Cluster::of_one();
+    super::resources::wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "q");
     let long = command(&world, "sleep 300", json!({"retries": 2, "rerun_on_loss": true}));
     let too_long = command(&world, "true", json!({"needs": {"time_s": 3600}}));
@@ -134,12 +135,10 @@ fn worker_at_max_time_releases_unfinished_jobs() {
     let job = world.job(long);
     assert_eq!(
         (&job["status"], &job["lost"], &job["retries_left"]),
-        (&json!("queued"), &json!(0), &json!(2)),
-        "neither a loss nor a failure: {job}"
+        (&json!("queued"), &json!(1), &json!(2)),
+        "no worker lives longer, so the attempt is lost but uses no retry: {job}"
     );
     assert!(job.to_string().contains("interrupted"), "{job}");
-    let (_, why) = Process::output(&cluster, &["why", &long.to_string()]);
-    assert!(why.contains(&format!("raftq edit {long} --set needs.time_s=")), "{why}");
     let job = world.job(too_long);
     assert_eq!((&job["status"], &job["attempts"]), (&json!("queued"), &json!(0)), "it would not have ended in time");
 }

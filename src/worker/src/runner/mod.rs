@@ -1,7 +1,7 @@
 //! The [`Runner`], which accepts tasks, runs them through the supervisor, and returns reports.
 
 mod attempt;
-pub mod environment;
+pub(crate) mod environment;
 pub mod exec_args;
 mod inherit_cwd;
 mod jobs_file;

@@ -13,7 +13,7 @@ use std::{
 
 use raftq_core::{
     State,
-    query::jobs::WaitReason,
+    query::wait_reasons::WaitReason,
     rows::{Row, RowKey, RowReader},
 };
 use raftq_types::{

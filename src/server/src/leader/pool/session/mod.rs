@@ -452,7 +452,7 @@ fn accepted_claim(claimed: Result<ClaimGrant, Refusal>) -> Option<ClaimGrant> {
 /// been deleted requires no resources.
 fn to_grants(state: &State, claimed: &[ClaimGrant]) -> Vec<LeaseGrant> {
     let grant = |claimed: &ClaimGrant| match state.job(claimed.job) {
-        Some(job) => LeaseGrant::new(claimed, state.needs(&job.shape), job.policy.rerun_on_loss),
+        Some(job) => LeaseGrant::new(claimed, state.needs(job), job.policy.rerun_on_loss),
         None => LeaseGrant::new(claimed, Needs::default(), false),
     };
     claimed.iter().map(grant).collect()
@@ -468,7 +468,7 @@ pub fn grant_states(state: &State, worker: &str, process: LeaderTerm) -> Vec<Gra
         };
         let attempt = job.ops[op].runs().attempts;
         let op = u32::try_from(op).expect("a job has few ops");
-        let (needs, reruns) = (state.needs(&job.shape), job.policy.rerun_on_loss);
+        let (needs, reruns) = (state.needs(job), job.policy.rerun_on_loss);
         let grant = LeaseGrant { job: job.id, op, lease: lease.id, attempt, needs, reruns };
         GrantState { grant, stop, ends: lease.deadline.is_some() }
     };
