@@ -160,6 +160,15 @@ struct PoolArgs {
     /// 2000 for lan]
     #[arg(help_heading = "Initial pool of a new cluster", long, value_name = "MS")]
     pool_timeout_ms: Option<u64>,
+    /// GPUs that the pool assigns to jobs: device IDs such as 0,1, or `auto` [default: none]
+    #[arg(help_heading = "Pool on this machine", long, value_name = "IDS|auto")]
+    pool_gpus: Option<String>,
+    /// Named resources of this machine. A name without an amount is a label [default: none]
+    #[arg(help_heading = "Pool on this machine", long, value_name = "NAME[=AMOUNT],...", value_delimiter = ',')]
+    pool_resources: Option<Vec<String>>,
+    /// Additional variables that commands inherit from the node [default: none]
+    #[arg(help_heading = "Pool on this machine", long, value_name = "NAME,...", value_delimiter = ',')]
+    pool_pass_env: Option<Vec<String>>,
 }
 
 impl From<TlsArgs> for RawTls {
@@ -204,6 +213,9 @@ impl From<PoolArgs> for RawPool {
             size: args.pool_size,
             queues: args.pool_queues,
             timeout_ms: args.pool_timeout_ms,
+            gpus: args.pool_gpus.map(config::RawGpus::Text),
+            resources: args.pool_resources,
+            pass_env: args.pool_pass_env,
         }
     }
 }
@@ -237,7 +249,7 @@ impl NodeArgs {
 
 /// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
 /// legitimately be set in a node's environment.
-const NON_NODE_VARIABLES: [&str; 31] = [
+const NON_NODE_VARIABLES: [&str; 33] = [
     "ATTEMPT",
     "BACKUP",
     "BENCH",
@@ -248,6 +260,7 @@ const NON_NODE_VARIABLES: [&str; 31] = [
     "CHECKPOINT",
     "COMPLETE",
     "CONFIG",
+    "CORES",
     "CRASH",
     "CUT",
     "DATA",
@@ -255,6 +268,7 @@ const NON_NODE_VARIABLES: [&str; 31] = [
     "DRILL",
     "FAILED",
     "FAILURE",
+    "INDEX",
     "INSTALL",
     "JOB",
     "JOBS",
@@ -327,7 +341,7 @@ mod tests {
                     --election-max-ms 900 --crash-hint false";
         let overrides = TestCli::try_parse_from(line.split_whitespace()).expect("parses").node.overrides();
         let queues = Some(vec!["a".to_owned(), "b".to_owned()]);
-        assert_eq!(overrides.pool, RawPool { active: Some(false), size: Some(3), queues, timeout_ms: None });
+        assert_eq!(overrides.pool, RawPool { active: Some(false), size: Some(3), queues, ..RawPool::default() });
         assert_eq!((overrides.raft.election_max_ms, overrides.raft.crash_hint), (Some(900), Some(false)));
         assert_eq!(overrides.names, Some(vec!["q.example".to_owned()]));
     }
