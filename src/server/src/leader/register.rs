@@ -1,7 +1,8 @@
 //! Maintains the members' pools in the worker registry, which the queue uses to detect jobs that fit on no machine.
 //!
 //! A new leader registers its pool with the capacity of its machine, unless the registry is already up to date. The
-//! leader registers the pool again if the disk space for jobs changes significantly, or if a user removes the pool.
+//! leader registers the pool again if the disk space for jobs changes significantly, if a user removes the pool, or
+//! when the feature level first allows the registry to store the pool's capabilities.
 //!
 //! A pool's entry does not expire, so the queue would rely on the pool of a removed node forever. The leader therefore
 //! compares the registry with the members and removes those pools.
@@ -11,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use raftq_core::{State, rows::EXPOSES_THE_NODE};
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, Free, WorkerChange},
+    command::{Command, Free, WorkerCapabilities, WorkerChange, WorkerRegistration},
     job::{Json, LeaderTerm},
     refusal::Refusal,
 };
@@ -38,18 +39,21 @@ pub async fn run<Q: QueueHandle>(queue: Q, pool: PoolOptions, leader_term: watch
 
 /// Never returns.
 async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
-    register(queue, pool).await;
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut known = BTreeSet::new();
-    let mut registered = is_registered(queue, pool);
+    // Do not keep retrying a pool that the registry rejected because it is full.
+    let mut is_rejected = false;
     loop {
         polls.tick().await;
-        // Do not keep retrying a pool that the registry rejected because it is full.
-        if registered && !is_registered(queue, pool) {
-            register(queue, pool).await;
+        let registration = registration(pool);
+        if !is_rejected
+            && !queue.with_state(|state, _| is_registered(state, &registration))
+            && let Err(refusal) = propose_until_decided(queue, WorkerChange::Register(Box::new(registration))).await
+        {
+            tracing::warn!(%refusal, "cannot register this node's pool as a worker");
+            is_rejected = true;
         }
-        registered = is_registered(queue, pool);
         let members = queue.members();
         if members != known {
             remove_pools_of_removed_nodes(queue).await;
@@ -58,20 +62,28 @@ async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
     }
 }
 
-/// Returns once the registry has recorded or rejected this pool's capacity.
-async fn register<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
-    if !is_registered(queue, pool) {
-        let (id, info, resources) = (Arc::clone(&pool.worker), pool_metadata(pool), resources(pool));
-        propose_until_decided(queue, WorkerChange::Pool { id, info, resources }).await;
+fn registration(pool: &PoolOptions) -> WorkerRegistration {
+    WorkerRegistration {
+        id: Arc::clone(&pool.worker),
+        info: pool_metadata(pool),
+        ttl_ms: None,
+        resources: Some(resources(pool)),
+        queues: Vec::new(),
+        capabilities: WorkerCapabilities {
+            named_resources: pool.named_resources.clone(),
+            exposes_the_node: pool.exposes_the_node,
+            ..WorkerCapabilities::default()
+        },
     }
 }
 
-fn is_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) -> bool {
-    let (info, now) = (pool_metadata(pool), resources(pool));
-    queue.with_state(|state, _| {
-        let known = state.workers().get(&pool.worker).filter(|known| known.is_pool() && known.info == info);
-        known.and_then(|known| known.resources).is_some_and(|known| is_roughly_equal(known, now))
-    })
+/// Returns whether the registry has everything about the pool that it can store at the current feature level.
+fn is_registered(state: &State, pool: &WorkerRegistration) -> bool {
+    let Some(known) = state.workers().get(&pool.id) else { return false };
+    known.is_pool()
+        && known.info == pool.info
+        && known.resources.zip(pool.resources).is_some_and(|(known, now)| is_roughly_equal(known, now))
+        && (!state.level().rules().worker_controls || known.capabilities == pool.capabilities)
 }
 
 /// The total resources for jobs, including the resources that running jobs use.
@@ -94,8 +106,11 @@ async fn remove_pools_of_removed_nodes<Q: QueueHandle>(queue: &Q) {
     let pools = queue.with_state(|state, _| registered_pools(state));
     let members: BTreeSet<Arc<str>> = queue.members().into_iter().map(pool::name).collect();
     for id in pools.difference(&members) {
-        tracing::info!(pool = %id, "its node has left the cluster: removed from the registry of workers");
-        propose_until_decided(queue, WorkerChange::Remove { id: Arc::clone(id) }).await;
+        tracing::info!(pool = %id, "unregistering the pool of a node that has left the cluster");
+        match propose_until_decided(queue, WorkerChange::Remove { id: Arc::clone(id) }).await {
+            Ok(()) | Err(Refusal::NoWorker { .. }) => {}
+            Err(refusal) => tracing::warn!(pool = %id, %refusal, "cannot unregister the pool"),
+        }
     }
 }
 
@@ -105,16 +120,12 @@ fn registered_pools(state: &State) -> BTreeSet<Arc<str>> {
 }
 
 /// Proposes the change until it is committed or rejected. The change is idempotent.
-async fn propose_until_decided<Q: QueueHandle>(queue: &Q, change: WorkerChange) {
+async fn propose_until_decided<Q: QueueHandle>(queue: &Q, change: WorkerChange) -> Result<(), Refusal> {
     let command = Command::Worker(change);
     loop {
         match queue.propose(command.clone()).await {
-            // The worker has already been removed.
-            ProposalOutcome::Applied { answer: CommandResponse::Refused(Refusal::NoWorker { .. }), .. } => return,
-            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
-                return tracing::warn!(%refusal, "the registry of workers does not take this node's pool");
-            }
-            ProposalOutcome::Applied { .. } => return,
+            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => return Err(refusal),
+            ProposalOutcome::Applied { .. } => return Ok(()),
             ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(RETRY_AFTER).await,
         }
     }
