@@ -4,8 +4,8 @@ use futures::FutureExt;
 use raftq_core::testing::TestReplica;
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    command::{Command, Free},
-    job::{OpSpec, Payload, Spec},
+    command::{Command, Free, WorkerChange},
+    job::{Json, Needs, OpSpec, Payload, Spec},
 };
 
 use super::*;
@@ -39,7 +39,7 @@ impl<'a> Leader<'a> {
 
     fn submit(&mut self, queue: &str, ram_mb: u64) {
         let mut spec = Spec::of_ops(vec![OpSpec::new("work", Payload::Text("".into()))]);
-        (spec.queue, spec.needs.ram_mb) = (queue.into(), ram_mb);
+        (spec.queue, spec.needs) = (queue.into(), Some(Needs { ram_mb, ..Needs::default() }));
         self.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false });
     }
 
@@ -189,8 +189,8 @@ fn grant_from_another_queue_wakes_next() {
 fn resume_worker_wakes_its_claim() {
     let claims = ClaimQueue::default();
     let mut leader = Leader::new(&claims);
-    let info = raftq_types::job::Json("{}".into());
-    let registration = raftq_types::command::WorkerChange::Put { id: "a".into(), info, ttl_ms: 1_000, resources: None };
+    let info = Json("{}".into());
+    let registration = WorkerChange::Put { id: "a".into(), info, ttl_ms: 1_000, resources: None };
     leader.apply(Command::Worker(registration));
     leader.apply(Command::PauseWorker { id: "a".into(), paused: true });
     let paused = leader.wait(&claim("a"));

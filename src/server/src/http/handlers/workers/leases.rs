@@ -7,7 +7,6 @@ use raftq_api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases
 use raftq_types::{
     applied::CommandResponse,
     command::{self, Claim, Command},
-    feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     refusal::Refusal,
 };
