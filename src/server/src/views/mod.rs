@@ -4,13 +4,14 @@
 //! ```text
 //!   StateView ─► jobs::read ─► read_scope, redaction: what this reader can see ─► jobs::{select, list, failures}
 //!    │                                                                       └──► jobs::why, queues::schedules
-//!    └──► State ─► health, queues, queues::workers, queues::demand, queues::stats
+//!    └──► State ─► health, groups, queues, queues::workers, queues::demand, queues::stats
 //! ```
 //!
 //! This module is independent of the transport and never changes the queue. Most responses are therefore functions of
 //! the state and its rows, and can be tested without a node (`testing`).
 
 pub mod cluster;
+pub mod groups;
 pub mod health;
 pub mod jobs;
 pub mod queues;

@@ -2,6 +2,7 @@
 
 pub mod events;
 pub mod failures;
+pub mod groups;
 pub mod health;
 pub mod probes;
 pub mod stats;

@@ -1,0 +1,105 @@
+//! GET /v1/groups and /v1/groups/{name}: the progress of job groups.
+//!
+//! The counters do not distinguish submitters, so these routes require the role that can read every user's jobs.
+
+use std::time::Duration;
+
+use raftq_api::WAIT_MS_MAX;
+use raftq_raft::{Consistency, StateView};
+use raftq_types::ids::WallMs;
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use crate::{
+    http::{
+        error::ApiError,
+        request::{
+            ApiRequest,
+            params::{NamePath, QueryParams},
+            response::JsonResponse,
+            run_blocking,
+        },
+    },
+    views::{
+        groups::{GroupQuery, GroupReader},
+        jobs::read::AtIndex,
+    },
+};
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1_000;
+/// The minimum interval between reads while a request waits for a group to settle.
+const REREAD_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListParams {
+    #[serde(default)]
+    prefix: String,
+    #[serde(default)]
+    after: String,
+    limit: Option<usize>,
+    #[serde(default)]
+    active: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ShowParams {
+    #[serde(default)]
+    wait_ms: u64,
+}
+
+pub async fn list(QueryParams(params): QueryParams<ListParams>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        return Err(ApiError::invalid("limit", "expected 1 to 1000 groups per page"));
+    }
+    let query = GroupQuery { prefix: params.prefix, after: params.after, limit, only_active: params.active };
+    let page = read_groups(&call, call.view().await?, move |reader| reader.list(&query)).await?;
+    Ok(JsonResponse::json(&page.value).at_index(page.index))
+}
+
+pub async fn show(
+    NamePath(name): NamePath,
+    QueryParams(params): QueryParams<ShowParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
+    if params.wait_ms > WAIT_MS_MAX {
+        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
+    }
+    let until = Instant::now() + Duration::from_millis(params.wait_ms);
+    let mut applied = call.http.waiters.events.subscribe();
+    let mut view = call.view().await?;
+    loop {
+        let (wanted, next_read) = (name.clone(), Instant::now() + REREAD_INTERVAL);
+        let AtIndex { index, value } = read_groups(&call, view, move |reader| reader.describe(&wanted)).await?;
+        let group = value.ok_or_else(|| ApiError::new("not_found", format!("there is no group '{name}'")))?;
+        let is_final = group.settled || call.http.waiters.is_shut_down();
+        if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {
+            return Ok(JsonResponse::json(&group).at_index(index));
+        }
+        tokio::time::sleep_until(next_read.min(until)).await;
+        view = call.http.view(Consistency::Local, index, until.max(call.context.deadline)).await?;
+    }
+}
+
+/// Runs a query on a blocking thread, because the counters of finished groups are rows.
+async fn read_groups<T: Send + 'static>(
+    call: &ApiRequest,
+    view: StateView,
+    query: impl FnOnce(&GroupReader<'_>) -> T + Send + 'static,
+) -> Result<AtIndex<T>, ApiError> {
+    let (scope, now) = (call.read_scope(), WallMs(call.http.node.clock().wall_ms()));
+    run_blocking(move || {
+        view.with_state(|reading| {
+            let state = reading.state();
+            if !state.level().rules().group_outcomes {
+                return Err(ApiError::new("busy", "group counts can be used once all members have been upgraded"));
+            }
+            let reader = GroupReader { state, rows: &**reading.rows(), scope: scope.as_ref(), now };
+            Ok(AtIndex { index: reading.index(), value: query(&reader) })
+        })
+    })
+    .await
+}

@@ -1,0 +1,138 @@
+//! The progress of job groups, computed from counters without scanning jobs.
+
+use std::{iter::successors, sync::Arc};
+
+use raftq_api::{GroupCountsView, GroupListResponse, GroupView, StatusName};
+use raftq_core::{State, rows::RowReader};
+use raftq_types::ids::WallMs;
+
+use super::read_scope::ReadScope;
+
+/// No estimate is reported before the group has run for this long, because early rates are too noisy.
+const MEASUREMENT_MS_MIN: u64 = 2_000;
+/// The number of names that are read at a time.
+const NAMES_PER_READ: usize = 128;
+
+/// Which groups to list.
+#[derive(Clone, Debug, Default)]
+pub struct GroupQuery {
+    pub prefix: String,
+    /// The page begins after this name.
+    pub after: String,
+    pub limit: usize,
+    /// Whether to list only groups that have live jobs.
+    pub only_active: bool,
+}
+
+/// Reads groups at one log index.
+pub struct GroupReader<'a> {
+    pub state: &'a State,
+    /// The rows that match `state`.
+    pub rows: &'a dyn RowReader,
+    pub scope: Option<&'a ReadScope>,
+    pub now: WallMs,
+}
+
+impl GroupReader<'_> {
+    /// Describes a group by its jobs in the token's queues. Returns `None` if it has no such job.
+    pub fn describe(&self, name: &str) -> Option<GroupView> {
+        self.describe_if(name, |_| true)
+    }
+
+    fn describe_if(&self, name: &str, has_enough_live_jobs: impl Fn(u64) -> bool) -> Option<GroupView> {
+        let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
+        let summary = self.state.group(self.rows, name, in_scope)?;
+        let counts = Some(summary.counts).filter(|counts| counts.total() > 0 && has_enough_live_jobs(counts.live()))?;
+        let view = GroupCountsView {
+            waiting: counts.ready + counts.delayed + counts.blocked + counts.unschedulable,
+            running: counts.running,
+            succeeded: counts.succeeded,
+            failed: counts.failed + counts.errors,
+            on_hold: counts.on_hold,
+            canceled: counts.canceled,
+        };
+        Some(GroupView {
+            name: name.to_owned(),
+            total: counts.total(),
+            counts: view,
+            progress: (view.succeeded + view.failed + view.canceled) as f64 / counts.total() as f64,
+            eta_ms: summary.started_at.filter(|_| !counts.is_settled()).and_then(|at| eta_ms(&view, at, self.now)),
+            started_at: summary.started_at.map(|at| at.0),
+            last_finished_at: summary.last_finished_at.map(|at| at.0),
+            outcome: counts.outcome().map(StatusName),
+            settled: counts.is_settled(),
+        })
+    }
+
+    /// Returns one page of groups. The cursor is always the name of a listed group, so that it cannot reveal a group
+    /// outside the token's scope.
+    pub fn list(&self, query: &GroupQuery) -> GroupListResponse {
+        // The names after a prefix do not include the prefix itself.
+        let exact = (query.prefix > query.after).then(|| Arc::from(&*query.prefix));
+        let names = exact.into_iter().chain(self.names_after(query)).take_while(|name| name.starts_with(&query.prefix));
+        let groups = names.filter_map(|name| self.describe_if(&name, |live| live > 0 || !query.only_active));
+        let mut groups: Vec<GroupView> = groups.take(query.limit + 1).collect();
+        let has_more = groups.len() > query.limit;
+        groups.truncate(query.limit);
+        GroupListResponse { next: groups.last().filter(|_| has_more).map(|group| group.name.clone()), groups }
+    }
+
+    fn names_after(&self, query: &GroupQuery) -> impl Iterator<Item = Arc<str>> {
+        let read = move |after: &str| match query.only_active {
+            true => self.state.active_group_names(after, NAMES_PER_READ),
+            false => self.state.group_names(self.rows, after, NAMES_PER_READ),
+        };
+        let first = read(query.after.as_str().max(&query.prefix));
+        successors(Some(first), move |names| names.last().map(|last| read(last))).flatten()
+    }
+}
+
+/// Extrapolates the group's average rate since its first job started. Jobs on hold are not expected to run.
+fn eta_ms(counts: &GroupCountsView, started_at: WallMs, now: WallMs) -> Option<u64> {
+    let elapsed_ms = Some(now.0.saturating_sub(started_at.0)).filter(|ms| *ms >= MEASUREMENT_MS_MIN)?;
+    elapsed_ms.saturating_mul(counts.waiting + counts.running).checked_div(counts.succeeded + counts.failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::views::testing::{TestQueue, reader_scope};
+
+    fn reader<'a>(queue: &'a TestQueue, scope: Option<&'a ReadScope>) -> GroupReader<'a> {
+        GroupReader { state: queue.state(), rows: queue.rows(), scope, now: WallMs(0) }
+    }
+
+    #[test]
+    fn eta_after_first_results_extrapolates_rate() {
+        let counts = GroupCountsView { waiting: 5, running: 1, succeeded: 3, on_hold: 9, ..GroupCountsView::default() };
+        assert_eq!(eta_ms(&counts, WallMs(0), WallMs(30_000)), Some(60_000));
+        assert_eq!(eta_ms(&counts, WallMs(0), WallMs(1_000)), None);
+        assert_eq!(eta_ms(&GroupCountsView { succeeded: 0, ..counts }, WallMs(0), WallMs(30_000)), None);
+    }
+
+    #[test]
+    fn list_with_prefix_includes_exact_name_and_pages() {
+        let mut queue = TestQueue::default();
+        queue.submit(json!({ "kind": "x", "groups": ["a", "run", "run-1", "run-2", "z"] }));
+        let page = |after: &str| {
+            let query = GroupQuery { prefix: "run".into(), after: after.into(), limit: 2, only_active: false };
+            let GroupListResponse { groups, next } = reader(&queue, None).list(&query);
+            json!([groups.into_iter().map(|group| group.name).collect::<Vec<_>>(), next])
+        };
+        assert_eq!(page(""), json!([["run", "run-1"], "run-1"]));
+        assert_eq!(page("run-1"), json!([["run-2"], null]));
+    }
+
+    #[test]
+    fn list_with_scoped_token_counts_only_its_queues() {
+        let mut queue = TestQueue::default();
+        queue.submit(json!({ "kind": "x", "queue": "build", "groups": ["both"] }));
+        queue.submit(json!({ "kind": "x", "queue": "prod", "groups": ["both", "secret"] }));
+        let scope = reader_scope("build");
+        let page = reader(&queue, Some(&scope)).list(&GroupQuery { limit: 1, ..GroupQuery::default() });
+        assert_eq!((&*page.groups[0].name, page.groups[0].total, page.next), ("both", 1, None));
+        assert_eq!(reader(&queue, Some(&scope)).describe("secret"), None);
+    }
+}
