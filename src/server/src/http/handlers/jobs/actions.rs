@@ -1,8 +1,13 @@
-//! Verbs on one job: POST /v1/jobs/{id}/cancel, kick, archive, priority, bury; DELETE /v1/jobs/{id}
+//! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, kick, archive, priority, bury; DELETE /v1/jobs/{id}
 
-use raftq_api::{BuryRequest, CancelRequest, JobAnswer, Nothing, PriorityRequest};
-use raftq_types::{applied::CommandResponse, command::Command, refusal::Refusal};
+use raftq_api::{BuryRequest, CancelRequest, CancelResponse, JobAnswer, Nothing, PriorityRequest};
+use raftq_types::{
+    applied::{CommandResponse, JobBrief},
+    command::Command,
+    refusal::Refusal,
+};
 
+use super::cascade::Cascade;
 use crate::http::{
     error::ApiError,
     request::{ApiRequest, params::JobPath, response::JsonResponse},
@@ -11,9 +16,23 @@ use crate::http::{
 pub async fn cancel(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: CancelRequest = call.decode_or_empty().await?;
     let how = request.how()?;
-    propose_for_job(&call, Command::Cancel { ids: vec![id], how, reason: request.reason }).await
+    call.leader_only().await?;
+    let command = Command::Cancel { ids: vec![id], how, reason: request.reason };
+    let cascade = Cascade::predict(&call, &command).await?;
+    let command = if cascade.is_stored { cascade.chunk(command, vec![id], Vec::new(), None) } else { command };
+    let committed = call.propose(command).await?;
+    // A retry gets the response to the first attempt, which may have had either form.
+    let (ids, results) = match committed.answer {
+        CommandResponse::Jobs(results) => (vec![id], results),
+        CommandResponse::Chunk { ids, results, .. } => (ids, results),
+        _ => return Err(ApiError::unexpected_result()),
+    };
+    let answer = single_result(&call, results.clone())?;
+    let dependents = cascade.confirm(&call, &ids, &results).await;
+    Ok(JsonResponse::json(&CancelResponse { answer, dependents }).at_index(committed.index))
 }
 
+/// Serves `retry` and `kick`, which differ only when they select jobs in bulk.
 pub async fn kick(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Kick { ids: vec![id] }).await
@@ -42,9 +61,13 @@ pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonRespon
 /// Proposes a command for a single job and returns the result.
 pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> Result<JsonResponse, ApiError> {
     let committed = call.propose(command).await?;
-    let CommandResponse::Jobs(mut answers) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    match answers.pop() {
-        Some(Ok(brief)) => Ok(JsonResponse::json(&JobAnswer::from(brief)).at_index(committed.index)),
+    let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
+    Ok(JsonResponse::json(&single_result(call, results)?).at_index(committed.index))
+}
+
+fn single_result(call: &ApiRequest, mut results: Vec<Result<JobBrief, Refusal>>) -> Result<JobAnswer, ApiError> {
+    match results.pop() {
+        Some(Ok(brief)) => Ok(brief.into()),
         Some(Err(Refusal::NotFound { id })) => Err(call.job_not_found(id)),
         Some(Err(refusal)) => Err(refusal.into()),
         None => Err(ApiError::unexpected_result()),

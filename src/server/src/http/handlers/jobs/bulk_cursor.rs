@@ -9,12 +9,12 @@
 use std::fmt;
 
 use raftq_api::BulkRequest;
-use raftq_types::{command::Command, ids::JobId};
+use raftq_types::{command::Command, feature_level::Rules, ids::JobId};
 
 use crate::{http::error::ApiError, views::jobs::select::IdCursor};
 
 const HELD_PREFIX: &str = "+";
-/// The log stores the cursor with the response, but has only a job ID to hold it. No job has these bits.
+/// The flags of [`StoredCursorFormat::Flagged`]. No job has these bits.
 const HELD_BIT: u64 = 1 << 62;
 const DESCENDING_BIT: u64 = 1 << 61;
 
@@ -26,7 +26,28 @@ pub struct BulkCursor {
     pub before: Option<JobId>,
     /// The call kicks jobs that are on hold. Later chunks and retries cannot derive this, because the jobs that decided
     /// it have been kicked by then.
-    pub is_aside: bool,
+    pub lifts_holds: bool,
+}
+
+/// How the log stores the cursor with the response. The log has only a job ID to hold the cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredCursorFormat {
+    /// The ID of the last job. The rest of the cursor follows from the request.
+    Plain,
+    /// The ID with flags, which members of the previous release expect when they handle a retry.
+    Flagged,
+    /// An ID that must be stored as it is: an explicit ID can have any bit set, and the first releases know no flags.
+    Opaque,
+}
+
+impl StoredCursorFormat {
+    pub fn for_selection(rules: &Rules) -> Self {
+        match rules {
+            Rules { independent_wait_facts: true, .. } => Self::Plain,
+            Rules { failed_jobs_can_be_held: true, .. } => Self::Flagged,
+            _ => Self::Opaque,
+        }
+    }
 }
 
 impl BulkCursor {
@@ -40,7 +61,7 @@ impl BulkCursor {
             Some(_) => return Err(invalid()),
             None => (id(text)?, (is_delete && request.limit.is_none()).then_some(JobId(u64::MAX))),
         };
-        Ok(Self { after, before, is_aside: text.starts_with(HELD_PREFIX) })
+        Ok(Self { after, before, lifts_holds: text.starts_with(HELD_PREFIX) })
     }
 
     pub fn is_descending(self) -> bool {
@@ -64,31 +85,38 @@ impl BulkCursor {
     }
 
     /// Returns the last job of the previous chunk.
-    pub fn last_id(self) -> JobId {
+    fn last_id(self) -> JobId {
         self.before.unwrap_or(self.after)
     }
 
-    pub fn to_stored(self) -> JobId {
-        let aside = if self.is_aside { HELD_BIT } else { 0 };
+    pub fn to_stored(self, format: StoredCursorFormat) -> JobId {
+        if format != StoredCursorFormat::Flagged {
+            return self.last_id();
+        }
+        let held = if self.lifts_holds { HELD_BIT } else { 0 };
         let descending = if self.is_descending() { DESCENDING_BIT } else { 0 };
-        JobId(self.last_id().0 | aside | descending)
+        JobId(self.last_id().0 | held | descending)
     }
 
-    /// Decodes the stored cursor of a call that started at `self`. The direction comes from the stored value, because
-    /// an older version, which deletes in ascending order, may have handled the first attempt of this call.
-    pub fn with_stored(self, stored: JobId) -> Self {
+    /// Decodes the stored cursor of a call that started at `self`. With flags, the direction comes from the stored
+    /// value, because an older version, which deletes in ascending order, may have handled the first attempt.
+    pub fn with_stored(self, stored: JobId, format: StoredCursorFormat) -> Self {
         let last = JobId(stored.0 & !(HELD_BIT | DESCENDING_BIT));
-        let is_aside = stored.0 & HELD_BIT != 0;
+        // The first attempt may have stored flags just before the feature level was raised.
+        if format == StoredCursorFormat::Opaque || format == StoredCursorFormat::Plain && last == stored {
+            return self.advanced_to(stored);
+        }
+        let lifts_holds = stored.0 & HELD_BIT != 0;
         match stored.0 & DESCENDING_BIT {
-            0 => Self { after: last, before: None, is_aside },
-            _ => Self { after: self.after, before: Some(last), is_aside },
+            0 => Self { after: last, before: None, lifts_holds },
+            _ => Self { after: self.after, before: Some(last), lifts_holds },
         }
     }
 }
 
 impl fmt::Display for BulkCursor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = if self.is_aside { HELD_PREFIX } else { "" };
+        let prefix = if self.lifts_holds { HELD_PREFIX } else { "" };
         match self.before {
             Some(before) => write!(formatter, "{}..{before}", self.after),
             None => write!(formatter, "{prefix}{}", self.after),

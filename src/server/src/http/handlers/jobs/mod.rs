@@ -4,6 +4,8 @@ pub mod actions;
 pub mod archive;
 pub mod bulk;
 mod bulk_cursor;
+mod bulk_selection;
+mod cascade;
 pub mod edit;
 mod legacy;
 mod limit_differences;
