@@ -5,21 +5,23 @@
 //! selection that a bulk request can use to act on all of its jobs.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-use raftq_api::{Field, JobParts, StatusName};
+use raftq_api::{FailureGroupView, FailureSelector, FailuresResponse, Field, JobParts, attempt_signal};
+use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
-    ids::{JobId, WallMs},
-    job::{Hold, Status},
+    fail_reason::SIGNAL,
+    ids::JobId,
+    job::{Job, Status},
 };
-use serde::Serialize;
 
 use super::{
+    dependents::{count_blocked, waiters_of},
     read::{self, AtIndex},
     select::{IdCursor, JobSelector},
 };
@@ -30,113 +32,158 @@ const JOBS_MAX: usize = 2_000;
 const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 /// The number of jobs read per chunk. Attempts can be large, and the deadline is checked between chunks.
 const CHUNK: usize = 50;
+/// The deadline applies only after this many chunks, so that a busy machine still gives a useful response.
+const CHUNKS_MIN: usize = 10;
+/// How many suspended jobs are searched for failures that block other jobs, and how many of those are read.
+const SUSPENDED_EXAMINED_MAX: usize = 100_000;
+const BLOCKING_JOBS_MAX: usize = 500;
+/// How many dependencies all groups together follow to count the jobs that they block.
+const EDGES_MAX: usize = 1_000_000;
 const GROUPS_MAX: usize = 50;
 const QUEUES_MAX: usize = 5;
 /// The length of the line prefix that must match, after each number is replaced by `0`.
 const LINE_CHARS_MAX: usize = 160;
-/// The failure reason of a command terminated by a signal that raftq did not send.
-const SIGNAL: &str = "signal";
 
 /// The grouping key: status, reason, exit code, signal, and the error line with each number replaced by `0`.
 type FailureKey = (Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
 
-#[derive(Serialize)]
-pub struct FailureReport {
-    /// The largest first.
-    groups: Vec<FailureGroup>,
-    /// Failed jobs up to this ID were not examined. `null` if the scan was complete.
-    after: Option<String>,
+struct FailureGrouper<'a> {
+    /// The range of failure times to include, in milliseconds since 1970.
+    within: &'a Range<u64>,
+    /// Whether all members can evaluate a filter on `failed_at`.
+    can_filter_failed_at: bool,
+    groups: BTreeMap<FailureKey, FailureGroup>,
+    added: BTreeSet<JobId>,
 }
 
-#[derive(Serialize)]
 struct FailureGroup {
-    count: u64,
-    status: StatusName,
-    fail_reason: Box<str>,
-    exit_code: Option<i32>,
-    /// For example, `ended by signal 9`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    signal: Option<Box<str>>,
-    /// The last line of the newest job's standard error.
-    error_line: Option<String>,
-    /// The first few queues that the jobs belong to.
-    queues: BTreeSet<Arc<str>>,
-    /// The newest job.
-    example: JobId,
-    first_at: WallMs,
-    last_at: WallMs,
-    /// For `POST /v1/jobs/bulk` and `GET /v1/jobs`.
-    select: GroupSelector,
-}
-
-#[derive(Serialize)]
-struct GroupSelector {
-    status: StatusName,
-    filter: String,
+    view: FailureGroupView,
+    /// The members that wait for a retry. Finished jobs block nothing.
+    live: Vec<JobId>,
 }
 
 /// Groups the jobs that failed `within` a range of milliseconds since 1970. This reads rows, so call it on a blocking
 /// thread.
-pub fn group_failures(view: &StateView, sight: Option<ReadScope>, within: &Range<u64>) -> AtIndex<FailureReport> {
-    let statuses = [Status::Error, Status::Buried].into();
-    let selection = JobSelector { statuses, sight, ..JobSelector::default() };
-    let (mut kinds, mut index, mut found) = (BTreeMap::new(), 0, 0);
-    let (mut start, until) = (IdCursor::Before(JobId(u64::MAX)), Instant::now() + SCAN_TIME_MAX);
-    let after = loop {
-        let page = selection.page(view, start, CHUNK, &[]);
-        index = page.index.max(index);
-        found += page.jobs.len();
-        for mut parts in page.jobs {
-            if !within.contains(&parts.job.changed_at.0) {
-                continue;
-            }
-            read::load_fields(&*page.rows, &mut parts, &[Field::ErrorLine]);
-            add_to_group(&mut kinds, &parts);
-        }
-        match page.next {
-            Some(last) if found < JOBS_MAX && Instant::now() < until => start = start.advanced_past(last),
-            last => break last.map(|id| id.0.saturating_sub(1).to_string()),
-        }
-    };
-    let mut groups: Vec<FailureGroup> = kinds.into_values().collect();
-    groups.sort_by_key(|group| std::cmp::Reverse((group.count, group.example)));
-    groups.truncate(GROUPS_MAX);
-    let during = time_conditions(within);
-    groups.iter_mut().for_each(|group| group.select.filter.push_str(&during));
-    AtIndex { index, value: FailureReport { groups, after } }
+pub fn group_failures(view: &StateView, scope: Option<&ReadScope>, within: &Range<u64>) -> AtIndex<FailuresResponse> {
+    let is_visible = |job: &Job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue));
+    let can_filter_failed_at = view.with_state(|reading| reading.state().level().rules().independent_wait_facts);
+    let mut grouper = FailureGrouper { within, can_filter_failed_at, groups: BTreeMap::new(), added: BTreeSet::new() };
+    // A failure that blocks other jobs must be reported even if the scan would not reach it.
+    let blocking =
+        read::query_state(view, |state| blocking_failures(state, |job| is_visible(job) && grouper.covers(job)));
+    let blocking = read::read_jobs(view, &blocking.value, &[]);
+    blocking.value.into_iter().flatten().for_each(|parts| grouper.add(&*blocking.rows, parts));
+    let after = grouper.scan_newest(view, scope);
+    read::query_state(view, |state| FailuresResponse { groups: grouper.rank(state, is_visible), after })
 }
 
-fn add_to_group(kinds: &mut BTreeMap<FailureKey, FailureGroup>, parts: &JobParts) {
-    // A job has not failed if it was buried without an attempt or is too large for every worker.
-    let Some(attempt) = parts.last_attempt().filter(|_| parts.job.hold != Hold::Unserved) else { return };
-    let Some(reason) = &attempt.fail_reason else { return };
-    let line = parts.error_line();
-    let signal = attempt.error.clone().filter(|_| &**reason == SIGNAL);
-    // If the command printed no error, the signal alone identifies the failure.
-    let plain = line.filter(|line| signal.as_deref() != Some(*line)).map(normalize_line);
-    let (status, at) = (parts.job.status(), parts.job.changed_at);
-    let kind = (status, reason.clone(), attempt.exit_code, signal.clone(), plain.clone());
-    let group = kinds.entry(kind).or_insert_with(|| FailureGroup {
-        count: 0,
-        status: StatusName(status),
-        fail_reason: reason.clone(),
-        exit_code: attempt.exit_code,
-        select: GroupSelector {
-            status: StatusName(status),
-            filter: group_filter(reason, attempt.exit_code, signal.as_deref(), plain.as_deref()),
-        },
-        signal,
-        error_line: line.map(|line| line.chars().take(LINE_CHARS_MAX).collect()),
-        queues: BTreeSet::new(),
-        example: parts.job.id,
-        first_at: at,
-        last_at: at,
-    });
-    group.count += 1;
-    group.first_at = group.first_at.min(at);
-    group.last_at = group.last_at.max(at);
-    if group.queues.len() < QUEUES_MAX {
-        group.queues.insert(parts.job.shape.queue.clone());
+fn blocking_failures(state: &State, is_wanted: impl Fn(&Job) -> bool) -> Vec<JobId> {
+    let suspended = LiveJobFilter { queue: None, status: Some(Status::Buried) };
+    let newest = state.ids_before(suspended, JobId(u64::MAX), SUSPENDED_EXAMINED_MAX).into_iter();
+    let wanted = newest.filter(|id| state.job(*id).is_some_and(&is_wanted));
+    wanted.filter(|id| waiters_of(state, *id).next().is_some()).take(BLOCKING_JOBS_MAX).collect()
+}
+
+impl FailureGrouper<'_> {
+    fn covers(&self, job: &Job) -> bool {
+        job.has_failed() && self.within.contains(&self.failure_time(job))
+    }
+
+    fn failure_time(&self, job: &Job) -> u64 {
+        job.failed_at().filter(|_| self.can_filter_failed_at).unwrap_or(job.changed_at).0
+    }
+
+    /// Adds the newest failures. Returns the newest ID that was not examined, if the scan stopped early.
+    fn scan_newest(&mut self, view: &StateView, scope: Option<&ReadScope>) -> Option<String> {
+        let statuses = [Status::Error, Status::Buried].into();
+        let selection = JobSelector { statuses, scope: scope.cloned(), ..JobSelector::default() };
+        let (mut start, until, mut chunks) = (IdCursor::Before(JobId(u64::MAX)), Instant::now() + SCAN_TIME_MAX, 0);
+        loop {
+            let page = selection.page(view, start, CHUNK, &[]);
+            page.jobs.into_iter().for_each(|parts| self.add(&*page.rows, parts));
+            let last = page.next?;
+            chunks += 1;
+            if self.added.len() >= JOBS_MAX || chunks >= CHUNKS_MIN && Instant::now() >= until {
+                return Some(last.0.saturating_sub(1).to_string());
+            }
+            start = start.advanced_past(last);
+        }
+    }
+
+    fn add(&mut self, rows: &dyn RowReader, mut parts: JobParts) {
+        if !self.covers(&parts.job) || !self.added.insert(parts.job.id) {
+            return;
+        }
+        read::load_fields(rows, &mut parts, &[Field::ErrorLine]);
+        // A job that was buried without an attempt has no cause to group by.
+        let Some((attempt, reason)) = parts.last_attempt().and_then(|last| Some((last, last.fail_reason.as_ref()?)))
+        else {
+            return;
+        };
+        let (job, line, at) = (&parts.job, parts.error_summary(), self.failure_time(&parts.job));
+        let signal = attempt.error.clone().filter(|_| &**reason == SIGNAL);
+        // If the command printed no error, the signal alone identifies the failure.
+        let pattern = line.as_deref().filter(|line| signal.as_deref() != Some(*line)).map(normalize_line);
+        let key = (job.status(), reason.clone(), attempt.exit_code, signal.clone(), pattern.clone());
+        if !self.groups.contains_key(&key) {
+            let status = job.status().name().to_owned();
+            let cause = group_filter(reason, attempt.exit_code, signal.as_deref(), pattern.as_deref());
+            let view = FailureGroupView {
+                select: FailureSelector { status: status.clone(), filter: cause + &self.time_conditions() },
+                status,
+                fail_reason: reason.to_string(),
+                exit_code: attempt.exit_code,
+                signal_number: signal.as_ref().and_then(|_| attempt_signal(attempt)),
+                signal: signal.map(Into::into),
+                first_at: at,
+                ..FailureGroupView::default()
+            };
+            self.groups.insert(key.clone(), FailureGroup { view, live: Vec::new() });
+        }
+        self.groups.get_mut(&key).expect("the group was just inserted").add(job, line.as_deref(), at);
+    }
+
+    /// Returns the conditions to append to a group's filter, so that it selects only the jobs that were counted. A job
+    /// on hold can have the same status and error, but has no `failed_at`.
+    fn time_conditions(&self) -> String {
+        let Range { start, end } = *self.within;
+        let field = if self.can_filter_failed_at { "failed_at" } else { "changed_at" };
+        let since = (start > 0).then(|| format!(" and {field} >= {start}"));
+        let until = (end < u64::MAX).then(|| format!(" and {field} < {end}"));
+        let has_failed = self.can_filter_failed_at.then(|| " and failed_at != null".to_owned());
+        since.or(has_failed).into_iter().chain(until).collect()
+    }
+
+    /// Sorts the groups by the number of jobs that they block, and then by size.
+    fn rank(self, state: &State, is_visible: impl Fn(&Job) -> bool) -> Vec<FailureGroupView> {
+        let blocks_any = |group: &&FailureGroup| group.live.iter().any(|id| waiters_of(state, *id).next().is_some());
+        let edges_max = EDGES_MAX / self.groups.values().filter(blocks_any).count().max(1);
+        let with_blocks = |FailureGroup { view, live }| FailureGroupView {
+            blocks: count_blocked(state, &live, edges_max, &is_visible),
+            ..view
+        };
+        let mut groups: Vec<FailureGroupView> = self.groups.into_values().map(with_blocks).collect();
+        groups.sort_by_key(|group| Reverse((group.blocks, group.count, group.example)));
+        groups.truncate(GROUPS_MAX);
+        groups
+    }
+}
+
+impl FailureGroup {
+    fn add(&mut self, job: &Job, line: Option<&str>, at: u64) {
+        let view = &mut self.view;
+        view.count += 1;
+        (view.first_at, view.last_at) = (view.first_at.min(at), view.last_at.max(at));
+        if job.id.0 > view.example {
+            view.example = job.id.0;
+            view.error_line = line.map(|line| line.chars().take(LINE_CHARS_MAX).collect());
+        }
+        if view.queues.len() < QUEUES_MAX
+            && let Err(position) = view.queues.binary_search_by(|queue| queue.as_str().cmp(&job.shape.queue))
+        {
+            view.queues.insert(position, job.shape.queue.to_string());
+        }
+        self.live.extend(job.awaits_retry().then_some(job.id));
     }
 }
 
@@ -164,13 +211,6 @@ fn group_filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line
         }
     };
     format!("fail_reason = {} and exit_code = {code} and {line}", quoted(reason))
-}
-
-/// Returns the time conditions to append to a group's filter, so that it selects only the jobs that were counted.
-fn time_conditions(within: &Range<u64>) -> String {
-    let since = (within.start > 0).then(|| format!(" and changed_at >= {}", within.start));
-    let until = (within.end < u64::MAX).then(|| format!(" and changed_at < {}", within.end));
-    since.into_iter().chain(until).collect()
 }
 
 /// A regular expression for lines that begin like this, whatever their numbers.

@@ -25,9 +25,9 @@ pub async fn failures(
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let within = params.time_range(&call.time_parser())?;
-    let (view, sight) = (call.view().await?, call.read_scope());
+    let (view, scope) = (call.view().await?, call.read_scope());
     run_blocking(move || {
-        let seen = views::jobs::failures::group_failures(&view, sight, &within);
+        let seen = views::jobs::failures::group_failures(&view, scope.as_ref(), &within);
         Ok(JsonResponse::json(&seen.value).at_index(seen.index))
     })
     .await
