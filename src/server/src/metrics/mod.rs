@@ -35,7 +35,7 @@ pub struct MetricSources<'a> {
 pub fn write(
     watched: &MetricSources<'_>,
     view: Option<&StateView>,
-    sight: Option<&ReadScope>,
+    scope: Option<&ReadScope>,
     text: &mut PrometheusWriter,
 ) {
     let MetricSources { node, waiters, tls, auth } = *watched;
@@ -43,9 +43,9 @@ pub fn write(
     if let Some(view) = view {
         write_jobs(view, text);
         let now = WallMs(node.clock().wall_ms());
-        view.query(|reading| settings::SettingsSample::collect(reading.state(), now, sight)).write(text);
-        write_queues_and_workers(view, now, sight, text);
-        write_schedules(view, sight, text);
+        view.query(|reading| settings::SettingsSample::collect(reading.state(), now, scope)).write(text);
+        write_queues_and_workers(view, now, scope, text);
+        write_schedules(view, scope, text);
     }
     write_failure_counters(&waiters.events, text);
     if let Some(at) = node.last_backup() {
@@ -171,7 +171,7 @@ fn write_jobs(view: &StateView, text: &mut PrometheusWriter) {
     text.single("raftq_pool_running", "gauge", "jobs that the built-in pool holds", pool as f64);
 }
 
-fn write_queues_and_workers(view: &StateView, now: WallMs, sight: Option<&ReadScope>, text: &mut PrometheusWriter) {
+fn write_queues_and_workers(view: &StateView, now: WallMs, scope: Option<&ReadScope>, text: &mut PrometheusWriter) {
     let (mut queues, workers, troubled, losing) = view.query(|reading| {
         let state = reading.state();
         (
@@ -181,7 +181,7 @@ fn write_queues_and_workers(view: &StateView, now: WallMs, sight: Option<&ReadSc
             queues::count_losing_output(state),
         )
     });
-    queues.retain(|queue| sight.is_none_or(|sight| sight.includes_queue(&queue.name)));
+    queues.retain(|queue| scope.is_none_or(|scope| scope.includes_queue(&queue.name)));
     queues::write_queues(&queues, text);
     queues::write_workers(workers, text);
     queues::write_unhealthy(troubled, text);
@@ -189,10 +189,10 @@ fn write_queues_and_workers(view: &StateView, now: WallMs, sight: Option<&ReadSc
 }
 
 /// One sample for each schedule: their number is limited, and an alert is about one schedule.
-fn write_schedules(view: &StateView, sight: Option<&ReadScope>, text: &mut PrometheusWriter) {
+fn write_schedules(view: &StateView, scope: Option<&ReadScope>, text: &mut PrometheusWriter) {
     let known = view.query(|reading| {
         let known = reading.state().schedules().all().iter();
-        let known = known.filter(|(name, _)| sight.is_none_or(|sight| is_in_scope(&**reading.rows(), name, sight)));
+        let known = known.filter(|(name, _)| scope.is_none_or(|scope| is_in_scope(&**reading.rows(), name, scope)));
         known
             .map(|(name, schedule)| (PrometheusWriter::label("schedule", name), ScheduleSample::new(schedule)))
             .collect::<Vec<_>>()

@@ -28,6 +28,8 @@ pub struct SettingsSample {
     is_drained: bool,
     is_paused: bool,
     paused_queues: usize,
+    paused_workers: usize,
+    failed_jobs: usize,
     live_jobs_max: u64,
     feature_level: u32,
     /// The last log entry that was partly skipped. `put_off` is the number of postponed tasks.
@@ -38,16 +40,18 @@ pub struct SettingsSample {
 }
 
 impl SettingsSample {
-    pub fn collect(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Self {
+    pub fn collect(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Self {
         Self {
             is_drained: state.drain().drained,
             is_paused: state.is_paused_all(),
             paused_queues: state.paused_queues().count(),
+            paused_workers: state.paused_workers().count(),
+            failed_jobs: state.failed_count(),
             live_jobs_max: state.settings().live_jobs_max,
             feature_level: state.level().0,
             left_out: state.faults().last,
             put_off: state.faults().suspended().len(),
-            tokens: if sight.is_none() { expiring_tokens(state, now) } else { Vec::new() },
+            tokens: if scope.is_none() { expiring_tokens(state, now) } else { Vec::new() },
         }
     }
 
@@ -56,6 +60,9 @@ impl SettingsSample {
         text.single("raftq_drained", "gauge", "1 while `raftq drain` rejects new jobs", flag(self.is_drained));
         text.single("raftq_all_paused", "gauge", "1 while all queues are paused", flag(self.is_paused));
         text.single("raftq_paused_queues", "gauge", "queues paused by name", self.paused_queues as f64);
+        text.single("raftq_paused_workers", "gauge", "workers paused by name", self.paused_workers as f64);
+        let failed = "failed jobs that wait for a retry, excluding jobs on hold";
+        text.single("raftq_failed_jobs", "gauge", failed, self.failed_jobs as f64);
         let max = "number of live jobs at which new jobs are rejected";
         text.single("raftq_live_jobs_max", "gauge", max, self.live_jobs_max as f64);
         let level = "the feature level that all members share";
@@ -151,9 +158,9 @@ mod tests {
             expires_at: Some(end),
         };
         queue.apply(Command::Token(TokenChange::Create { id: "tokenaaa".into(), token: Box::new(token) }));
-        for (sight, is_told) in [(None, true), (Some(reader_scope("build")), false)] {
+        for (scope, is_told) in [(None, true), (Some(reader_scope("build")), false)] {
             let mut text = PrometheusWriter::default();
-            SettingsSample::collect(queue.state(), WallMs(end.0 - DAY_MS), sight.as_ref()).write(&mut text);
+            SettingsSample::collect(queue.state(), WallMs(end.0 - DAY_MS), scope.as_ref()).write(&mut text);
             assert_eq!(text.into_string().contains("token=\"tokenaaa\""), is_told);
         }
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Blocker, ErrorBody, Field, JobParts};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_api::{ErrorBody, Field, JobParts};
+use raftq_core::rows::RowReader;
 use raftq_types::{
     access::{Role, Token},
     ids::JobId,
@@ -59,13 +59,10 @@ impl ReadScope {
         (submitter != Some(&*self.user)).then_some("submitter")
     }
 
-    /// Returns whether a job that blocks another job is visible.
-    pub fn is_blocker_visible(&self, rows: &dyn RowReader, blocker: &Blocker) -> bool {
-        let is_own = || match rows.get(&RowKey::Spec(blocker.id)).and_then(Row::into_spec) {
-            Some((spec, _)) => spec.submitted_by.as_deref() == Some(&*self.user),
-            None => false,
-        };
-        blocker.queue.as_ref().is_some_and(|queue| self.includes_queue(queue)) && (!self.only_own || is_own())
+    /// Returns whether the job with this ID and queue is visible.
+    pub fn includes_job(&self, rows: &dyn RowReader, id: JobId, queue: &str) -> bool {
+        let is_own = || read::read_submitter(rows, id).as_deref() == Some(&*self.user);
+        self.includes_queue(queue) && (!self.only_own || is_own())
     }
 
     /// Returns the error for a missing or hidden job. The two cases are indistinguishable.

@@ -1,16 +1,16 @@
 //! Redacts parts of the jobs that a reader can access: the values of other users' variables, which are often secrets,
 //! and dependencies that the reader cannot access.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Field, JobParts, hide_values};
-use raftq_core::{
-    query::jobs::WaitReason,
-    rows::{Row, RowKey, RowReader},
+use raftq_api::{Field, JobParts, WaitCause, hide_values};
+use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_types::{ids::JobId, job::Job};
+
+use super::{
+    jobs::{read, released_text},
+    read_scope::ReadScope,
 };
-use raftq_types::ids::JobId;
-
-use super::{jobs::read, read_scope::ReadScope};
 
 /// The redaction rules for one reader. Values are visible to the job's submitter, to the user whose worker holds the
 /// job, to operators, and to all clients while tokens are not required.
@@ -18,7 +18,7 @@ use super::{jobs::read, read_scope::ReadScope};
 pub struct Redaction {
     /// The user who is reading. `None` means that all values are visible.
     pub user: Option<Arc<str>>,
-    pub sight: Option<ReadScope>,
+    pub scope: Option<ReadScope>,
 }
 
 impl Redaction {
@@ -41,16 +41,23 @@ impl Redaction {
 
     /// Hides the job's dependencies that the token cannot access.
     pub fn redact_blockers(&self, rows: &dyn RowReader, parts: &mut JobParts) {
-        let Some(sight) = &self.sight else { return };
-        let held_by = &mut parts.held_by;
+        let Some(scope) = &self.scope else { return };
+        let mut hidden = BTreeSet::new();
         parts.blocked_by.retain(|blocker| {
-            let is_shown = sight.is_blocker_visible(rows, blocker);
-            let named = WaitReason::Job(blocker.id).to_string();
-            for held in held_by.iter_mut().filter(|held| !is_shown && **held == named) {
-                *held = "waits for a job out of this token's reach".to_owned();
-            }
-            is_shown
+            let is_visible = blocker.queue.as_ref().is_some_and(|queue| scope.includes_job(rows, blocker.id, queue));
+            hidden.extend((!is_visible).then_some(blocker.id.0));
+            is_visible
         });
+        for (reason, sentence) in parts.wait_reasons.iter_mut().zip(&mut parts.held_by) {
+            if matches!(reason.cause, WaitCause::Dependency { job } if hidden.contains(&job)) {
+                *reason = WaitCause::HiddenDependency.into();
+                released_text::HIDDEN_DEPENDENCY.clone_into(sentence);
+            }
+        }
+    }
+
+    pub fn is_job_visible(&self, rows: &dyn RowReader, job: &Job) -> bool {
+        self.scope.as_ref().is_none_or(|scope| scope.includes_job(rows, job.id, &job.shape.queue))
     }
 
     /// Returns whether values in jobs submitted by `owner` are hidden from this user.

@@ -3,28 +3,22 @@
 //! The web UI and `raftq status` both display this response, so they can't disagree.
 
 pub mod exec_disabled;
+mod queues;
 pub mod stalled_queue;
 
-use std::{cmp::Reverse, sync::Arc};
+use std::sync::Arc;
 
-use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, PoolView, near};
-use raftq_core::{
-    State,
-    query::jobs::{LiveJobFilter, WaitReason},
-    rows::StartFailureStreak,
-};
+use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, PoolView};
+use raftq_core::{State, rows::StartFailureStreak};
 use raftq_raft::{DiskState, LeaderInfo, MemberStatus, RaftStatus};
-use raftq_types::{
-    command::panic_record::PanicRecord,
-    ids::{JobId, WallMs},
-    job::Status as JobStatus,
-    limits::TOKENS_MAX,
-    settings::Drain,
-};
+use raftq_types::{command::panic_record::PanicRecord, ids::WallMs, limits::TOKENS_MAX, settings::Drain};
 
 use super::{
     cluster::{self, clock_skew},
-    health::stalled_queue::stalled_queue_problem,
+    health::{
+        queues::{paused_queue_problems, unserved_queue_problems},
+        stalled_queue::stalled_queue_problem,
+    },
     queues::{
         pool_view,
         workers::{format_unhealthy_reason, unhealthy_reason},
@@ -36,24 +30,15 @@ use super::{
 const NEARLY_FULL_PERCENT: u64 = 90;
 /// A member that lags by more entries than this triggers a warning.
 const LAG_MAX: u64 = 5_000;
-/// How long a job can wait without a known worker before that is a problem. By then, restarted workers are back, and
-/// workers that never register have claimed the job.
-const UNSERVED_MS: u64 = 60_000;
-/// If a queue's oldest job is too large for every worker, this many jobs are examined to decide whether the queue is
-/// stalled.
-const OTHER_JOBS_SCANNED_MAX: usize = 20;
-/// How many queues are checked for missing workers. The longest-waiting queues come first, so a queue without workers
-/// is eventually checked.
-const QUEUES_CHECKED_MAX: usize = 500;
-/// How many queues are listed for each kind of problem. The rest are only counted.
-const QUEUES_LISTED_MAX: usize = 10;
+/// How many queues, workers or tasks are listed for each kind of problem. The rest are only counted.
+const LISTED_MAX: usize = 10;
 
 /// The inputs to the health check other than the state.
 #[derive(Debug, Default)]
 pub struct HealthInputs<'a> {
     pub now: WallMs,
     /// What the reader sees of the queues.
-    pub sight: Option<&'a ReadScope>,
+    pub scope: Option<&'a ReadScope>,
     /// Why this node cannot store command output, if it can't.
     pub no_outputs: Option<String>,
     /// Set if another node is the leader and did not report its status.
@@ -61,15 +46,15 @@ pub struct HealthInputs<'a> {
 }
 
 pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthResponse {
-    let HealthInputs { now, sight, .. } = around;
+    let HealthInputs { now, scope, .. } = around;
     let mut problems: Vec<HealthProblemView> = around.unasked.into_iter().collect();
     problems.extend(cluster_problems(status));
     problems.extend(around.no_outputs.map(|why| output_problem(status.id, &why)));
-    problems.extend(queue_problems(state, now, sight));
+    problems.extend(queue_problems(state, now, scope));
     problems.sort_by_key(|problem| problem.level);
     let level = problems.first().map_or(HealthLevel::Ok, |worst| worst.level);
     let well = || {
-        healthy_summary(status, &pool_view(state, None)) + &stalled_queue_problem(state, now, sight).unwrap_or_default()
+        healthy_summary(status, &pool_view(state, None)) + &stalled_queue_problem(state, now, scope).unwrap_or_default()
     };
     let text = problems.first().map_or_else(well, |worst| worst.text.clone());
     HealthResponse { level, text, problems, members: status.members.iter().map(cluster::member_view).collect() }
@@ -170,8 +155,8 @@ fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
 }
 
 /// Returns problems with the queues, without revealing queues that the token cannot access.
-fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<HealthProblemView> {
-    let is_seen = |queue: &str| sight.is_none_or(|sight| sight.includes_queue(queue));
+fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<HealthProblemView> {
+    let is_seen = |queue: &str| scope.is_none_or(|scope| scope.includes_queue(queue));
     let full = job_limit_problem(state.live_count() as u64, state.settings().live_jobs_max);
     let mut problems: Vec<HealthProblemView> = drain_problem(state.drain()).into_iter().chain(full).collect();
     if state.is_paused_all() {
@@ -192,8 +177,8 @@ fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<
         );
         problems.push(HealthProblemView::warning("tokens", text));
     }
-    problems.extend(panic_problem(state.faults(), sight));
-    if sight.is_none() {
+    problems.extend(panic_problem(state.faults(), scope));
+    if scope.is_none() {
         problems.extend(unhealthy_worker_problem(state));
     }
     problems
@@ -210,10 +195,10 @@ fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<
 }
 
 /// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.
-fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<HealthProblemView> {
+fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<HealthProblemView> {
     let put_off = faults.suspended();
-    let named: Vec<String> = match sight {
-        None => put_off.iter().take(QUEUES_LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
+    let named: Vec<String> = match scope {
+        None => put_off.iter().take(LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
         Some(_) => Vec::new(),
     };
     let what = match (named.len(), put_off.len()) {
@@ -235,7 +220,7 @@ fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblemView> {
         let text = format!("Worker {id} is unhealthy: {}.", format_unhealthy_reason(trouble));
         HealthProblemView::warning("worker_trouble", text)
     };
-    troubles.take(QUEUES_LISTED_MAX).map(problem).collect()
+    troubles.take(LISTED_MAX).map(problem).collect()
 }
 
 fn drain_problem(drain: &Drain) -> Option<HealthProblemView> {
@@ -257,115 +242,6 @@ fn job_limit_problem(live: u64, max: u64) -> Option<HealthProblemView> {
     })
 }
 
-/// Reports queues whose jobs are waiting for a worker that does not exist.
-fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
-    let open = state.queues().filter(|(name, _)| !state.is_paused(name) && is_seen(name));
-    let waiting = open.filter_map(|(name, counts)| {
-        let id =
-            *state.ids(LiveJobFilter { queue: Some(name), status: Some(JobStatus::Queued) }, JobId(0), 1).first()?;
-        Some((state.job(id)?.changed_at, id, name, counts[JobStatus::Queued as usize]))
-    });
-    let mut waiting: Vec<_> = waiting.filter(|(since, ..)| since.0 + UNSERVED_MS < now.0).collect();
-    waiting.sort_unstable();
-    let has_workers =
-        state.pool().active && state.pool().size > 0 || state.workers().values().any(|one| !one.is_pool());
-    // `still` holds stalled queues. `odd` holds single jobs with a misspelled queue or excessive resource requests.
-    let (mut still, mut odd) = (Vec::new(), Vec::new());
-    for (_, id, name, jobs) in waiting.into_iter().take(QUEUES_CHECKED_MAX) {
-        let stands =
-            |why: String| (&**name, jobs, format!("{} in queue {name}, but {why}", format_waiting_count(jobs)));
-        match state.wait_reasons(id).into_iter().find(is_unserved) {
-            Some(WaitReason::PoolInactive) => {
-                still.push(stands("the built-in workers are disabled, and no other worker serves it.".to_owned()));
-            }
-            Some(WaitReason::NoWorker) => {
-                let (_, _, text) = stands(format!("no worker serves it. {}", worker_hint(state, name, &is_seen)));
-                match jobs == 1 && has_workers {
-                    true => odd.push(job_problem(id, name, "no_worker", text)),
-                    false => still.push((&**name, jobs, text)),
-                }
-            }
-            Some(WaitReason::NoFittingWorker) if jobs > 1 && are_too_large(state, name) => {
-                still.push(stands("each needs more than any worker has.".to_owned()));
-            }
-            Some(WaitReason::NoFittingWorker) => odd.push(oversized_job_problem(state, id, name)),
-            _ => {}
-        }
-    }
-    // The policy buried these jobs immediately, so there is no grace period.
-    let buried = state.unschedulable_examples().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
-    let buried = buried.filter(|(_, name)| is_seen(name)).take(QUEUES_LISTED_MAX);
-    odd.extend(buried.map(|(id, name)| oversized_job_problem(state, id, name)));
-    odd.truncate(QUEUES_LISTED_MAX);
-    let mut problems =
-        problems_per_queue(HealthLevel::Critical, "no_worker", still, "queues have jobs that no worker serves");
-    problems.extend(odd);
-    problems
-}
-
-fn is_unserved(held: &WaitReason) -> bool {
-    matches!(held, WaitReason::PoolInactive | WaitReason::NoWorker | WaitReason::NoFittingWorker)
-}
-
-/// Returns whether nothing in this queue can run, judging by its oldest jobs.
-fn are_too_large(state: &State, queue: &str) -> bool {
-    let waiting = LiveJobFilter { queue: Some(queue), status: Some(JobStatus::Queued) };
-    let oldest = state.ids(waiting, JobId(0), OTHER_JOBS_SCANNED_MAX);
-    oldest.into_iter().all(|id| state.wait_reasons(id).contains(&WaitReason::NoFittingWorker))
-}
-
-/// Suggests starting a worker, or a similar queue name in case this one is misspelled.
-fn worker_hint(state: &State, queue: &str, is_seen: impl Fn(&str) -> bool) -> String {
-    let served: Vec<&str> = state.pool().queues.iter().map(|name| &**name).filter(|name| is_seen(name)).collect();
-    let meant = near(queue, &served).map_or_else(|| ".".to_owned(), |name| format!(", or is queue {name} meant?"));
-    format!("Start one: `raftq worker --queue {queue}`{meant}")
-}
-
-fn job_problem(id: JobId, queue: &str, code: &'static str, text: String) -> HealthProblemView {
-    HealthProblemView { queue: Some(queue.to_owned()), job: Some(id), ..HealthProblemView::warning(code, text) }
-}
-
-/// Reports a single oversized job in a queue that otherwise keeps running.
-fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblemView {
-    let lacks = state.shortfalls(id).first().map(ToString::to_string);
-    let lacks = lacks.as_deref().and_then(|text| text.strip_prefix("it ")).unwrap_or("needs more than any worker has");
-    let text = format!("Job {id} {lacks}. Lower its resource requests, cancel it, or start a larger worker.");
-    job_problem(id, queue, "job_too_large", text)
-}
-
-fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
-    let found = state.paused_queues().filter(|name| is_seen(name)).map(|name| match state.ready_count(name) {
-        0 => (&**name, 0, format!("Queue {name} is paused.")),
-        jobs => (&**name, jobs, format!("Queue {name} is paused, and {} in it.", format_waiting_count(jobs))),
-    });
-    problems_per_queue(HealthLevel::Warning, "queue_paused", found.collect(), "queues are paused")
-}
-
-/// Returns one problem per queue, with the most waiting jobs first. Queues beyond the limit are only counted.
-fn problems_per_queue(
-    level: HealthLevel,
-    code: &'static str,
-    mut queues: Vec<(&str, usize, String)>,
-    what: &str,
-) -> Vec<HealthProblemView> {
-    queues.sort_by_key(|(_, jobs, _)| Reverse(*jobs));
-    // List a single extra queue too, because that takes no more space than counting it.
-    let count = if queues.len() == QUEUES_LISTED_MAX + 1 { queues.len() } else { QUEUES_LISTED_MAX };
-    let others = queues.len().saturating_sub(count);
-    let each = queues.into_iter().take(count);
-    let each = each.map(|(name, _, text)| HealthProblemView {
-        queue: Some(name.to_owned()),
-        ..HealthProblemView::new(level, code, text)
-    });
-    let rest = (others > 0).then(|| HealthProblemView::new(level, code, format!("{others} more {what}.")));
-    each.chain(rest).collect()
-}
-
-/// `1 job is waiting` or `2 jobs are waiting`.
-fn format_waiting_count(jobs: usize) -> String {
-    if jobs == 1 { "1 job is waiting".to_owned() } else { format!("{jobs} jobs are waiting") }
-}
-
 /// Capitalizes and punctuates an explanation.
 fn to_sentence(explanation: &str) -> String {
     let mut letters = explanation.chars();
@@ -376,7 +252,10 @@ fn to_sentence(explanation: &str) -> String {
 #[cfg(test)]
 mod tests {
     use raftq_raft::{MemberStatus, RaftRole};
-    use raftq_types::command::{Command, PoolChange};
+    use raftq_types::{
+        command::{Command, PoolChange},
+        job::Status as JobStatus,
+    };
     use serde_json::json;
 
     use super::*;
@@ -439,6 +318,15 @@ mod tests {
     }
 
     #[test]
+    fn health_with_unserved_python_function_advises_python_worker() {
+        let mut queue = TestQueue::default();
+        queue.submit(json!({ "kind": "python:tasks.send" }));
+        let inputs = HealthInputs { now: WallMs(u64::MAX), ..HealthInputs::default() };
+        let text = check_health(queue.state(), &alone(), inputs).text;
+        assert!(text.contains("`raftq-python worker MODULE`"), "{text}");
+    }
+
+    #[test]
     fn live_job_count_warns_before_limit() {
         let mut queue = TestQueue::default();
         queue.set_policy(&json!({ "live_jobs_max": 10 }));
@@ -458,11 +346,11 @@ mod tests {
         queue.apply(Command::Pool(PoolChange { active: Some(true), size: Some(1), queues }));
         queue.submit(json!({ "shell": "true", "queue": "buil" }));
         for (reach, is_named) in [("buil*", true), ("buil", false)] {
-            let sight = reader_scope(reach);
-            let around = HealthInputs { now: WallMs(u64::MAX), sight: Some(&sight), ..HealthInputs::default() };
+            let scope = reader_scope(reach);
+            let around = HealthInputs { now: WallMs(u64::MAX), scope: Some(&scope), ..HealthInputs::default() };
             let told = check_health(queue.state(), &alone(), around);
             let problem = told.problems.iter().find(|problem| problem.code == "no_worker").expect("nobody serves it");
-            assert_eq!(problem.text.contains("or is queue `build` meant?"), is_named, "{reach}: {}", problem.text);
+            assert_eq!(problem.text.contains("Did you mean queue `build`?"), is_named, "{reach}: {}", problem.text);
         }
     }
 }

@@ -8,7 +8,7 @@ use raftq_types::{
     job::Status,
 };
 
-use crate::views::{jobs::why, read_scope::ReadScope};
+use crate::views::{jobs::why::obstacles::busy_slots, read_scope::ReadScope};
 
 /// A queue is stalled after this many minutes without a job starting or finishing.
 const STALLED_AFTER_MINUTES: u64 = 5;
@@ -16,8 +16,8 @@ const STALLED_AFTER_MINUTES: u64 = 5;
 const RUNNING_MAX: usize = 1000;
 
 /// Describes the queue that has been stalled the longest.
-pub fn stalled_queue_problem(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Option<String> {
-    let is_open = |queue: &str| !state.is_paused(queue) && sight.is_none_or(|sight| sight.includes_queue(queue));
+pub fn stalled_queue_problem(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Option<String> {
+    let is_open = |queue: &str| !state.is_paused(queue) && scope.is_none_or(|scope| scope.includes_queue(queue));
     let still = state.queues().filter(|(queue, _)| is_open(queue)).filter_map(|(queue, counts)| {
         let [waiting, running] = [Status::Queued, Status::Running].map(|status| counts[status as usize]);
         if waiting == 0 || !(1..=RUNNING_MAX).contains(&running) {
@@ -33,8 +33,7 @@ pub fn stalled_queue_problem(state: &State, now: WallMs, sight: Option<&ReadScop
     let mut still: Vec<_> = still.collect();
     still.sort_by_key(|(minutes, ..)| *minutes);
     // Checking the slots reads the workers, so stop at the first match.
-    let (minutes, queue, waiting, _) =
-        still.into_iter().rfind(|(.., first)| why::busy_slots(state, first).is_some())?;
+    let (minutes, queue, waiting, _) = still.into_iter().rfind(|(.., first)| busy_slots(state, first).is_some())?;
     Some(format!(
         " No job in queue {queue} has started or finished for {minutes} min: all slots are busy, and {waiting} more {} \
          waiting.",

@@ -95,7 +95,7 @@ impl ListRequest {
             .map(|parts| parts.as_mut().is_none_or(|parts| self.selection.matches(&*rows, parts)))
             .collect();
         for parts in value.iter_mut().flatten() {
-            self.selection.veil.load_and_redact(&*rows, parts, &self.fields);
+            self.selection.redaction.load_and_redact(&*rows, parts, &self.fields);
         }
         let listed = ids.iter().zip(value).map(|(id, parts)| match parts {
             Some(parts) => self.project(parts),
@@ -119,7 +119,7 @@ impl ListRequest {
         let mut bytes = 0;
         let mut fit = page.jobs.len();
         for (at, parts) in page.jobs.iter_mut().enumerate() {
-            self.selection.veil.load_and_redact(&*page.rows, parts, &self.fields);
+            self.selection.redaction.load_and_redact(&*page.rows, parts, &self.fields);
             bytes += serde_json::to_vec(&JobDoc::new(parts, &self.fields)).map_or(0, |json| json.len());
             if bytes > BYTES_MAX && at + 1 < fit {
                 fit = at + 1;
@@ -146,7 +146,7 @@ impl ListRequest {
                 let (count, examples) = kinds.entry(similarity_key(&*page.rows, &mut parts)).or_default();
                 *count += 1;
                 if examples.len() < each {
-                    self.selection.veil.load_and_redact(&*page.rows, &mut parts, &self.fields);
+                    self.selection.redaction.load_and_redact(&*page.rows, &mut parts, &self.fields);
                     examples.push(parts);
                 }
             }

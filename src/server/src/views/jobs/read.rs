@@ -10,10 +10,11 @@ use raftq_core::{
 };
 use raftq_raft::{PinnedRows, ReadGuard, StateView};
 use raftq_types::{
-    command::panic_record::SUSPENDED_MESSAGE,
     ids::JobId,
     job::{Json, LogLine, Reason, Spec},
 };
+
+use super::wait_reasons;
 
 /// A value read from the state, with its log index.
 pub struct AtIndex<T> {
@@ -72,12 +73,11 @@ pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Optio
 /// Reads a live job with the in-memory data for these fields.
 pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobParts> {
     let mut parts = JobParts::new(state.job(id)?.clone());
-    parts.needs = state.needs(&parts.job.shape);
+    parts.needs = state.needs(&parts.job);
     parts.heard_at = state.last_heartbeat_at(&parts.job);
     if fields.iter().any(|field| field.source() == Source::State) {
         parts.blocked_by = state.blocked_by(id).into_iter().map(|id| blocker(state, id)).collect();
-        parts.held_by = state.wait_reasons(id).iter().map(ToString::to_string).collect();
-        parts.held_by.extend(state.faults().is_job_suspended(id).then(|| SUSPENDED_MESSAGE.to_owned()));
+        (parts.wait_reasons, parts.held_by) = wait_reasons::describe(state, &parts.job).into_iter().unzip();
         parts.ready_at = state.ready_at(id);
     }
     Some(parts)
@@ -135,11 +135,17 @@ pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field])
     }
 }
 
+pub fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {
+    rows.get(&RowKey::Spec(id)).and_then(Row::into_spec).map(|(spec, _)| spec)
+}
+
+pub fn read_submitter(rows: &dyn RowReader, id: JobId) -> Option<String> {
+    stored_spec(rows, id)?.submitted_by.as_deref().map(str::to_owned)
+}
+
 fn read_spec(rows: &dyn RowReader, parts: &mut JobParts) {
-    if parts.spec.is_none()
-        && let Some((spec, _)) = rows.get(&RowKey::Spec(parts.job.id)).and_then(Row::into_spec)
-    {
-        parts.spec = Some(spec);
+    if parts.spec.is_none() {
+        parts.spec = stored_spec(rows, parts.job.id);
     }
 }
 

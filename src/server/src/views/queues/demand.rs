@@ -17,10 +17,10 @@ pub struct DemandFilter {
 }
 
 /// Returns the demand in the queues that the token can access, and which of the program's workers are busy.
-pub fn demand(state: &State, wanted: &DemandFilter, sight: Option<&ReadScope>) -> DemandAnswer {
+pub fn demand(state: &State, wanted: &DemandFilter, scope: Option<&ReadScope>) -> DemandAnswer {
     let DemandFilter { queues, kinds, workers } = wanted;
     let demand = state.demand(queues.as_deref(), kinds.as_deref()).into_iter();
-    let seen = demand.filter(|demand| sight.is_none_or(|sight| sight.includes_queue(&demand.queue)));
+    let seen = demand.filter(|demand| scope.is_none_or(|scope| scope.includes_queue(&demand.queue)));
     let busy = |prefix: &String| state.busy_workers(prefix).map(Into::into).collect();
     DemandAnswer { demand: seen.map(Into::into).collect(), busy_workers: workers.as_ref().map(busy) }
 }

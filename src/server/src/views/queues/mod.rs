@@ -19,14 +19,14 @@ use crate::history::{History, oldest_wait_start_in};
 const JOBS_SCANNED_MAX: usize = 3;
 
 /// Describes the pool, listing only the queues that the token can access.
-pub fn pool_view(state: &State, sight: Option<&ReadScope>) -> PoolView {
+pub fn pool_view(state: &State, scope: Option<&ReadScope>) -> PoolView {
     let mut pool = PoolView { running: state.pool_slots_taken() as u64, ..PoolView::from(state.pool()) };
-    pool.queues.retain(|queue| sight.is_none_or(|sight| sight.includes_queue(queue)));
+    pool.queues.retain(|queue| scope.is_none_or(|scope| scope.includes_queue(queue)));
     pool
 }
 
-/// Lists the accessible queues that have live or finished jobs or are paused. `now` is in milliseconds since 1970.
-pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&ReadScope>) -> QueueList {
+/// Lists the accessible queues that have live or finished jobs, or are paused or fair. `now` is in milliseconds since 1970.
+pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&ReadScope>) -> QueueList {
     let mut queues: BTreeMap<&Arc<str>, QueueView> = BTreeMap::new();
     for (name, counts) in state.queues() {
         let queue = entry(&mut queues, name);
@@ -41,7 +41,10 @@ pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&Rea
         let queue = entry(&mut queues, name);
         (queue.paused, queue.until) = (true, state.pause_end(name));
     }
-    queues.retain(|name, _| sight.is_none_or(|sight| sight.includes_queue(name)));
+    for name in state.fair_queues() {
+        entry(&mut queues, name).fair = true;
+    }
+    queues.retain(|name, _| scope.is_none_or(|scope| scope.includes_queue(name)));
     for queue in queues.values_mut() {
         let ended = queue.totals.success + queue.totals.error;
         queue.ended_per_hour = history.finished_per_hour(&queue.name, ended, now);
@@ -50,7 +53,7 @@ pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&Rea
         paused: state.is_paused_all(),
         until: state.pause_end(""),
         queues: queues.into_values().collect(),
-        other_totals: state.totals().others().filter(|_| sight.is_none()),
+        other_totals: state.totals().others().filter(|_| scope.is_none()),
     }
 }
 

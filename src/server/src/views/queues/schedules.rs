@@ -26,19 +26,19 @@ use crate::{
 const UPCOMING_RUNS_SHOWN: usize = 5;
 
 /// Lists the schedules that the token can access, without their specs.
-pub fn list_schedules(view: &StateView, history: &History, sight: Option<&ReadScope>) -> AtIndex<Vec<ScheduleView>> {
+pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadScope>) -> AtIndex<Vec<ScheduleView>> {
     let WithRows { index, rows, mut value } = query_and_pin(view, |state| {
         let known = state.schedules().all().iter();
         known.map(|(name, schedule)| schedule_view(history, name, schedule)).collect::<Vec<_>>()
     });
-    value.retain(|schedule| sight.is_none_or(|sight| is_in_scope(&*rows, &schedule.name, sight)));
+    value.retain(|schedule| scope.is_none_or(|scope| is_in_scope(&*rows, &schedule.name, scope)));
     AtIndex { index, value }
 }
 
 /// Returns whether the token can access the queue that the schedule submits to.
-pub fn is_in_scope(rows: &dyn RowReader, name: &Arc<str>, sight: &ReadScope) -> bool {
+pub fn is_in_scope(rows: &dyn RowReader, name: &Arc<str>, scope: &ReadScope) -> bool {
     let spec = rows.get(&RowKey::ScheduleSpec(Arc::clone(name)));
-    matches!(spec, Some(Row::Spec(spec)) if sight.includes_queue(&spec.queue))
+    matches!(spec, Some(Row::Spec(spec)) if scope.includes_queue(&spec.queue))
 }
 
 /// A schedule, and the rows of the same log index.
@@ -59,16 +59,16 @@ impl ScheduleWithRows {
         Ok(Self { index, rows, name: name.into(), schedule, now })
     }
 
-    pub fn is_in_scope(&self, sight: &ReadScope) -> bool {
-        is_in_scope(&*self.rows, &self.name, sight)
+    pub fn is_in_scope(&self, scope: &ReadScope) -> bool {
+        is_in_scope(&*self.rows, &self.name, scope)
     }
 
     /// Describes the schedule with its spec and upcoming runs. With `is_whole`, the spec is complete enough to redefine
     /// the schedule.
-    pub fn describe(&self, history: &History, veil: &Redaction, is_whole: bool) -> ScheduleView {
+    pub fn describe(&self, history: &History, redaction: &Redaction, is_whole: bool) -> ScheduleView {
         let Self { rows, name, schedule, now, .. } = self;
         let spec = match rows.get(&RowKey::ScheduleSpec(Arc::clone(name))) {
-            Some(Row::Spec(spec)) if veil.applies_to(Some(&schedule.created_by)) => {
+            Some(Row::Spec(spec)) if redaction.applies_to(Some(&schedule.created_by)) => {
                 Some(Box::new(redact_spec(&**rows, spec, is_whole)))
             }
             Some(Row::Spec(spec)) => {

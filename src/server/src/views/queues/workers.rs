@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Cores, WorkerResourcesView, json::big_numbers};
+use raftq_api::{Cores, NamedResources, UnhealthyView, WorkerResourcesView, WorkerType, json::big_numbers};
 use raftq_core::{
     State,
     rows::{EXPOSES_THE_NODE, StartFailureStreak, WorkerRecord},
 };
-use raftq_types::ids::ClusterMs;
+use raftq_types::{
+    command::pool_name,
+    ids::{ClusterMs, WallMs},
+};
 use serde_json::{Map, Value, json};
 
 use crate::views::read_scope::ReadScope;
@@ -28,19 +31,26 @@ pub fn list_workers(state: &State, look: &ViewerContext<'_>) -> Vec<Value> {
     let now = state.position().clocks.cluster;
     let describe = |(id, worker): (&Arc<str>, &WorkerRecord)| {
         let mut fields = describe_worker(state, id, worker, now);
-        match look.sight {
-            Some(sight) => hide_queues(&mut fields, sight),
-            None => fields.extend(
-                unhealthy_reason(state, id, worker)
-                    .map(|what| ("trouble".into(), format_unhealthy_reason(what).into())),
-            ),
+        if let Some(sight) = look.sight {
+            hide_queues(&mut fields, sight);
         }
-        if worker.is_pool() && look.leading == Some(id) {
-            fields.insert("last_seen_at".to_owned(), look.now.into());
+        let streak = unhealthy_reason(state, id, worker).filter(|_| look.sight.is_none());
+        fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
+        fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
+        if worker.is_pool() {
+            let seen_at = if look.leading == Some(id) { look.now } else { pool_stopped_at(state, worker).0 };
+            fields.insert("last_seen_at".to_owned(), seen_at.into());
         }
         Value::from(fields)
     };
     state.workers().iter().map(describe).collect()
+}
+
+/// Estimates when the pool of a former leader stopped. A pool sends no heartbeats, but it runs until the next leader's
+/// pool registers.
+fn pool_stopped_at(state: &State, pool: &WorkerRecord) -> WallMs {
+    let registrations = state.workers().values().filter(|other| other.is_pool()).map(|other| other.seen_at);
+    registrations.filter(|at| *at > pool.seen_at).min().unwrap_or(pool.seen_at)
 }
 
 fn hide_queues(fields: &mut Map<String, Value>, sight: &ReadScope) {
@@ -61,7 +71,10 @@ fn describe_worker(state: &State, id: &str, worker: &WorkerRecord, now: ClusterM
     // The health and `why` responses report the consequences of this flag.
     fields.remove(EXPOSES_THE_NODE);
     fields.insert("id".to_owned(), id.into());
+    fields.insert("type".to_owned(), json!(if worker.is_pool() { WorkerType::Pool } else { WorkerType::Remote }));
+    fields.insert("paused".to_owned(), state.is_worker_paused(id).into());
     fields.insert("resources".to_owned(), json!(resources));
+    fields.insert("named_resources".to_owned(), json!(NamedResources(worker.capabilities.named_resources.clone())));
     fields.insert("last_seen_at".to_owned(), worker.seen_at.0.into());
     let expires_in_ms = (!worker.is_pool()).then(|| worker.expires.0.saturating_sub(now.0));
     fields.insert("expires_in_ms".to_owned(), expires_in_ms.into());
@@ -74,24 +87,34 @@ fn describe_worker(state: &State, id: &str, worker: &WorkerRecord, now: ClusterM
 
 /// Returns why a worker is unhealthy. Only the leader's pool runs jobs, so other pools are never reported.
 pub fn unhealthy_reason<'w>(state: &State, id: &str, worker: &'w WorkerRecord) -> Option<&'w StartFailureStreak> {
-    let leads = || *id == format!("pool-{}", state.position().leader_term.node);
-    worker.reportable_streak().filter(|_| !worker.is_pool() || leads())
+    let leads = || *id == *pool_name(state.position().leader_term.node);
+    state.unhealthy(worker).filter(|_| !worker.is_pool() || leads())
 }
 
 /// Formats the reason why a worker is unhealthy.
 pub fn format_unhealthy_reason(trouble: &StartFailureStreak) -> String {
     let StartFailureStreak { jobs, job, reason, error, .. } = trouble;
     let why = error.as_deref().unwrap_or(reason);
-    format!("{jobs} jobs in a row could not be started there, the last of them {job}: {why}")
+    match jobs {
+        1 => format!("it failed to start job {job}: {why}"),
+        _ => format!("it failed to start {jobs} jobs, most recently job {job}: {why}"),
+    }
+}
+
+fn unhealthy_view(streak: &StartFailureStreak) -> UnhealthyView {
+    UnhealthyView {
+        jobs: streak.jobs.into(),
+        job: streak.job.0,
+        reason: streak.reason.to_string(),
+        error: streak.error.as_deref().map(str::to_owned),
+        since: streak.since.0,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use raftq_core::rows::{UNHEALTHY_STREAK_MIN, WorkerDetails};
-    use raftq_types::{
-        ids::{JobId, WallMs},
-        job::Json,
-    };
+    use raftq_core::rows::WorkerDetails;
+    use raftq_types::{command::WorkerCapabilities, ids::JobId, job::Json};
 
     use super::*;
 
@@ -101,7 +124,7 @@ mod tests {
         let leads = state.position().leader_term.node;
         let worker = |expires| {
             let trouble = StartFailureStreak {
-                jobs: UNHEALTHY_STREAK_MIN,
+                jobs: 5,
                 job: JobId(7),
                 reason: "cwd_missing".into(),
                 error: None,
@@ -109,7 +132,14 @@ mod tests {
                 rests_until: ClusterMs(0),
             };
             let more = WorkerDetails { trouble: Some(Box::new(trouble)), ..WorkerDetails::default() };
-            WorkerRecord { info: Json("{}".into()), expires, seen_at: WallMs(0), resources: None, more }
+            WorkerRecord {
+                info: Json("{}".into()),
+                expires,
+                seen_at: WallMs(0),
+                resources: None,
+                more,
+                capabilities: WorkerCapabilities::default(),
+            }
         };
         let (pool, remote) = (worker(ClusterMs::NEVER), worker(ClusterMs(1)));
         let is_told = |id: String, worker| unhealthy_reason(&state, &id, worker).is_some();

@@ -55,8 +55,8 @@ pub async fn list(QueryParams(params): QueryParams<ListParams>, call: ApiRequest
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
     let mut request = params.parse(&call.time_parser())?;
-    request.selection.sight = call.read_scope();
-    request.selection.veil = call.redaction();
+    request.selection.scope = call.read_scope();
+    request.selection.redaction = call.redaction();
     let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
     if let ListMode::ExplicitIds(ids) = &request.listing {

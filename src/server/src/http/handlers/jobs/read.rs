@@ -60,9 +60,9 @@ pub(crate) fn find(
     fields: &[Field],
 ) -> Result<WithRows<JobParts>, ApiError> {
     let WithRows { index, rows, value } = read::read_job(view, id, fields);
-    let sight = call.read_scope();
+    let scope = call.read_scope();
     let seen = value.and_then(|mut parts| {
-        let is_shown = sight.as_ref().is_none_or(|sight| sight.is_visible(&*rows, &mut parts));
+        let is_shown = scope.as_ref().is_none_or(|scope| scope.is_visible(&*rows, &mut parts));
         is_shown.then_some(parts)
     });
     observe_hidden_jobs(call, view, &[id]);
@@ -74,9 +74,9 @@ pub(crate) fn find(
 
 /// In observe mode, records a denial if the token would hide any of these jobs.
 pub(crate) fn observe_hidden_jobs(call: &ApiRequest, view: &StateView, ids: &[JobId]) {
-    let Some(sight) = call.who.read_scope_if_enforced().filter(|sight| !sight.is_enforced()) else { return };
+    let Some(scope) = call.who.read_scope_if_enforced().filter(|scope| !scope.is_enforced()) else { return };
     let mut seen = read::read_jobs(view, ids, &[]);
-    if let Some(reason) = seen.value.iter_mut().flatten().find_map(|parts| sight.hidden_reason(&*seen.rows, parts)) {
+    if let Some(reason) = seen.value.iter_mut().flatten().find_map(|parts| scope.hidden_reason(&*seen.rows, parts)) {
         call.http.observe(&call.context, &call.who, reason);
     }
 }

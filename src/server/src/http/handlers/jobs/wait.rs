@@ -58,7 +58,7 @@ pub async fn wait(
     }
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     let fields = params.fields.as_deref().map(parse_fields).transpose()?;
-    let shown = JobProjection { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), veil: call.redaction() };
+    let shown = JobProjection { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), redaction: call.redaction() };
     call.release_read_buffer();
     let waiting = call.http.waiters.jobs.register(id);
     // The first read uses the requested consistency. Later reads follow the entries that this node applies. Reads are
@@ -90,7 +90,7 @@ enum PollResult {
 /// The job fields and the redaction for the response.
 struct JobProjection {
     fields: Vec<Field>,
-    veil: Redaction,
+    redaction: Redaction,
 }
 
 impl WaitParams {
@@ -115,7 +115,7 @@ impl WaitParams {
     }
 
     fn response(&self, index: u64, rows: &dyn RowReader, mut parts: JobParts, shown: &JobProjection) -> JsonResponse {
-        shown.veil.load_and_redact(rows, &mut parts, &shown.fields);
+        shown.redaction.load_and_redact(rows, &mut parts, &shown.fields);
         let log = match self.log_serial {
             Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
             None => Vec::new(),

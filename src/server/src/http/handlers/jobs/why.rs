@@ -8,16 +8,14 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, params::JobPath, response::JsonResponse},
     },
-    views::jobs::{
-        read::query_state,
-        why::{self, WhyContext},
-    },
+    views::jobs::why::{self, WhyContext},
 };
 
 pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let mut seen = find(&call, &view, id, &[Field::HeldBy])?;
-    let around = query_state(&view, |state| WhyContext::collect(state, &seen.value.job)).value;
-    Ok(JsonResponse::json(&why::explain_job(&*seen.rows, &mut seen.value, around, &call.redaction()))
-        .at_index(seen.index))
+    let redaction = call.redaction();
+    let context =
+        view.query(|reading| WhyContext::collect(reading.state(), &**reading.rows(), &seen.value.job, &redaction));
+    Ok(JsonResponse::json(&why::explain_job(&*seen.rows, &mut seen.value, context, &redaction)).at_index(seen.index))
 }

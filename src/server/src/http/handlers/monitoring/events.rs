@@ -140,8 +140,8 @@ impl EventStream {
             let mut events = self.http.waiters.events.read_after(self.position, CHUNK).ok()?;
             if let Some(last) = events.last() {
                 self.position = last.at;
-                if let Some(sight) = self.who.read_scope() {
-                    events.retain(|event| sight.includes_queue(&event.queue));
+                if let Some(scope) = self.who.read_scope() {
+                    events.retain(|event| scope.includes_queue(&event.queue));
                 }
                 let Some(last) = events.last() else { continue };
                 (self.sent, self.sent_at) = (last.at, Instant::now());

@@ -33,9 +33,9 @@ pub async fn health_report(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         None => None,
     };
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
-    let (node, sight) = (&call.http.node, call.read_scope());
+    let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
-    let around = HealthInputs { now: WallMs(node.clock().wall_ms()), sight: sight.as_ref(), no_outputs, unasked };
+    let around = HealthInputs { now: WallMs(node.clock().wall_ms()), scope: scope.as_ref(), no_outputs, unasked };
     let status = node.status();
     let seen = query_state(&view, |state| health::check_health(state, &status, around));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))

@@ -80,7 +80,7 @@ async fn read_problem(http: &HttpState) -> Option<String> {
 }
 
 pub async fn metrics(call: ApiRequest) -> Response {
-    let (sight, http) = (call.read_scope(), call.http);
+    let (scope, http) = (call.read_scope(), call.http);
     // A local view: metrics don't need the newest state, and must work without a majority.
     let view = http.view(Consistency::Local, 0, Instant::now()).await.ok();
     let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
@@ -88,7 +88,7 @@ pub async fn metrics(call: ApiRequest) -> Response {
     metrics::write(
         &MetricSources { node, waiters, tls, auth: http.door.access().mode },
         view.as_ref(),
-        sight.as_ref(),
+        scope.as_ref(),
         &mut text,
     );
     http.metrics.write(&mut text);

@@ -89,7 +89,8 @@ fn add_wait_reasons(view: &StateView, jobs: &mut [JobParts], fields: &[Field]) {
     });
     for (parts, now) in jobs.iter_mut().zip(seen.value) {
         if let Some(now) = now {
-            (parts.blocked_by, parts.held_by) = (now.blocked_by, now.held_by);
+            (parts.blocked_by, parts.held_by, parts.wait_reasons) = (now.blocked_by, now.held_by, now.wait_reasons);
+            parts.ready_at = now.ready_at;
         }
     }
 }

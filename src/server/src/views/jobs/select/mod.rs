@@ -57,9 +57,9 @@ pub struct JobSelector {
     pub filter: Option<Filter>,
     pub archived: bool,
     /// The jobs that the request's token can access.
-    pub sight: Option<ReadScope>,
+    pub scope: Option<ReadScope>,
     /// Redacts jobs before filtering, so that a filter cannot reveal hidden data.
-    pub veil: Redaction,
+    pub redaction: Redaction,
 }
 
 /// A page of the selected jobs, at one log index.
@@ -141,8 +141,8 @@ impl SelectorParams {
             words: self.words.as_deref().map(parse_words).transpose()?,
             filter: self.filter.as_deref().map(|text| parse_filter(text, times)).transpose()?,
             archived: self.archived.unwrap_or(false),
-            sight: None,
-            veil: Redaction::default(),
+            scope: None,
+            redaction: Redaction::default(),
         })
     }
 }
@@ -154,11 +154,12 @@ fn parse_filter(text: &str, times: Times<'_>) -> Result<Filter, Refusal> {
 /// Returns whether a failed job matches the words when its error is included, since lists show the error next to the
 /// command. Attempts are read only for failed jobs.
 fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
-    if !matches!(parts.job.status(), Status::Buried | Status::Error) {
+    // A job on hold shows the error of its last attempt too.
+    if !parts.job.has_failed() && !parts.job.is_on_hold() {
         return false;
     }
     read::load_fields(rows, parts, &[Field::ErrorLine]);
-    parts.error_line().is_some_and(|error| words.fit_with(spec, error))
+    parts.error_summary().is_some_and(|error| words.fit_with(spec, &error))
 }
 
 fn parse_words(text: &str) -> Result<Words, Refusal> {
@@ -196,9 +197,9 @@ impl JobSelector {
 
     /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
     pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobParts>]) {
-        let Some(sight) = &self.sight else { return };
+        let Some(scope) = &self.scope else { return };
         for job in jobs {
-            *job = job.take().and_then(|mut parts| sight.is_visible(rows, &mut parts).then_some(parts));
+            *job = job.take().and_then(|mut parts| scope.is_visible(rows, &mut parts).then_some(parts));
         }
     }
 
@@ -206,12 +207,12 @@ impl JobSelector {
     /// regardless of how many jobs there are to examine.
     fn is_out_of_scope(&self) -> bool {
         let queue = self.queue.as_deref();
-        queue.is_some_and(|queue| self.sight.as_ref().is_some_and(|sight| !sight.includes_queue(queue)))
+        queue.is_some_and(|queue| self.scope.as_ref().is_some_and(|scope| !scope.includes_queue(queue)))
     }
 
     /// Returns whether each job must be examined because no index covers all conditions.
     fn requires_scan(&self) -> bool {
-        self.has_conditions() || self.sight.is_some()
+        self.has_conditions() || self.scope.is_some()
     }
 
     fn has_conditions(&self) -> bool {
@@ -231,7 +232,7 @@ impl JobSelector {
 
     pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         self.matches_job(&parts.job)
-            && self.sight.as_ref().is_none_or(|sight| sight.is_visible(rows, parts))
+            && self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, parts))
             && self.matches_spec(rows, parts)
             && self.matches_filter(rows, parts)
     }
@@ -261,7 +262,7 @@ impl JobSelector {
 
     fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         let Some(filter) = &self.filter else { return true };
-        self.veil.load_and_redact(rows, parts, filter.fields());
+        self.redaction.load_and_redact(rows, parts, filter.fields());
         let job = JobDoc::new(parts, filter.fields());
         serde_json::to_value(job).is_ok_and(|job| filter.fits(&job))
     }

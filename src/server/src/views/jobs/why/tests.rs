@@ -1,15 +1,31 @@
-use raftq_core::query::jobs::WaitReason;
-use raftq_types::command::{CancelHow, Claim, ClaimTarget, Command, PoolChange};
+use raftq_api::{WaitCause, last_line};
+use raftq_core::query::wait_reasons::WaitReason;
+use raftq_types::{
+    command::{CancelHow, Claim, ClaimTarget, Command, PoolChange},
+    ids::JobId,
+    job::Attempt,
+};
 use serde_json::json;
 
 use super::*;
-use crate::views::testing::TestQueue;
+use crate::views::{
+    jobs::released_text::describe_attempt,
+    testing::{TestQueue, reader_scope},
+};
 
-/// Returns the explanation for a job as an unrestricted reader sees it.
-fn told(queue: &TestQueue, id: JobId) -> Vec<String> {
+fn explain(queue: &TestQueue, id: JobId, redaction: &Redaction) -> WhyResponse {
     let mut parts = queue.job(id, &[Field::HeldBy]);
-    let around = WhyContext::collect(queue.state(), &parts.job);
-    explain_job(queue.rows(), &mut parts, around, &Redaction::default()).why
+    let context = WhyContext::collect(queue.state(), queue.rows(), &parts.job, redaction);
+    explain_job(queue.rows(), &mut parts, context, redaction)
+}
+
+/// Returns the released sentences for a job as an unrestricted reader sees them.
+fn told(queue: &TestQueue, id: JobId) -> Vec<String> {
+    explain(queue, id, &Redaction::default()).why
+}
+
+fn causes(queue: &TestQueue, id: JobId) -> Vec<WaitCause> {
+    explain(queue, id, &Redaction::default()).wait_reasons.into_iter().map(|reason| reason.cause).collect()
 }
 
 fn claim(queue: &mut TestQueue) -> Option<raftq_types::applied::ClaimGrant> {
@@ -220,4 +236,89 @@ fn second_job_of_group_fits_same_worker_as_first() {
     let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
     let needs = queue.job(job, &[]).needs;
     assert_eq!((needs.ram_mb, needs.time_s), (300, 1800));
+}
+
+#[test]
+fn why_in_pipeline_reports_failed_root_first() {
+    let mut queue = TestQueue::default();
+    let waiting = queue.submit(json!({ "kind": "x", "queue": "other" }));
+    let failed = queue.submit(json!({ "kind": "x", "groups": ["extract"] }));
+    let claimed = claim(&mut queue).expect("a job");
+    queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
+    let load = queue.submit(json!({ "kind": "x", "depends": [["group:extract"]] }));
+    let clean = queue.submit(json!({ "kind": "x", "depends": [[failed, ["success"]], [waiting, ["success"]]] }));
+    let report = queue.submit(json!({ "kind": "x", "depends": [[load], [clean]] }));
+    let roots = |id| explain(&queue, id, &Redaction::default()).root_causes;
+    let ids = |id| roots(id).iter().map(|root| JobId(root.id)).collect::<Vec<_>>();
+    assert_eq!([ids(report), ids(load), ids(failed)], [vec![failed, waiting], vec![failed], vec![]]);
+    assert_eq!(roots(report)[0].wait_reasons[0].cause, WaitCause::Failed);
+}
+
+#[test]
+fn why_with_scoped_token_stops_at_hidden_dependency() {
+    let mut queue = TestQueue::default();
+    let root = queue.submit(json!({ "kind": "x" }));
+    let hidden = queue.submit(json!({ "kind": "x", "queue": "prod", "depends": [[root]] }));
+    let middle = queue.submit(json!({ "kind": "x", "depends": [[hidden]] }));
+    let last = queue.submit(json!({ "kind": "x", "depends": [[middle]] }));
+    let scoped = Redaction { user: None, scope: Some(reader_scope("default")) };
+    let roots = explain(&queue, last, &scoped).root_causes;
+    assert_eq!(roots.iter().map(|root| JobId(root.id)).collect::<Vec<_>>(), [middle]);
+    assert_eq!(roots[0].wait_reasons, [WaitCause::HiddenDependency.into()]);
+}
+
+#[test]
+fn why_with_used_rate_reports_rate_limit() {
+    let mut queue = TestQueue::default();
+    let jobs = queue.submit_all(&vec![json!({ "kind": "x", "limits": ["smtp:1/h"] }); 2]);
+    claim(&mut queue).expect("a job");
+    let causes = causes(&queue, jobs[1]);
+    let is_limited = |cause: &WaitCause| matches!(cause, WaitCause::RateLimited { limit, .. } if limit == "smtp");
+    assert!(causes.iter().any(is_limited), "{causes:?}");
+}
+
+#[test]
+fn why_with_gpu_in_use_differs_from_missing_gpu() {
+    let mut queue = TestQueue::default();
+    queue.register("w", &json!({ "ttl_ms": 60_000, "named_resources": { "gpu": [1] } }));
+    let jobs = queue.submit_all(&[1, 1, 2].map(|gpus| json!({ "kind": "x", "resources": { "gpu": gpus } })));
+    let request = json!({ "worker": { "id": "w" }, "queues": ["default"], "named_resources": { "gpu": [1] } });
+    assert_eq!(queue.claim(&request).len(), 1);
+    assert_eq!(causes(&queue, jobs[1]), [WaitCause::ResourcesBusy { resources: vec!["gpu".into()] }]);
+    let missing = WaitCause::InsufficientResource { resource: "gpu".into() };
+    assert_eq!(causes(&queue, jobs[2]), [WaitCause::NoFittingWorker, missing]);
+}
+
+#[test]
+fn why_in_fair_queue_reports_tenant_turn() {
+    let mut queue = TestQueue::default();
+    queue.apply(Command::Fair { queue: "default".into(), fair: true });
+    let job = queue.submit_all(&vec![json!({ "kind": "x", "tenant": "acme" }); 2])[1];
+    assert!(causes(&queue, job).contains(&WaitCause::TenantTurn { tenant: Some("acme".into()) }));
+}
+
+#[test]
+fn why_after_too_many_failures_reports_max_fails() {
+    let mut queue = TestQueue::default();
+    let jobs = queue.submit_all(&vec![json!({ "kind": "x", "groups": ["sweep"], "max_fails": 1 }); 2]);
+    let claimed = claim(&mut queue).expect("a job");
+    queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
+    assert_eq!(causes(&queue, jobs[1]), [WaitCause::OnHold, WaitCause::MaxFails { max_fails: 1 }]);
+}
+
+#[test]
+fn explanation_of_failure_is_plain_text_with_retry_hint() {
+    let mut queue = TestQueue::default();
+    let id = queue.submit(json!({ "kind": "x" }));
+    let claimed = claim(&mut queue).expect("a job");
+    let report = json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "retryable": false,
+                         "stderr": "\u{1b}[31mno such table\u{1b}[0m\n::raftq progress 1\n" });
+    queue.finish(&claimed, &report);
+    let expected = [
+        "the last attempt failed: exit code 3",
+        "last line of stderr: no such table",
+        "see the output with `raftq logs 1`",
+        "retry the job with `raftq retry 1`",
+    ];
+    assert_eq!(explain(&queue, id, &Redaction::default()).explanation, expected);
 }

@@ -1,0 +1,45 @@
+//! Converts the core's wait reasons to the API's.
+
+use raftq_api::{WaitCause, WaitReasonView};
+use raftq_core::{State, query::wait_reasons::WaitReason};
+use raftq_types::job::Job;
+
+use super::released_text;
+
+/// Returns each reason why a live job is not running, as an entry of `wait_reasons` and as an entry of `held_by`.
+pub fn describe(state: &State, job: &Job) -> Vec<(WaitReasonView, String)> {
+    let describe = |reason: WaitReason| {
+        let sentence = released_text::held_by(&reason);
+        (to_cause(state, job, reason).into(), sentence)
+    };
+    let is_postponed = state.faults().is_job_suspended(job.id);
+    let postponed = is_postponed.then(|| (WaitCause::InternalError.into(), released_text::POSTPONED.to_owned()));
+    state.wait_reasons(job.id).into_iter().map(describe).chain(postponed).collect()
+}
+
+fn to_cause(state: &State, job: &Job, reason: WaitReason) -> WaitCause {
+    let until = || state.ready_at(job.id).map(|at| at.0);
+    match reason {
+        WaitReason::Worker(worker) => WaitCause::Worker { worker: worker.into() },
+        WaitReason::Delay => WaitCause::Delay { until: until() },
+        WaitReason::RunAt => WaitCause::StartTime { until: until() },
+        WaitReason::Job(id) => WaitCause::Dependency { job: id.0 },
+        WaitReason::Group(name) => WaitCause::Group { group: name.to_string() },
+        WaitReason::Buried => WaitCause::Failed,
+        WaitReason::Held => WaitCause::OnHold,
+        WaitReason::Unschedulable => WaitCause::Unschedulable,
+        WaitReason::StartFailed(worker) => WaitCause::ExcludedWorker { worker: worker.into() },
+        WaitReason::QueuePaused => WaitCause::QueuePaused,
+        WaitReason::AllPaused => WaitCause::AllPaused,
+        WaitReason::Limit { name, max } => WaitCause::LimitFull { limit: name.to_string(), max },
+        WaitReason::RateLimited { name, rate, until } => {
+            WaitCause::RateLimited { limit: name.to_string(), rate: rate.map(|rate| rate.to_string()), until: until.0 }
+        }
+        WaitReason::LimitSlotReserved(name) => WaitCause::LimitReserved { limit: name.to_string() },
+        WaitReason::WorkerReserved(worker) => WaitCause::WorkerReserved { worker: worker.into() },
+        WaitReason::WorkerPaused => WaitCause::WorkerPaused,
+        WaitReason::PoolInactive => WaitCause::PoolInactive,
+        WaitReason::NoWorker => WaitCause::NoWorker,
+        WaitReason::NoFittingWorker => WaitCause::NoFittingWorker,
+    }
+}

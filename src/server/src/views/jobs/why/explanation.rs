@@ -1,0 +1,90 @@
+//! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
+
+use raftq_api::{JobParts, WaitCause, attempt_signal, summary_line};
+use raftq_types::{
+    fail_reason,
+    job::{Attempt, LeasePhase, Status},
+};
+
+use super::history;
+
+/// Explains a job whose wait reasons, attempts and reasons are loaded.
+pub fn explain(parts: &JobParts) -> Vec<String> {
+    let job = &parts.job;
+    let mut lines = describe_wait(parts);
+    if job.lease().is_none() {
+        lines.extend(describe_last_attempt(parts));
+    }
+    if job.status().is_final() || job.wait.suspension.is_some() {
+        lines.extend(history::last_reason(parts).map(|reason| format!("reason ({}): {}", reason.source, reason.text)));
+    }
+    lines.extend(next_step(parts));
+    if lines.is_empty() {
+        lines.push(if job.status().is_final() { "the job has finished" } else { "the job is waiting" }.to_owned());
+    }
+    lines
+}
+
+fn describe_wait(parts: &JobParts) -> Vec<String> {
+    if parts.job.lease_phase() == Some(LeasePhase::Prefetched) {
+        return vec!["the pool starts the job as soon as a slot is free".to_owned()];
+    }
+    if parts.job.status() == Status::Queued && parts.wait_reasons.is_empty() {
+        return vec!["ready to run when a worker claims the job".to_owned()];
+    }
+    // The last attempt describes a failure more precisely.
+    let reasons = parts.wait_reasons.iter().filter(|reason| reason.cause != WaitCause::Failed);
+    reasons.map(|reason| reason.message.clone()).collect()
+}
+
+fn describe_last_attempt(parts: &JobParts) -> Vec<String> {
+    let Some(attempt) = parts.last_attempt() else { return Vec::new() };
+    let mut lines = vec![match attempt.fail_reason.as_deref() {
+        None if parts.job.status() == Status::Success => "the last attempt succeeded".to_owned(),
+        None => return Vec::new(),
+        Some(fail_reason::RESOURCES_IMPOSSIBLE) if !parts.job.has_failed() => return Vec::new(),
+        Some(fail_reason::INTERRUPTED) => "the last attempt was interrupted and did not use a retry".to_owned(),
+        Some(reason) => format!("the last attempt failed: {}", describe_failure(attempt, reason)),
+    }];
+    lines.extend(attempt.stderr.as_deref().and_then(summary_line).map(|line| format!("last line of stderr: {line}")));
+    match history::output_files(parts) {
+        Some(files) => lines.push(format!("the output is in {files} on {}", attempt.host)),
+        None if attempt.stdout.is_some() || attempt.stderr.is_some() => {
+            lines.push(format!("see the output with `raftq logs {}`", parts.job.id));
+        }
+        None => {}
+    }
+    lines
+}
+
+fn describe_failure(attempt: &Attempt, reason: &str) -> String {
+    let error = attempt.error.as_deref().and_then(summary_line);
+    match (reason, attempt_signal(attempt), error, attempt.exit_code) {
+        (fail_reason::TIME, ..) => "time limit exceeded".to_owned(),
+        (fail_reason::KILLED, ..) => "canceled while running".to_owned(),
+        (fail_reason::RESOURCES_IMPOSSIBLE, ..) => "no known worker has the requested resources".to_owned(),
+        (fail_reason::RAM, Some(_), ..) | (fail_reason::RAM, _, None, _) => "memory limit exceeded".to_owned(),
+        (_, Some(signal), ..) => format!("signal {signal}"),
+        (_, _, Some(error), Some(code)) => format!("{error} (exit code {code})"),
+        (_, _, Some(error), None) => error,
+        (_, _, None, Some(code)) => format!("exit code {code}"),
+        (_, _, None, None) => reason.to_owned(),
+    }
+}
+
+fn next_step(parts: &JobParts) -> Option<String> {
+    let (job, id) = (&parts.job, parts.job.id);
+    Some(match job.extras().replaced_by {
+        Some(successor) => format!("replaced by job {successor}"),
+        None if job.is_on_hold() => format!("lift the hold with `raftq unhold {id}`"),
+        None if job.is_unschedulable() => "the job resumes when a large enough worker registers".to_owned(),
+        None if job.has_failed() || job.status() == Status::Canceled => {
+            format!("retry the job with `raftq retry {id}`")
+        }
+        None if history::was_interrupted(parts) => format!(
+            "if the job runs longer than a worker's --max-time, set its run time with `raftq edit {id} --set \
+             needs.time_s=SECONDS`"
+        ),
+        None => return None,
+    })
+}

@@ -1,0 +1,144 @@
+//! The obstacles that only `why` reports, because they are too expensive to compute for every job of a list.
+
+use std::sync::Arc;
+
+use raftq_api::{WaitCause, WaitReasonView, WorkerType};
+use raftq_core::{
+    State,
+    query::queue_position::{QueuePosition, Shortfall},
+    rows::WorkerRecord,
+};
+use raftq_types::{
+    job::{Job, Status},
+    resources::Supplies,
+};
+use serde::Deserialize;
+
+use crate::views::health::exec_disabled;
+
+#[derive(Debug)]
+pub enum Obstacle {
+    Shortfall(Shortfall),
+    ExecDisabled,
+    /// The queue is fair, and this is the job's tenant.
+    TenantTurn(Option<Arc<str>>),
+    Position(QueuePosition),
+    SlotsBusy(BusySlots),
+    /// Running jobs use these named resources on every worker that could run the job.
+    ResourcesBusy(Vec<String>),
+    /// The status that a `raftq runners` reports.
+    BatchSystem(String),
+}
+
+/// The slots that could run a job, all of which are in use.
+#[derive(Clone, Copy, Debug)]
+pub struct BusySlots {
+    pub slots: u32,
+    pub owner: WorkerType,
+}
+
+/// What a remote worker reports about itself.
+#[derive(Deserialize)]
+struct WorkerInfo {
+    slots: u32,
+    metadata: WorkerMetadata,
+}
+
+#[derive(Deserialize)]
+struct WorkerMetadata {
+    queues: Vec<String>,
+    /// Only `raftq runners` has this.
+    runners: Option<String>,
+}
+
+impl Obstacle {
+    pub fn to_view(&self) -> WaitReasonView {
+        match self {
+            Self::Shortfall(shortfall) => WaitReasonView {
+                cause: WaitCause::InsufficientResource { resource: shortfall.resource().to_owned() },
+                message: shortfall.to_string(),
+            },
+            Self::ExecDisabled => {
+                WaitReasonView { cause: WaitCause::ExecDisabled, message: exec_disabled::COMMANDS_DISABLED.to_owned() }
+            }
+            Self::TenantTurn(tenant) => WaitCause::TenantTurn { tenant: tenant.as_deref().map(str::to_owned) }.into(),
+            Self::Position(QueuePosition { count, is_cut }) => {
+                let cause = WaitCause::QueuePosition { ahead: *count as u64 };
+                let message = if *is_cut { format!("at least {cause}") } else { cause.to_string() };
+                WaitReasonView { cause, message }
+            }
+            Self::SlotsBusy(busy) => WaitCause::SlotsBusy { slots: busy.slots }.into(),
+            Self::ResourcesBusy(resources) => WaitCause::ResourcesBusy { resources: resources.clone() }.into(),
+            Self::BatchSystem(status) => WaitCause::BatchSystem { status: status.clone() }.into(),
+        }
+    }
+}
+
+pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
+    let mut obstacles: Vec<Obstacle> = state.shortfalls(job.id).into_iter().map(Obstacle::Shortfall).collect();
+    // If no worker is large enough, the job's position in the queue does not matter.
+    if job.status() != Status::Queued || !obstacles.is_empty() {
+        return obstacles;
+    }
+    obstacles.extend(exec_disabled::applies_to(state, job).then_some(Obstacle::ExecDisabled));
+    let position = state.queue_position(job);
+    if position.count > 0 || position.is_cut {
+        obstacles.push(Obstacle::Position(position));
+        obstacles.extend(state.is_fair(&job.shape.queue).then(|| Obstacle::TenantTurn(job.shape.tenant.clone())));
+    }
+    obstacles.extend(busy_slots(state, job).map(Obstacle::SlotsBusy));
+    obstacles.extend(busy_resources(state, job).map(Obstacle::ResourcesBusy));
+    let serving = state.workers().iter().filter(|(name, _)| state.worker_placement(job, name).is_some());
+    let statuses = serving.filter_map(|(_, worker)| reported_info(worker, job)?.metadata.runners);
+    obstacles.extend(statuses.map(Obstacle::BatchSystem));
+    obstacles
+}
+
+/// Returns the slots that could run the job, if all of them are busy.
+pub fn busy_slots(state: &State, job: &Job) -> Option<BusySlots> {
+    let busy = match state.full_pool_size(job) {
+        Some(slots) if slots > 0 => BusySlots { slots, owner: WorkerType::Pool },
+        _ => BusySlots { slots: busy_remote_slots(state, job)?, owner: WorkerType::Remote },
+    };
+    (busy.slots > 0).then_some(busy)
+}
+
+fn busy_remote_slots(state: &State, job: &Job) -> Option<u32> {
+    let workers = eligible_workers(state, job);
+    let workers = workers.filter_map(|(name, worker)| Some((name, reported_info(worker, job)?.slots)));
+    workers.map(|(name, slots)| (state.jobs_leased_by(name).count() >= slots as usize).then_some(slots)).sum()
+}
+
+/// Returns the named resources that the job lacks on some eligible worker, if it lacks one on every eligible worker.
+fn busy_resources(state: &State, job: &Job) -> Option<Vec<String>> {
+    let requests = Some(&job.shape.resources).filter(|requests| !requests.is_empty())?;
+    let free: Vec<Supplies> =
+        eligible_workers(state, job).map(|(name, worker)| free_resources(state, name, worker)).collect();
+    if free.is_empty() || free.iter().any(|free| free.fits(requests)) {
+        return None;
+    }
+    let lacking =
+        requests.iter().filter(|(name, amount)| free.iter().any(|free| free.largest_request(name) < **amount));
+    Some(lacking.map(|(name, _)| name.to_string()).collect())
+}
+
+/// Estimates a worker's unused named resources. Only the worker knows which device runs which job.
+fn free_resources(state: &State, name: &str, worker: &WorkerRecord) -> Supplies {
+    let mut free = worker.capabilities.named_resources.clone();
+    for job in state.jobs_leased_by(name).filter_map(|id| state.job(id)) {
+        free.take(&job.shape.resources);
+    }
+    free
+}
+
+fn eligible_workers<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = (&'a Arc<str>, &'a WorkerRecord)> {
+    let can_run = |name: &str| state.worker_placement(job, name).is_some_and(|placement| placement.can_run_now());
+    state.workers().iter().filter(move |(name, _)| can_run(name))
+}
+
+/// Returns a remote worker's report, if the report covers the job's queue. Placement assumes that a worker of functions
+/// serves every queue, but its slots say nothing about the queues that it does not list.
+fn reported_info(worker: &WorkerRecord, job: &Job) -> Option<WorkerInfo> {
+    let info: WorkerInfo = serde_json::from_str(&worker.info.0).ok().filter(|_| !worker.is_pool())?;
+    info.metadata.queues.iter().any(|queue| **queue == *job.shape.queue).then_some(info)
+}
