@@ -53,7 +53,7 @@ fn parameterized_routes() -> GuardedRouter {
     use crate::http::handlers::{
         admin::{backup, schedules},
         jobs::{list, output_upload, read, wait},
-        monitoring::{events, failures, stats},
+        monitoring::{events, failures, groups, stats},
         stream,
         workers::demand,
     };
@@ -73,6 +73,8 @@ fn parameterized_routes() -> GuardedRouter {
         .route("/v1/jobs/{id}/wait", requires(SEE_JOBS, get(wait::wait)))
         .route("/v1/demand", requires(READ, get(demand::demand)))
         .route("/v1/failures", requires(READ, get(failures::failures)))
+        .route("/v1/groups", requires(READ, get(groups::list)))
+        .route("/v1/groups/{name}", requires(READ, get(groups::show)))
         .route("/v1/stats/history", requires(READ, get(stats::history)))
         .route("/v1/schedules/{name}", requires(READ, get(schedules::schedule)))
         .route("/v1/events", requires(READ, get(events::events)))
@@ -91,6 +93,7 @@ fn job_routes() -> GuardedRouter {
         .route("/v1/jobs/{id}", requires(CHANGE_JOBS, delete(actions::delete).patch(edit::edit)))
         .route("/v1/jobs/{id}/why", requires(SEE_JOBS, get(why::why)))
         .route("/v1/jobs/{id}/cancel", requires(CHANGE_JOBS, post(actions::cancel)))
+        .route("/v1/jobs/{id}/retry", requires(CHANGE_JOBS, post(actions::kick)))
         .route("/v1/jobs/{id}/kick", requires(CHANGE_JOBS, post(actions::kick)))
         .route("/v1/jobs/{id}/rerun", requires(CHANGE_JOBS, post(rerun::rerun)))
         .route("/v1/jobs/{id}/archive", requires(CHANGE_JOBS, post(actions::archive)))

@@ -106,7 +106,7 @@ impl Principal {
 
     /// Returns the redaction to apply when `user` reads other users' jobs.
     pub fn redaction(&self, user: &Arc<str>) -> Redaction {
-        Redaction { user: self.is_missing_role(Role::Operate).then(|| Arc::clone(user)), sight: self.read_scope() }
+        Redaction { user: self.is_missing_role(Role::Operate).then(|| Arc::clone(user)), scope: self.read_scope() }
     }
 
     /// Returns whether tokens are required and the token does not have `role`.
