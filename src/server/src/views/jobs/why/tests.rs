@@ -221,7 +221,7 @@ fn function_worker_does_not_count_for_commands() {
     assert_eq!(held_by(&queue), [vec![WaitReason::NoWorker], vec![]]);
 }
 
-/// Time is learned in steps of half an hour, and this worker stays for twenty minutes.
+/// Memory is learned in steps of 100 MB, and this worker has 250 MB.
 #[test]
 fn second_job_of_group_fits_same_worker_as_first() {
     let mut queue = TestQueue::default();
@@ -235,7 +235,7 @@ fn second_job_of_group_fits_same_worker_as_first() {
     queue.register("large", &json!({ "resources": { "ram_mb": 4000, "time_s": 7200 } }));
     let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
     let needs = queue.job(job, &[]).needs;
-    assert_eq!((needs.ram_mb, needs.time_s), (300, 1800));
+    assert_eq!((needs.ram_mb, needs.time_s), (300, 1));
 }
 
 #[test]
