@@ -32,7 +32,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
         "held by",
         &[
             "worker", "delay", "run_at", "job", "group", "buried", "aside", "unable", "unserved", "place", "room",
-            "queue", "all", "limit", "pool", "nobody", "unfit",
+            "queue", "all", "limit",
         ],
     ),
     ("impossible", &["as it became ready", "by a tick"]),

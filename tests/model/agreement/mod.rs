@@ -9,4 +9,4 @@ mod rows;
 mod views;
 
 pub use pair::{Happened, Pair, short};
-pub use views::same_memory;
+pub use views::{is_lack_of_worker, same_memory};

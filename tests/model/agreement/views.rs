@@ -8,6 +8,7 @@ use std::{
 
 use raftq_core::{
     State,
+    query::wait_reasons::WaitReason,
     rows::{Row, RowKey},
 };
 use raftq_types::{
@@ -43,7 +44,9 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
         same(&format!("what job {} waits for", job.id), &open.collect(), &core.blocked_by(job.id))?;
     }
     for job in model.live() {
-        same(&format!("what holds job {}", job.id), &model.held_by(job), &core.wait_reasons(job.id))?;
+        let mut reasons = core.wait_reasons(job.id);
+        reasons.retain(|reason| !is_lack_of_worker(reason));
+        same(&format!("what holds job {}", job.id), &model.held_by(job), &reasons)?;
     }
     let (ended, pool) = (model.jobs.len() - live.len(), model.live().filter(|job| in_pool(job)).count());
     same("ended jobs", &(ended as u64), &core.counters().ended)?;
@@ -62,6 +65,15 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     same("the command for failures", &model.failures.command.as_ref(), &core.failure_command())?;
     same("failures to tell", &unnumbered(&model.failures.notices), &unnumbered(core.notices()))?;
     same_schedules(model, core)
+}
+
+/// These reasons follow the newest placement rules at every level, because no command depends on them. `outcomes`
+/// checks them instead of the model.
+pub fn is_lack_of_worker(reason: &WaitReason) -> bool {
+    matches!(
+        reason,
+        WaitReason::PoolInactive | WaitReason::NoWorker | WaitReason::NoFittingWorker | WaitReason::WorkerPaused
+    )
 }
 
 /// Returns the pending notices of each entry, ignoring their order.

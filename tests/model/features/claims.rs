@@ -76,6 +76,25 @@ fn claim_largest_first_prefers_large_job_and_fills_the_rest() {
 }
 
 #[test]
+fn claim_largest_first_during_reservation_still_grants_earlier_job() {
+    let mut replica = Replica::new();
+    let job = |cores: u32, priority| Spec {
+        needs: Some(Needs { cores_milli: cores * 1_000, ..Needs::default() }),
+        priority: Some(Priority(priority)),
+        ..spec()
+    };
+    let starved = replica.submit(job(64, 0));
+    replica.advance(120_000);
+    let running = replica.submit(job(16, 1));
+    replica.start(running);
+    let [_later_large, urgent_small] = [job(40, 1), job(1, -1)].map(|spec| replica.submit(spec));
+    let free = Some(Free { cores_milli: Some(48_000), ..Free::default() });
+    let granted = replica.claim(Claim { free, largest_first: true, ..claim(true) });
+    assert!(replica.job(starved).reservation().is_some());
+    assert_eq!(granted.iter().map(|grant| grant.job).collect::<Vec<_>>(), [urgent_small]);
+}
+
+#[test]
 fn claim_without_named_resources_never_gets_job_that_needs_them() {
     let mut replica = Replica::new();
     replica.submit(Spec { resources: [(GPU.into(), 500)].into(), ..spec() });

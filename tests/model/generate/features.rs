@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     command::{
         AttemptFacts, Claim, Command, LeaseAction, LeaseActionModifier, LimitChange, ScheduleChange,
-        WorkerCapabilities, WorkerChange, WorkerRegistration,
+        WorkerCapabilities, WorkerChange, WorkerRegistration, pool_name,
     },
     job::{FinalStatuses, JobRef, OnConflict, Spec},
     rate::Rate,
@@ -94,6 +94,9 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
 }
 
 fn extend_claim(claim: &mut Claim, random: &mut StdRng) {
+    if claim.pool {
+        claim.worker = (*pool_name(random.random_range(1..4))).into();
+    }
     claim.named_resources = supplies(random);
     claim.largest_first = random.random_bool(0.2);
 }
@@ -120,7 +123,9 @@ fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {
     let (id, info, ttl_ms, resources, queues) = match change.clone() {
         WorkerChange::Put { id, info, ttl_ms, resources } => (id, info, Some(ttl_ms), resources, Vec::new()),
         WorkerChange::Serving { id, info, ttl_ms, resources, queues } => (id, info, Some(ttl_ms), resources, queues),
-        WorkerChange::Pool { id, info, resources } => (id, info, None, Some(resources), Vec::new()),
+        WorkerChange::Pool { info, resources, .. } => {
+            (pool_name(random.random_range(1..4)), info, None, Some(resources), Vec::new())
+        }
         WorkerChange::Remove { .. } | WorkerChange::Register(_) | WorkerChange::Evict { .. } => return,
     };
     let instance = random.random_range(0..2);

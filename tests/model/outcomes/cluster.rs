@@ -18,7 +18,7 @@ use super::{
     task::Task,
     worker::{Machine, POOL, Worker},
 };
-use crate::replica::Replica;
+use crate::{agreement::is_lack_of_worker, replica::Replica};
 
 const STEP_MS: u64 = 1_000;
 /// How long a job can wait for an idle, eligible worker. The scheduler has no reason to wait at all.
@@ -132,6 +132,16 @@ impl Cluster {
             self.finish_runs();
         }
         Ok(())
+    }
+
+    /// Checks that a ready job reports the lack of a worker only if no worker would run the job.
+    pub fn check_wait_reasons(&self) {
+        for job in self.replica.live_jobs() {
+            let reasons = self.replica.state.wait_reasons(job.id);
+            let able = self.workers.values().find(|worker| self.could_succeed(worker, &self.tasks[&job.id]));
+            let able = able.map(|worker| worker.machine.name).filter(|_| reasons.iter().any(is_lack_of_worker));
+            assert_eq!(able, None, "job {} reports {reasons:?}", job.id);
+        }
     }
 
     fn worker_mut(&mut self, name: &str) -> &mut Worker {

@@ -1,7 +1,7 @@
 //! Defines which jobs users expect to start, from the simulation's own records.
 //!
 //! Nothing here calls the core's placement function, effective needs or wait reasons. The core supplies only a job's
-//! status and the time of its last change.
+//! status, the time of its last change, and whether its queue is fair.
 
 use raftq_types::{
     ids::JobId,
@@ -80,14 +80,15 @@ impl Cluster {
         })
     }
 
-    /// Returns whether an earlier job has waited long enough to reserve this job's limit group or this busy worker.
+    /// Returns whether another job has waited long enough to reserve this job's limit group or this busy worker. A
+    /// worker is reserved only against later jobs, and a fair queue has its own order.
     fn may_yield(&self, job: &Job, worker: &Worker, ready: &[&Job]) -> bool {
-        let has_waited = |other: &&&Job| self.replica.clocks.wall.0 - other.changed_at.0 >= RESERVATION_AFTER_MS;
-        let mut earlier =
-            ready.iter().filter(|other| (other.priority(), other.id) < (job.priority(), job.id)).filter(has_waited);
-        earlier.any(|other| {
+        let has_waited = |other: &Job| self.replica.clocks.wall.0 - other.changed_at.0 >= RESERVATION_AFTER_MS;
+        ready.iter().filter(|other| other.id != job.id && has_waited(other)).any(|other| {
+            let is_earlier = (other.priority(), other.id) < (job.priority(), job.id)
+                || (other.priority() == job.priority() && self.replica.state.is_fair(&job.shape.queue));
             let needs_worker = !worker.runs.is_empty() && worker.machine.queues.contains(&other.shape.queue);
-            needs_worker || !other.limits().is_disjoint(job.limits())
+            (is_earlier && needs_worker) || !other.limits().is_disjoint(job.limits())
         })
     }
 }

@@ -38,6 +38,7 @@ fn run_random_cluster_starts_every_job_that_fits_an_idle_worker() {
             event(&mut cluster, &machines, random);
             let ms = if random.random_bool(0.02) { 400_000 } else { pick(random, &[0, 1_000, 3_000, 10_000]) };
             run_for(&mut cluster, ms);
+            cluster.check_wait_reasons();
         }
         finish_all_jobs(&mut cluster);
     });

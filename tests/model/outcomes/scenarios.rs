@@ -2,6 +2,7 @@
 //! property can detect a wrong heuristic.
 
 use raftq_types::{
+    command::Command,
     feature_level::FeatureLevel,
     ids::JobId,
     job::{LEASE_MS_MAX, Status},
@@ -72,6 +73,32 @@ fn stop_last_untried_worker_fails_excluded_job() {
     let (mut cluster, job) = job_excluded_from_idle_worker();
     cluster.stop_worker("busy");
     assert_eq!(cluster.run_for(6 * MINUTE_MS), Ok(()));
+    assert!(cluster.replica.job(job).has_failed());
+}
+
+#[test]
+fn stop_last_untried_worker_while_excluded_job_is_on_hold_fails_job_after_unhold() {
+    let (mut cluster, job) = job_excluded_from_idle_worker();
+    cluster.replica.accept(Command::Bury { ids: vec![job], reason: None });
+    cluster.stop_worker("busy");
+    assert_eq!(cluster.run_for(6 * MINUTE_MS), Ok(()));
+    cluster.replica.accept(Command::Kick { ids: vec![job] });
+    assert_eq!(cluster.run_for(MINUTE_MS), Ok(()));
+    assert!(cluster.replica.job(job).has_failed());
+}
+
+#[test]
+fn crash_last_untried_worker_while_it_holds_excluded_job_fails_job_after_lease_expires() {
+    let mut cluster = Cluster::at(FeatureLevel::NEWEST);
+    cluster.start_worker(Machine::new("idle", &["q"], 1, 1_000));
+    cluster.start_worker(Machine { programs: vec!["ffmpeg"], ..Machine::new("other", &["q"], 1, 1_000) });
+    let mut task = Task::new("q", "ffmpeg");
+    task.spec.policy.lease_ms = 10 * MINUTE_MS;
+    let job = cluster.submit(task);
+    assert_eq!(cluster.run_for(1_000), Ok(()));
+    assert_eq!((cluster.replica.status(job), cluster.tasks[&job].grants), (Status::Running, 2));
+    cluster.crash_worker("other");
+    assert_eq!(cluster.run_for(11 * MINUTE_MS), Ok(()));
     assert!(cluster.replica.job(job).has_failed());
 }
 

@@ -204,7 +204,7 @@ impl Model {
         self.workers.values().filter(move |worker| if worker.is_pool() { with_pool } else { worker.serves(job) })
     }
 
-    /// Returns the obstacles that prevent a live job from running.
+    /// Returns the obstacles that prevent a live job from running, except for the lack of a worker.
     pub fn held_by(&self, job: &Job) -> Vec<WaitReason> {
         if let Some((_, lease)) = job.held() {
             return vec![WaitReason::Worker(lease.worker.clone())];
@@ -247,22 +247,6 @@ impl Model {
             max if self.places_held(&name) >= max as usize => WaitReason::Limit { max, name },
             _ => WaitReason::LimitSlotReserved(name),
         }));
-        obstacles.extend(self.lacks_worker(job));
         obstacles
-    }
-
-    /// An active pool whose resources are not known yet might take any job.
-    fn lacks_worker(&self, job: &Job) -> Option<WaitReason> {
-        let (is_for_pool, works) = (self.is_for_pool(job), self.pool.active && self.pool.size > 0);
-        let is_known = self.workers.values().any(Worker::is_pool);
-        let needs = self.needs(job);
-        let has_taker = self.takers(job, is_for_pool && works).any(|worker| worker.holds(&needs));
-        match (has_taker, is_for_pool) {
-            (true, _) => None,
-            (false, true) if !works => Some(WaitReason::PoolInactive),
-            (false, true) if !is_known => None,
-            (false, _) if self.takers(job, is_for_pool && works).next().is_none() => Some(WaitReason::NoWorker),
-            (false, _) => Some(WaitReason::NoFittingWorker),
-        }
     }
 }
