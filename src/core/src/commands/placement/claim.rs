@@ -89,8 +89,7 @@ fn claim_for_slots(
     reservation::reserve_limit_slots(step, taker, queues);
     let starved = starved.or_else(|| reservation::find_starved_job(step, taker, queues));
     while claimed.len() < max
-        && let Some(next) = next_job(step, taker, queues)
-        && starved.is_none_or(|starved| next < starved)
+        && let Some(next) = next_job(step, taker, queues, starved)
     {
         claimed.extend(taker.try_grant(step, next.id));
     }
@@ -100,9 +99,11 @@ fn claim_for_slots(
     claimed
 }
 
-fn next_job(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
+/// Finds the next job to grant. Only the jobs ahead of a starved job are eligible.
+fn next_job(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>], starved: Option<Rank>) -> Option<Rank> {
+    let is_eligible = |next: &Rank| starved.is_none_or(|starved| *next < starved);
     let large = LARGE_SHARES.into_iter().filter(|_| taker.claim.largest_first).map(Some);
-    large.chain([None]).find_map(|share| search(step, taker.claim, &taker.capacity, queues, share))
+    large.chain([None]).find_map(|share| search(step, taker.claim, &taker.capacity, queues, share).filter(is_eligible))
 }
 
 /// Finds the first job that fits, and parks the classes that were found to be blocked.
