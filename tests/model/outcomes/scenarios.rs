@@ -5,7 +5,7 @@ use raftq_types::{
     command::Command,
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{LEASE_MS_MAX, Status},
+    job::{LEASE_MS_MAX, Needs, Status},
 };
 
 use super::{
@@ -100,6 +100,26 @@ fn crash_last_untried_worker_while_it_holds_excluded_job_fails_job_after_lease_e
     cluster.crash_worker("other");
     assert_eq!(cluster.run_for(11 * MINUTE_MS), Ok(()));
     assert!(cluster.replica.job(job).has_failed());
+}
+
+#[test]
+fn restart_worker_with_orphaned_lease_reserves_nothing_for_job_that_cannot_fit() {
+    let with_ram = |ram_mb| {
+        let mut task = Task::new("q", "sh");
+        task.spec.needs = Some(Needs { ram_mb, ..Needs::default() });
+        task
+    };
+    let mut cluster = Cluster::at(FeatureLevel::NEWEST);
+    cluster.submit(with_ram(1_500));
+    assert_eq!(cluster.run_for(5 * MINUTE_MS), Ok(()));
+    cluster.start_worker(Machine::new("idle", &["q"], 2, 1_000));
+    cluster.submit(with_ram(800));
+    assert_eq!(cluster.run_for(1_000), Ok(()));
+    cluster.crash_worker("idle");
+    cluster.start_worker(Machine::new("idle", &["q"], 2, 1_000));
+    let job = cluster.submit(with_ram(100));
+    assert_eq!(cluster.run_for(10_000), Ok(()));
+    assert_eq!(cluster.replica.status(job), Status::Success);
 }
 
 #[test]

@@ -164,6 +164,12 @@ fn waited_ms(step: &ApplyContext, job: &Job) -> u64 {
 
 /// Returns whether the job could run without the lower-priority jobs that this worker holds.
 pub fn is_starved_on_worker(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> bool {
+    // A restarted worker still holds the leases of its previous process, whose resources it will never get back.
+    let is_too_small =
+        || step.state.worker_placement(job, &taker.claim.worker).is_some_and(|it| it.fit == Fit::TooSmall);
+    if step.state.rules().unified_placement && is_too_small() {
+        return false;
+    }
     let mut capacity = taker.capacity.clone();
     let held = step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live_job(id));
     held.filter(|held| is_starving(step, held, job)).for_each(|held| capacity.give(step.state, held));
