@@ -152,6 +152,13 @@ impl State {
             && workers().all(|placement| placement.fit == Fit::TooSmall)
     }
 
+    /// Returns whether a job excludes workers although no other worker remains or may be restarting.
+    pub(crate) fn is_stranded(&self, job: &Job) -> bool {
+        self.rules().lasting_exclusions
+            && !job.excluded_workers().is_empty()
+            && !self.placements(job).any(|placement| placement.can_take_over())
+    }
+
     /// Returns whether a present worker is large enough for a job that was suspended as unschedulable.
     pub(crate) fn has_large_enough_worker(&self, job: &Job) -> bool {
         if !self.rules().unified_placement {

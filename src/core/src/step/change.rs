@@ -229,7 +229,10 @@ impl ApplyContext<'_> {
             self.state.dependencies.on_requeued(&mut self.state.changes, id);
         }
         match status {
-            Status::Queued => self.bury_if_unschedulable(id),
+            Status::Queued => {
+                self.recheck_if_stranded(id);
+                self.bury_if_unschedulable(id);
+            }
             Status::Buried if was != status => {
                 counts::update(self, id, |counts| counts.buries += 1);
                 let job = &self.state.live[&id];

@@ -65,10 +65,7 @@ fn stranded_jobs(state: &State, max: usize) -> Vec<JobId> {
     if !state.rules().lasting_exclusions || !state.indexes.has_exclusions() {
         return Vec::new();
     }
-    let is_stranded = |job: &Job| {
-        !job.excluded_workers().is_empty() && !state.placements(job).any(|placement| placement.can_take_over())
-    };
-    let jobs = jobs_of_classes(state, ready_classes(state), is_stranded);
+    let jobs = jobs_of_classes(state, ready_classes(state), |job| state.is_stranded(job));
     jobs.filter(|id| !state.live[id].wait.placement().awaits_peer).take(max).collect()
 }
 
