@@ -35,6 +35,13 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     started.stop()
 
 
+@pytest.fixture(scope="session")
+def upgraded(cluster: Cluster) -> None:
+    """Waits until the cluster has reached the feature level of groups, tenants and named resources."""
+    with raftq.Client(cluster.servers) as client:
+        eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 11)
+
+
 @pytest.fixture
 def client(cluster: Cluster) -> Iterator[raftq.Client]:
     with raftq.Client(cluster.servers) as client:

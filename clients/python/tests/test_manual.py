@@ -32,6 +32,7 @@ FILES = [
     "web.py",
     "submit.py",
     "aio.py",
+    "sweep.py",
     "loop.py",
     "board.py",
 ]
@@ -125,10 +126,11 @@ def test_quick_start_prints_documented_output(manual: pathlib.Path, environment:
     assert run("sh", "-c", script, cwd=manual, env=installed) == "".join(line for line in lines if not line.startswith("$ "))
 
 
+@pytest.mark.usefixtures("upgraded")
 def test_programs_of_the_manual_run(
     client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
 ) -> None:
-    for program in ("submit.py", "aio.py"):
+    for program in ("submit.py", "aio.py", "sweep.py"):
         assert run(sys.executable, program, cwd=manual, env=environment) == documented_output(manual, program)
     with start("loop.py") as process:
         assert client.submit(queue="mail", body="to ann").wait(60).result == {"sent": True}

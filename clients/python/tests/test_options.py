@@ -60,13 +60,16 @@ def test_chain_with_expired_step_fails(client: raftq.Client) -> None:
         chain(client, {}, {"expire_ms": -1000}).get()
 
 
-def test_misspelled_option_raises_with_suggestion(client: raftq.Client) -> None:
+def test_misspelled_option_warns_and_is_rejected_at_submission(client: raftq.Client) -> None:
     typo: Any = {"retrys": 3}
-    with pytest.raises(TypeError, match="did you mean retries"):
-        client.task(**typo)(print)
-    with pytest.raises(TypeError, match="did you mean retries"):
+    with pytest.warns(UserWarning, match="did you mean retries") as warnings:
+        function = client.task(**typo)(print)
+    assert warnings[0].filename == __file__
+    with pytest.warns(UserWarning, match="did you mean retries"):
         client.task(print).using(**typo)
     with client.testing() as jobs:
+        with pytest.raises(raftq.Invalid, match="did you mean retries"):
+            function.delay()
         with pytest.raises(raftq.Invalid, match="did you mean retries"):
             client.submit(body="x", **typo)
         assert [type(result) for result in client.submit_each([{"body": "x"}, typo])] == [raftq.Job, raftq.Invalid]

@@ -27,12 +27,15 @@ def tick():
 class Schedules:
     """A mock node that stores a schedule."""
 
-    def __init__(self, mock: Mock) -> None:
+    def __init__(self, mock: Mock, level: int = 10) -> None:
+        self._level = level
         self.defined: list[Any] = []
         self._mock = mock
         mock.otherwise = self.answer
 
     def answer(self, request: Request) -> tuple[int, Any]:
+        if request.path == "/v1/cluster":
+            return 200, {"feature_level": self._level}
         if request.method == "PUT":
             self.defined.append(request.body)
             return 200, {}
@@ -61,9 +64,15 @@ def test_schedule_is_defined_once_and_again_if_it_has_changed(mock: Mock) -> Non
     assert [schedule.get("every_ms") for schedule in schedules.defined] == [None, 300_000]
 
 
+def test_schedule_at_level_11_is_defined_without_hash(mock: Mock) -> None:
+    schedules = Schedules(mock, level=11)
+    schedules.start_worker(cron="@daily")
+    assert [schedule["spec"]["args"] for schedule in schedules.defined] == [{"function": "report", "args": [], "kwargs": {}}]
+
+
 def test_schedule_that_is_refused_is_given_up(mock: Mock) -> None:
     schedules = Schedules(mock)
-    mock.answers = [refusal("forbidden", 403)]
+    mock.answers = [(200, {"feature_level": 11}), refusal("forbidden", 403)]
     schedules.start_worker(cron="@daily")
     assert not schedules.defined
 

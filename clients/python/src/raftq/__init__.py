@@ -32,6 +32,7 @@ from .errors import (
     Finished,
     Forbidden,
     Gone,
+    GroupFailed,
     Internal,
     Invalid,
     JobFailed,
@@ -57,6 +58,7 @@ from .errors import (
 )
 from .events import Event
 from .functions import Function, Pending, current_task
+from .group import Group
 from .worker import Worker
 from .worker.task import Fail, Snooze, Task
 
@@ -90,6 +92,8 @@ __all__ = [
     "Forbidden",
     "Function",
     "Gone",
+    "Group",
+    "GroupFailed",
     "Internal",
     "Invalid",
     "Job",

@@ -16,6 +16,7 @@ from .worker import Worker, log_setup, orphan_reaper
 from .worker.prefork import autoreload
 from .worker.prefork.dispatcher import Dispatcher
 from .worker.prefork.pool import ProcessPool, RecyclePolicy
+from .worker.resources import check_resource, device_ids
 
 log = logging.getLogger("raftq")
 
@@ -33,6 +34,15 @@ def main(arguments: list[str] | None = None) -> int:
         "--grace", type=float, default=5, help="seconds to let functions finish after SIGTERM (default: %(default)s)"
     )
     worker.add_argument("--name", help="the name shown in `raftq workers`")
+    worker.add_argument("--gpus", type=_gpus, default=[], metavar="IDS", help="the GPUs to assign to jobs, such as 0,1, or auto")
+    worker.add_argument(
+        "--resource",
+        type=_resources,
+        action="extend",
+        default=[],
+        metavar="NAME[=AMOUNT]",
+        help="a named resource that jobs can request, or a label without an amount (repeatable)",
+    )
     worker.add_argument("--jobs-per-process", type=int, metavar="N", help="replace a child process after N jobs")
     worker.add_argument(
         "--ram-per-process", type=_megabytes, metavar="SIZE", help="replace a child process above SIZE, such as 500M"
@@ -41,6 +51,8 @@ def main(arguments: list[str] | None = None) -> int:
     # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args(arguments)
+    if len(dict(args.resource)) < len(args.resource):
+        parser.error("invalid --resource: expected each name only once")
     if os.name == "nt":
         parser.error("cannot start a worker on Windows: workers require Linux or macOS; use WSL or a container")
     if args.threads and (args.loaded or not args.reload):
@@ -76,7 +88,7 @@ def _reduce_logging_cost() -> None:
 
 def _run_in_processes(args: argparse.Namespace) -> int:
     replace = RecyclePolicy(args.jobs_per_process, args.ram_per_process)
-    with closing(ProcessPool(args.modules, args.slots, replace)) as pool:
+    with closing(ProcessPool(args.modules, args.slots, replace, has_gpus=bool(args.gpus))) as pool:
         found = pool.found
         client = Client(**found["client"])
         with _worker(client, args, found["queues"], found["kinds"], in_processes=True) as worker:
@@ -92,6 +104,8 @@ def _run_in_threads(args: argparse.Namespace) -> int:
     functions = client.functions
     if functions.limits:
         log.warning("a thread can't be stopped, so these have no time limit: %s", ", ".join(functions.limits))
+    if args.gpus:
+        log.warning("threads share one device list, so each function must use only the devices in raftq.current_task().gpus")
     with _worker(client, args, functions.queues, functions.kinds) as worker:
         sync_in_background(client, functions.schedules)
         worker.run(functions.run)
@@ -104,7 +118,40 @@ def _worker(
     if args.queue:
         queues = args.queue.split(",")
     log.info("running the functions of %s from the queues %s", ", ".join(args.modules), ", ".join(queues))
-    return Worker(client, queues, kinds, args.slots, lease=None, grace=args.grace, name=args.name, in_processes=in_processes)
+    return Worker(
+        client,
+        queues,
+        kinds,
+        args.slots,
+        lease=None,
+        grace=args.grace,
+        name=args.name,
+        in_processes=in_processes,
+        gpus=args.gpus,
+        resources=dict(args.resource),
+    )
+
+
+def _gpus(text: str) -> list[str]:
+    try:
+        return device_ids(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def _resources(text: str) -> list[tuple[str, float | bool]]:
+    """Parses a comma-separated list such as `license=2,avx512`."""
+    resources: list[tuple[str, float | bool]] = []
+    for name, separator, amount in (entry.partition("=") for entry in text.split(",")):
+        try:
+            resources.append((name, float(amount) if separator else True))
+        except ValueError:
+            raise argparse.ArgumentTypeError(f"invalid amount {amount!r} for {name}: expected a number") from None
+        try:
+            check_resource(*resources[-1])
+        except ValueError as error:
+            raise argparse.ArgumentTypeError(str(error)) from None
+    return resources
 
 
 def _megabytes(text: str) -> int:

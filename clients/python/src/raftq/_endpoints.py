@@ -2,20 +2,41 @@
 
 from __future__ import annotations
 
+import functools
+import logging
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._transport.request import Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import serialize_spec, times_to_ms
 
+logger = logging.getLogger("raftq")
+
 Fields = dict[str, Any]
-#: The ID of a submitted job, and whether an unfinished job with the same `unique` key already existed.
-Submitted = tuple[int, bool]
 
 # The server's limit for a long poll.
 WAIT_MS_MAX = 60_000
 PAGE = 1000
+# The number of distinct limit warnings to remember, so that each is logged only once.
+WARNINGS_REMEMBERED = 1024
+
+
+class Submitted(tuple[int, bool]):
+    """The ID of a submitted job, and whether a job with the same `unique` key already existed."""
+
+    #: The job's entire entry in the response.
+    result: Mapping[str, Any] = {}
+
+
+class BulkResult(NamedTuple):
+    """The totals of an action on a selection of jobs."""
+
+    changed: int = 0
+    #: The jobs that the cluster did not allow to change.
+    rejected: int = 0
+    #: The jobs that a retry skipped because they are on hold.
+    skipped_on_hold: int = 0
 
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
@@ -50,7 +71,17 @@ def _results(response: Fields) -> list[Submitted | ApiError]:
 
 
 def _submitted(result: Fields) -> Submitted:
-    return result["id"], result["existed"]
+    for difference in result.get("limit_differences", ()):
+        _warn_of_limit(difference["name"], difference["requested"], difference["actual"])
+    submitted = Submitted((result["id"], result["existed"]))
+    submitted.result = result
+    return submitted
+
+
+@functools.lru_cache(WARNINGS_REMEMBERED)
+def _warn_of_limit(name: str, requested: str, actual: str | None) -> None:
+    kept = "has no such limit" if actual is None else f"keeps its limit of {actual}"
+    logger.warning("cannot apply the limit %s: the group '%s' exists and %s; change it with `raftq limit`", requested, name, kept)
 
 
 def _submitted_or_error(result: Fields) -> Submitted | ApiError:
@@ -101,6 +132,28 @@ def rerun(job_id: int) -> Request[int]:
     return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda response: int(response["id"]))
 
 
+def rerun_all(ids: list[int]) -> Request[list[int]]:
+    return write("POST", "/v1/jobs/rerun", {"ids": ids}, _copies)
+
+
+def _copies(response: Fields) -> list[int]:
+    results = response["results"]
+    copies = {result["of"]: result["id"] for result in results if result["ok"]}
+    for error in (result["error"] for result in results if not result["ok"]):
+        raise ApiError.of({**error, "details": {**(error.get("details") or {}), "copies": copies}})
+    return [result["id"] for result in results]
+
+
+def bulk(action: str, select: Mapping[str, Any], after: str | None, totals: BulkResult) -> Request[tuple[BulkResult, str | None]]:
+    """Applies an action to one chunk of a selection. The result contains the new totals and the cursor for the next chunk."""
+
+    def read(response: Fields) -> tuple[BulkResult, str | None]:
+        counts = (response["changed"], response["refused"], response.get("skipped_on_hold", 0))
+        return BulkResult(*map(sum, zip(totals, counts))), response["next"]
+
+    return write("POST", "/v1/jobs/bulk", {"do": action, "select": select, "after": after}, read)
+
+
 def kick_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
     """Builds requests that each kick up to 1,000 jobs in one step, and return the errors."""
     # Ascending IDs put each job after its dependencies.
@@ -114,7 +167,11 @@ def _errors(response: Fields) -> list[ApiError]:
 
 
 def edit(job_id: int, patch: Mapping[str, Any]) -> Request[Fields]:
-    return write("PATCH", f"/v1/jobs/{job_id}", serialize_spec(patch), _changed)
+    fields = serialize_spec(patch)
+    if "gpus" in patch and not patch["gpus"]:
+        # A patch merges objects, so only `null` removes an entry.
+        fields["resources"] = {**(fields.get("resources") or {}), "gpu": None}
+    return write("PATCH", f"/v1/jobs/{job_id}", fields, _changed)
 
 
 def delete(job_id: int) -> Request[Fields]:
@@ -143,6 +200,37 @@ def _reasons(response: Fields) -> list[str]:
     return [*response["why"], *(f"job {blocker} is buried; kick or cancel that one" for blocker in buried)]
 
 
+def explain(job_id: int) -> Request[list[str]]:
+    return get(f"/v1/jobs/{job_id}/why", lambda response: response.get("explanation") or _reasons(response))
+
+
+def root_causes(job_id: int) -> Request[list[Fields]]:
+    return get(f"/v1/jobs/{job_id}/why", lambda response: response.get("root_causes", []))
+
+
+def group(name: str, seconds: float = 0) -> Request[Fields]:
+    """Fetches a group, after waiting up to `seconds` for the group to settle."""
+    wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))
+    return get(f"/v1/groups/{segment(name)}", identity, {"wait_ms": wait_ms or None}, wait_ms / 1000)
+
+
+def groups(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
+    """Lists one page of groups, along with the cursor for the next page."""
+    return get("/v1/groups", lambda response: (response["groups"], response["next"]), query)
+
+
+def limits() -> Request[list[Fields]]:
+    return get("/v1/limits", lambda response: response["limits"])
+
+
+def set_limit(name: str, settings: Mapping[str, Any]) -> Request[Fields]:
+    return write("PUT", f"/v1/limits/{segment(name)}", times_to_ms(settings), identity)
+
+
+def set_queue(name: str, settings: Mapping[str, Any]) -> Request[Any]:
+    return write("PUT", f"/v1/queues/{segment(name)}", settings, identity)
+
+
 def queues() -> Request[list[Fields]]:
     return get("/v1/queues", lambda response: response["queues"])
 
@@ -162,6 +250,23 @@ def set_schedule(name: str, spec: Mapping[str, Any], timing: Mapping[str, Any]) 
 
 def remove_schedule(name: str) -> Request[Any]:
     return write("DELETE", f"/v1/schedules/{segment(name)}", {}, identity)
+
+
+def workers() -> Request[list[Fields]]:
+    return get("/v1/workers", lambda response: response["workers"])
+
+
+def worker_action(name: str, action: str) -> Request[Any]:
+    """Applies `pause` or `resume` to a worker."""
+    return write("POST", f"/v1/workers/{segment(name)}/{action}", {}, identity)
+
+
+def worker_has_jobs(name: str) -> Request[bool]:
+    return get("/v1/jobs", lambda response: bool(response["jobs"]), {"worker": name, "fields": "id", "limit": 1})
+
+
+def evict_worker(name: str, force: bool) -> Request[list[int]]:
+    return write("POST", f"/v1/workers/{segment(name)}/evict", {"force": force}, lambda response: response["lost"])
 
 
 def enter_worker(name: str, entry: Mapping[str, Any]) -> Request[Any]:
@@ -193,4 +298,14 @@ def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
     # Child jobs must be accepted even while submissions are closed, because their parent's work is already done.
     headers = "raftq-keep-jobs: true\r\n" if b'"jobs":[' in body else ""
-    return Request("POST", "/v1/leases", body, lambda response: (response["results"], response["jobs"]), 0, False, headers)
+    return Request(
+        "POST",
+        "/v1/leases",
+        body,
+        lambda response: (response["results"], response["jobs"]),
+        0,
+        False,
+        headers,
+        # Retrying until the cluster has been upgraded would block all renewals.
+        has_fallback=b'"delay_limit":' in body,
+    )

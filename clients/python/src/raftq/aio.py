@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from . import _endpoints as endpoints
 from ._batching.queue import is_mergeable
 from ._batching.tasks import TaskBatcher
+from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._submission import H, SubmitHooks
@@ -29,8 +30,10 @@ from ._transport.retry import IdempotencyKeys, RetryState, TransportFailure
 from ._transport.tls import Path, explain_tls_error
 from .errors import ApiError, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
+from .group import AsyncGroup as Group
+from .group import JobArray, with_index
 from .job import JobFields, JobWaiter
-from .spec import Priority, Spec, Timing, serialize_spec
+from .spec import LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .worker.slots import current_loan
 
 if TYPE_CHECKING:
@@ -168,12 +171,12 @@ class Client(PicklableClient):
         """Calls any route of docs/http.md, for example `await client.request("GET", "/v1/stats")`."""
         return await self.call(endpoints.custom_request(method, path, body, query))
 
-    async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[Spec]) -> Job:
+    async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:
         """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
         encodable = serialize_spec(self._hooks.apply(spec))
         if idempotency_key is None and is_mergeable(encodable):
-            return Job(self, *await self._loop_state().batcher.submit(encodable, self.timeout))
-        return Job(self, *await self.call(endpoints.submit(encodable).with_key(idempotency_key)))
+            return self._submitted(await self._loop_state().batcher.submit(encodable, self.timeout))
+        return self._submitted(await self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
@@ -181,14 +184,29 @@ class Client(PicklableClient):
         With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
         return [
-            Job(self, *one)
+            self._submitted(one)
             for one in endpoints.raise_first_error(await self.call(endpoints.submit_all(self._hooks.apply_all(specs), once)))
         ]
 
     async def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
         results = await self.call(endpoints.submit_each(self._hooks.apply_all(specs), once))
-        return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
+        return [one if isinstance(one, ApiError) else self._submitted(one) for one in results]
+
+    async def submit_array(self, indexes: Iterable[int], /, *, group: str | None = None, **spec: Unpack[SubmitOptions]) -> Group:
+        """Submits one job per index, for example `submit_array(range(100), shell="./run $RAFTQ_INDEX")`, and returns the group.
+
+        Commands read the index from `RAFTQ_INDEX`, and Python workers from `task.index`. Each batch of 10,000 is atomic.
+        """
+        return await self.submit_group((with_index(spec, index) for index in indexes), group=group)
+
+    async def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
+        """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
+        array = JobArray(specs, group)
+        return Group(self, array.group, jobs=[job for batch in array.batches() for job in await self.submit_all(batch)])
+
+    def _submitted(self, submitted: endpoints.Submitted) -> Job:
+        return Job(self, *submitted).with_submission(submitted)
 
     def before_submit(self, hook: H) -> H:
         """Registers a function that can modify each job's spec before it is submitted, for example to add trace context."""
@@ -219,6 +237,55 @@ class Client(PicklableClient):
         if refused:
             raise refused[0]
 
+    async def rerun_all(self, jobs: Iterable[Job | int]) -> list[Job]:
+        """Submits copies of up to 10,000 jobs in one step, with the dependencies among them, and returns the copies.
+
+        If a job is rejected, so are its dependents, and the first error is raised. The other copies still run, and the error's
+        `details["copies"]` contains their IDs by original ID.
+        """
+        ids = [job if isinstance(job, int) else job.id for job in jobs]
+        return [Job(self, copy) for copy in await self.call(endpoints.rerun_all(ids))] if ids else []
+
+    async def retry(self, **select: object) -> BulkResult:
+        """Retries the jobs that match the filters of `jobs`, for example `group="sweep"`. Skips the jobs that are on hold."""
+        return await self._bulk("retry", select)
+
+    async def unhold(self, **select: object) -> BulkResult:
+        """Lifts the holds of the jobs that match the filters of `jobs`, for example after `max_fails` has stopped a group."""
+        return await self._bulk("unhold", select)
+
+    async def _bulk(self, action: str, select: Mapping[str, object]) -> BulkResult:
+        totals, after = await self.call(endpoints.bulk(action, select, None, BulkResult()))
+        while after is not None:
+            totals, after = await self.call(endpoints.bulk(action, select, after, totals))
+        return totals
+
+    async def group(self, name: str) -> Group:
+        """Fetches a group's counts and outcome. Raises `NotFound` if the group has no jobs."""
+        return await Group(self, name).refresh()
+
+    async def groups(self, prefix: str | None = None, *, active: bool = False) -> AsyncIterator[Group]:
+        """Lists the groups by name. With `active`, lists only the groups that have unfinished jobs."""
+        after: str | None = None
+        while True:
+            rows, after = await self.call(endpoints.groups({"prefix": prefix, "active": active or None, "after": after}))
+            for row in rows:
+                yield Group(self, row["name"], row)
+            if after is None:
+                return
+
+    async def limits(self) -> list[dict[str, Any]]:
+        """Lists the limit groups."""
+        return await self.call(endpoints.limits())
+
+    async def set_limit(self, name: str, **settings: Unpack[LimitSettings]) -> dict[str, Any]:
+        """Changes the given settings of a limit group, for example `rate="100/m"`, and returns the group."""
+        return await self.call(endpoints.set_limit(name, settings))
+
+    async def set_queue(self, queue: str, *, fair: bool) -> None:
+        """Sets whether the tenants of a queue take turns."""
+        await self.call(endpoints.set_queue(queue, {"fair": fair}))
+
     async def queues(self) -> list[dict[str, Any]]:
         """Lists the queues with their job counts by status."""
         return await self.call(endpoints.queues())
@@ -242,6 +309,24 @@ class Client(PicklableClient):
     async def remove_schedule(self, name: str) -> None:
         """Removes a schedule. Jobs that the schedule has already submitted are unaffected."""
         await self.call(endpoints.remove_schedule(name))
+
+    async def workers(self) -> list[dict[str, Any]]:
+        """Lists the registered workers."""
+        return await self.call(endpoints.workers())
+
+    async def pause_worker(self, name: str, *, wait: bool = False) -> None:
+        """Stops a worker from claiming jobs. With `wait`, returns once the worker's jobs have finished."""
+        await self.call(endpoints.worker_action(name, "pause"))
+        while wait and await self.call(endpoints.worker_has_jobs(name)):  # noqa: ASYNC110  Polls the server.
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    async def resume_worker(self, name: str) -> None:
+        """Resumes a paused worker."""
+        await self.call(endpoints.worker_action(name, "resume"))
+
+    async def evict_worker(self, name: str, *, force: bool = False) -> list[int]:
+        """Removes a dead worker and expires its leases, and returns the IDs of its jobs. A live worker requires `force`."""
+        return await self.call(endpoints.evict_worker(name, force))
 
     async def enter_worker(self, name: str, **entry: object) -> None:
         """Registers a worker for `raftq workers`. Call this method again before `ttl_ms` expires to renew the registration."""
@@ -321,6 +406,10 @@ class Job(JobFields):
         """Requeues a buried, delayed, failed or canceled job."""
         return await self._do("kick")
 
+    async def retry(self) -> Self:
+        """Retries a failed or canceled job, or lifts the job's hold."""
+        return await self._do("kick")
+
     async def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
         return Job(self._client, await self._client.call(endpoints.rerun(self.id)))
@@ -394,6 +483,14 @@ class Job(JobFields):
     async def why(self) -> list[str]:
         """Explains why the job is not running, or how it finished."""
         return await self._client.call(endpoints.why(self.id))
+
+    async def explain(self) -> list[str]:
+        """Like `why`, but also describes the last failure and what to do. The wording can change between releases."""
+        return await self._client.call(endpoints.explain(self.id))
+
+    async def root_causes(self) -> list[dict[str, Any]]:
+        """Follows the dependencies to the jobs that block this job, each with `id`, `status`, `suspended` and `wait_reasons`."""
+        return await self._client.call(endpoints.root_causes(self.id))
 
     async def _do(self, verb: str, **fields: object) -> Self:
         return self._changed(await self._client.call(endpoints.job_action(self.id, verb, fields)))

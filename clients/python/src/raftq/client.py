@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from . import _endpoints as endpoints
 from ._batching.queue import is_mergeable
 from ._batching.threads import ThreadBatcher
+from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._submission import H, SubmitHooks
@@ -24,11 +25,13 @@ from .errors import ApiError, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
 from .functions.chain import build_chain
+from .group import Group, JobArray, with_index
 from .job import JobFields, JobWaiter
-from .spec import FunctionOptions, Priority, Spec, Timing, serialize_spec
+from .spec import FunctionOptions, LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .testing import FakeCluster, Handler
 from .worker import Worker
 from .worker.middleware import A
+from .worker.resources import Gpus, Resources
 from .worker.slots import blocking_wait
 
 if TYPE_CHECKING:
@@ -71,7 +74,7 @@ class Client(PicklableClient):
         self._idle: deque[Session] = deque()
         self._batcher = ThreadBatcher(self.call)
         self._process = os.getpid()
-        self.functions = FunctionRegistry(self, encode, self._hooks)
+        self.functions = FunctionRegistry(self, encode)
         #: Replaces the cluster inside a `testing` block.
         self.fake_cluster: FakeCluster | None = None
 
@@ -117,7 +120,7 @@ class Client(PicklableClient):
         """Calls any route of docs/http.md, for example `client.request("GET", "/v1/stats")`."""
         return self.call(endpoints.custom_request(method, path, body, query))
 
-    def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[Spec]) -> Job:
+    def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:
         """Submits a job, for example `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`.
 
         Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
@@ -125,8 +128,8 @@ class Client(PicklableClient):
         encodable = serialize_spec(self._hooks.apply(spec))
         self._reset_after_fork()
         if idempotency_key is None and self.fake_cluster is None and not self._batcher.is_reentered and is_mergeable(encodable):
-            return Job(self, *self._batcher.submit(encodable, self.timeout))
-        return Job(self, *self.call(endpoints.submit(encodable).with_key(idempotency_key)))
+            return self._submitted(self._batcher.submit(encodable, self.timeout))
+        return self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
     def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
@@ -134,14 +137,29 @@ class Client(PicklableClient):
         With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
         return [
-            Job(self, *one)
+            self._submitted(one)
             for one in endpoints.raise_first_error(self.call(endpoints.submit_all(self._hooks.apply_all(specs), once)))
         ]
 
     def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
         results = self.call(endpoints.submit_each(self._hooks.apply_all(specs), once))
-        return [one if isinstance(one, ApiError) else Job(self, *one) for one in results]
+        return [one if isinstance(one, ApiError) else self._submitted(one) for one in results]
+
+    def submit_array(self, indexes: Iterable[int], /, *, group: str | None = None, **spec: Unpack[SubmitOptions]) -> Group:
+        """Submits one job per index, for example `submit_array(range(100), shell="./run $RAFTQ_INDEX")`, and returns the group.
+
+        Commands read the index from `RAFTQ_INDEX`, and Python workers from `task.index`. Each batch of 10,000 is atomic.
+        """
+        return self.submit_group((with_index(spec, index) for index in indexes), group=group)
+
+    def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
+        """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
+        array = JobArray(specs, group)
+        return Group(self, array.group, jobs=[job for batch in array.batches() for job in self.submit_all(batch)])
+
+    def _submitted(self, submitted: endpoints.Submitted) -> Job:
+        return Job(self, *submitted).with_submission(submitted)
 
     def before_submit(self, hook: H) -> H:
         """Registers a function that can modify each job's spec before it is submitted, for example to add trace context."""
@@ -172,6 +190,55 @@ class Client(PicklableClient):
         if refused:
             raise refused[0]
 
+    def rerun_all(self, jobs: Iterable[Job | int]) -> list[Job]:
+        """Submits copies of up to 10,000 jobs in one step, with the dependencies among them, and returns the copies.
+
+        If a job is rejected, so are its dependents, and the first error is raised. The other copies still run, and the error's
+        `details["copies"]` contains their IDs by original ID.
+        """
+        ids = [job if isinstance(job, int) else job.id for job in jobs]
+        return [Job(self, copy) for copy in self.call(endpoints.rerun_all(ids))] if ids else []
+
+    def retry(self, **select: object) -> BulkResult:
+        """Retries the jobs that match the filters of `jobs`, for example `group="sweep"`. Skips the jobs that are on hold."""
+        return self._bulk("retry", select)
+
+    def unhold(self, **select: object) -> BulkResult:
+        """Lifts the holds of the jobs that match the filters of `jobs`, for example after `max_fails` has stopped a group."""
+        return self._bulk("unhold", select)
+
+    def _bulk(self, action: str, select: Mapping[str, object]) -> BulkResult:
+        totals, after = self.call(endpoints.bulk(action, select, None, BulkResult()))
+        while after is not None:
+            totals, after = self.call(endpoints.bulk(action, select, after, totals))
+        return totals
+
+    def group(self, name: str) -> Group:
+        """Fetches a group's counts and outcome. Raises `NotFound` if the group has no jobs."""
+        return Group(self, name).refresh()
+
+    def groups(self, prefix: str | None = None, *, active: bool = False) -> Iterator[Group]:
+        """Lists the groups by name. With `active`, lists only the groups that have unfinished jobs."""
+        after: str | None = None
+        while True:
+            rows, after = self.call(endpoints.groups({"prefix": prefix, "active": active or None, "after": after}))
+            for row in rows:
+                yield Group(self, row["name"], row)
+            if after is None:
+                return
+
+    def limits(self) -> list[dict[str, Any]]:
+        """Lists the limit groups."""
+        return self.call(endpoints.limits())
+
+    def set_limit(self, name: str, **settings: Unpack[LimitSettings]) -> dict[str, Any]:
+        """Changes the given settings of a limit group, for example `rate="100/m"`, and returns the group."""
+        return self.call(endpoints.set_limit(name, settings))
+
+    def set_queue(self, queue: str, *, fair: bool) -> None:
+        """Sets whether the tenants of a queue take turns."""
+        self.call(endpoints.set_queue(queue, {"fair": fair}))
+
     def queues(self) -> list[dict[str, Any]]:
         """Lists the queues with their job counts by status."""
         return self.call(endpoints.queues())
@@ -196,6 +263,24 @@ class Client(PicklableClient):
         """Removes a schedule. Jobs that the schedule has already submitted are unaffected."""
         self.call(endpoints.remove_schedule(name))
 
+    def workers(self) -> list[dict[str, Any]]:
+        """Lists the registered workers."""
+        return self.call(endpoints.workers())
+
+    def pause_worker(self, name: str, *, wait: bool = False) -> None:
+        """Stops a worker from claiming jobs. With `wait`, returns once the worker's jobs have finished."""
+        self.call(endpoints.worker_action(name, "pause"))
+        while wait and self.call(endpoints.worker_has_jobs(name)):
+            time.sleep(POLL_INTERVAL_S)
+
+    def resume_worker(self, name: str) -> None:
+        """Resumes a paused worker."""
+        self.call(endpoints.worker_action(name, "resume"))
+
+    def evict_worker(self, name: str, *, force: bool = False) -> list[int]:
+        """Removes a dead worker and expires its leases, and returns the IDs of its jobs. A live worker requires `force`."""
+        return self.call(endpoints.evict_worker(name, force))
+
     def enter_worker(self, name: str, **entry: object) -> None:
         """Registers a worker for `raftq workers`. Call this method again before `ttl_ms` expires to renew the registration."""
         self.call(endpoints.enter_worker(name, entry))
@@ -219,9 +304,11 @@ class Client(PicklableClient):
         lease: float | None = None,
         grace: float = 5,
         name: str | None = None,
+        gpus: Gpus = (),
+        resources: Resources | None = None,
     ) -> Worker:
         """Creates a custom worker; see `Worker`."""
-        return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name)
+        return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name, gpus=gpus, resources=resources)
 
     @overload
     def task(self, name: str | None = None, /, **options: Unpack[FunctionOptions]) -> Decorator: ...
@@ -323,6 +410,10 @@ class Job(JobFields):
         """Requeues a buried, delayed, failed or canceled job."""
         return self._do("kick")
 
+    def retry(self) -> Self:
+        """Retries a failed or canceled job, or lifts the job's hold."""
+        return self._do("kick")
+
     def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
         return Job(self.client, self.client.call(endpoints.rerun(self.id)))
@@ -394,6 +485,14 @@ class Job(JobFields):
     def why(self) -> list[str]:
         """Explains why the job is not running, or how it finished."""
         return self.client.call(endpoints.why(self.id))
+
+    def explain(self) -> list[str]:
+        """Like `why`, but also describes the last failure and what to do. The wording can change between releases."""
+        return self.client.call(endpoints.explain(self.id))
+
+    def root_causes(self) -> list[dict[str, Any]]:
+        """Follows the dependencies to the jobs that block this job, each with `id`, `status`, `suspended` and `wait_reasons`."""
+        return self.client.call(endpoints.root_causes(self.id))
 
     def _do(self, verb: str, **fields: object) -> Self:
         return self._changed(self.client.call(endpoints.job_action(self.id, verb, fields)))

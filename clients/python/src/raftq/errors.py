@@ -237,6 +237,8 @@ class JobFailed(Error):
         self.reason: str | None = fields.get("fail_reason")
         last = _last_attempt(fields)
         self.exit_code: int | None = last.get("exit_code")
+        #: The number of the signal that terminated the process.
+        self.signal: int | None = last.get("signal")
         self.error: str = last.get("error") or ""
         self.stdout: str = last.get("stdout") or ""
         self.stderr: str = last.get("stderr") or ""
@@ -253,6 +255,22 @@ class JobFailed(Error):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.job_id, self.fields)
+
+
+class GroupFailed(Error):
+    """No member of the awaited group can run, and a member has failed, was canceled or is on hold."""
+
+    def __init__(self, name: str, fields: Mapping[str, Any]) -> None:
+        self.name = name
+        self.fields = fields
+        #: `error` or `canceled`, or `None` if jobs on hold leave the outcome undecided.
+        self.outcome: str | None = fields["outcome"]
+        self.counts: Mapping[str, int] = fields["counts"]
+        counts = ", ".join(f"{count} {status.replace('_', ' ')}" for status, count in self.counts.items() if count)
+        super().__init__(f"group {name} did not succeed: {counts}")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.name, self.fields)
 
 
 def _last_attempt(fields: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import math
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import _endpoints as endpoints
+from . import _legacy
 from ._transport.clock import now
 from ._transport.request import Request
 from .errors import JobFailed
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 ENDED = frozenset({"success", "error", "canceled"})
 # A buried job has not finished, but its status doesn't change until a user kicks it.
@@ -22,12 +26,39 @@ class JobFields:
         self.id = job_id
         #: Whether the submission returned an existing unfinished job with the same `unique` key.
         self.existed = existed
+        #: What the submission did: `created`, `existing`, `retried` or `replaced`. `None` if no submission returned this handle.
+        self.submit_outcome: str | None = None
+        #: The submitted limits that differ from those of existing limit groups, each with `name`, `requested` and `actual`.
+        self.limit_differences: list[dict[str, Any]] = []
         #: The job's fields; see docs/jobs.md.
         self.fields: dict[str, Any] = fields or {}
+
+    def with_submission(self, submitted: endpoints.Submitted) -> Self:
+        """Records the result of the job's submission."""
+        self.submit_outcome = submitted.result.get("outcome", "existing" if self.existed else "created")
+        self.limit_differences = submitted.result.get("limit_differences", [])
+        return self
 
     @property
     def status(self) -> str | None:
         return self.fields.get("status")
+
+    @property
+    def suspended(self) -> str | None:
+        """Why a buried job doesn't run: `failed`, `on_hold` or `unschedulable`. `None` for all other jobs."""
+        if self.status != "buried":
+            return None
+        return self.fields.get("suspended") or _legacy.suspension(self.fields)
+
+    @property
+    def wait_reasons(self) -> list[dict[str, Any]]:
+        """What keeps the job from running. Each entry has a `code` for programs and a `message` for people."""
+        return self.fields.get("wait_reasons") or []
+
+    @property
+    def signal(self) -> int | None:
+        """The number of the signal that terminated the job's process."""
+        return self.fields.get("signal")
 
     @property
     def result(self) -> Any:

@@ -10,9 +10,14 @@ from typing import Any, Literal, TypedDict, Union
 
 Priority = Union[int, Literal["very-high", "high", "normal", "low", "very-low"]]
 Final = Literal["success", "error", "canceled"]
-#: `[job, [statuses]]`, where `job` is an ID, `-1` for the previous job in the request, `"@name"`, or `"group:name"` without
-#: statuses. A list is also accepted, but its elements can't be type-checked.
+#: `[job, [statuses]]`, where `job` is an ID, `-1` for the previous job in the request, `"@name"` or `"group:name"`. A list is
+#: also accepted, but its elements can't be type-checked.
 Depends = Union[tuple[Union[int, str], list[Final]], list[Any]]
+#: What a submission does if another job has its `unique` key.
+OnConflict = Literal["keep", "retry_failed", "skip_succeeded", "add_if_failed", "replace"]
+
+#: The key in `meta` for the array index of a job that is not a command, and therefore has no environment.
+INDEX_KEY = "raftq_index"
 
 
 class Needs(TypedDict, total=False):
@@ -43,7 +48,11 @@ class Options(TypedDict, total=False):
     depends: list[Depends]
     unique: str
     unique_until: Literal["start", "end"]
+    on_conflict: OnConflict
+    tenant: str
+    max_fails: int
     limits: list[str]
+    resources: dict[str, float]
     needs: Needs
     needs_override: Literal[0, 1, 2]
     resource_group: str
@@ -61,6 +70,25 @@ class Options(TypedDict, total=False):
     reason: str
 
 
+class Shorthands(TypedDict, total=False):
+    """Options that the client converts to job fields."""
+
+    #: Sets `resources["gpu"]`.
+    gpus: float
+    #: Sets `delay_ms` and `on_conflict="replace"`.
+    debounce_ms: int | timedelta
+
+
+class LimitSettings(TypedDict, total=False):
+    """The changes to a limit group. `None` removes a limit."""
+
+    max: int | None
+    #: For example, `100/m`.
+    rate: str | None
+    #: Blocks the group for this long. 0 ends a delay.
+    delay_ms: int | timedelta
+
+
 class Timing(TypedDict, total=False):
     """When a schedule submits its job; see docs/schedules.md."""
 
@@ -71,7 +99,7 @@ class Timing(TypedDict, total=False):
     overlap: Literal["allow", "skip"]
 
 
-class FunctionOptions(Options, Timing, total=False):
+class FunctionOptions(Options, Shorthands, Timing, total=False):
     """The job options plus the function options of docs/python.md, Functions.
 
     `cron` or `every_ms` makes a function periodic, with the fields of docs/schedules.md.
@@ -122,9 +150,13 @@ class Spec(Options, Work, _Named, total=False):
     environment: dict[str, str]
 
 
+class SubmitOptions(Spec, Shorthands, total=False):
+    """The keyword arguments of a submission."""
+
+
 def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Converts a spec to its wire format, with bytes as base64 and times as milliseconds."""
-    sent = times_to_ms(spec)
+    sent = expand_shorthands(times_to_ms(spec))
     body = sent.get("body")
     if isinstance(body, (bytes, bytearray)):
         sent["body"] = {"base64": b64encode(body).decode()}
@@ -133,6 +165,22 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     if sent.get("ops"):
         sent["ops"] = [serialize_spec(op) for op in sent["ops"]]
     return sent
+
+
+def expand_shorthands(fields: dict[str, Any]) -> dict[str, Any]:
+    """Replaces the `Shorthands` in `fields` with job fields, and returns `fields`."""
+    gpus, debounce_ms = fields.pop("gpus", None), fields.pop("debounce_ms", None)
+    if gpus is not None:
+        others = {name: amount for name, amount in (fields.pop("resources", None) or {}).items() if name != "gpu"}
+        if gpus or others:
+            fields["resources"] = {**others, "gpu": gpus} if gpus else others
+    if debounce_ms is not None:
+        if fields.get("on_conflict", "replace") != "replace":
+            raise ValueError(
+                f"cannot combine debounce_ms with on_conflict={fields['on_conflict']!r}: debouncing replaces the job"
+            )
+        fields.update(on_conflict="replace", delay_ms=debounce_ms)
+    return fields
 
 
 def unknown_field(fields: Mapping[str, Any], *types: type) -> tuple[str, str] | None:

@@ -16,7 +16,7 @@ import random
 import uuid
 from typing import Any, Generic, TypeVar
 
-from .. import errors
+from .. import _legacy, errors
 from .clock import now
 from .http11 import Response, encode, header_value
 from .nodes import NodeSelector, authority
@@ -172,6 +172,8 @@ class RetryState(Generic[T]):
         return value
 
     def _is_transient(self, error: errors.ApiError) -> bool:
+        if self._call.has_fallback and _legacy.requires_upgrade(error):
+            return False
         transient = (errors.NoLeader, errors.NotLeader, errors.Busy, errors.Timeout, errors.OutcomeUnknown)
         # A node may have applied a write before failing. Only a retry with the same key reveals the outcome.
         return isinstance(error, transient) or (self._call.is_write and isinstance(error, errors.Internal))

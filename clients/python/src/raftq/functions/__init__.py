@@ -14,16 +14,17 @@ from __future__ import annotations
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Mapping
+import os
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
-from .. import _endpoints as endpoints
-from .._submission import SubmitHooks
+from .._legacy import UniqueCallSubmitter
 from .._transport.request import encoder
-from ..errors import Forbidden, NotFound
+from ..errors import NotFound
 from ..job import SETTLED
 from ..spec import FunctionOptions, Spec
 from ..worker.middleware import A, Pipeline
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
 
     from .. import aio
     from ..client import Client, Job
+    from ..group import Group
 
 else:
     ParamSpec = TypeVar  # Python 3.9 has no `ParamSpec`, and only type checkers need it.
@@ -54,6 +56,8 @@ ELSEWHERE_S = 0.5
 ELSEWHERE_MAX = 10
 LATE_S = 15.0
 LATE_MAX = 250
+# Each concurrent `adelay` occupies a thread, so the event loop's small default pool would limit the size of a batch.
+SUBMIT_THREADS_MAX = 256
 
 _running: ContextVar[Task] = ContextVar("running")
 
@@ -106,22 +110,24 @@ class Function(Generic[P, T]):
 
         The arguments pass through JSON, so tuples arrive as lists and dictionary keys arrive as strings.
         """
-        job = self.client.submit(**cast("Any", self.spec(*args, **kwargs)))
-        if job.existed and self.options.get("unique_call"):
-            _retry_if_failed(job)
-        return Pending(job)
+        spec = self.spec(*args, **kwargs)
+        # A call that must not run twice is never retried implicitly, even after an ordinary failure.
+        if self.options.get("unique_call") and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False:
+            return Pending(self.client.functions.unique_calls.submit(spec))
+        return Pending(self.client.submit(**cast("Any", spec)))
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
-        """Submits a call without blocking the event loop."""
-        import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
+        """Calls `delay` without blocking the event loop."""
+        return await _in_submit_thread(functools.partial(self.delay, *args, **kwargs))
 
-        if self.client.fake_cluster is not None:
-            return await asyncio.to_thread(self.delay, *args, **kwargs)
-        # Building the spec can request the list of workers. The submission needs no thread, so batches can be of any size.
-        job = await self.client.functions.submit(await asyncio.to_thread(self.spec, *args, **kwargs))
-        if job.existed and self.options.get("unique_call"):
-            await asyncio.to_thread(_retry_if_failed, job)
-        return Pending(job)
+    def map(self, items: Iterable[Any], /, *, group: str | None = None) -> Group:
+        """Submits one call per item, with the item as the only argument, and returns the group of these jobs."""
+        spec: Callable[..., Spec] = self.spec
+        return self.client.submit_group(map(spec, items), group=group)
+
+    async def amap(self, items: Iterable[Any], /, *, group: str | None = None) -> Group:
+        """Calls `map` without blocking the event loop. Pass the group's name to `aio.Client.group` to await the group."""
+        return await _in_submit_thread(functools.partial(self.map, items, group=group))
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
@@ -130,7 +136,7 @@ class Function(Generic[P, T]):
         kind = self.client.functions.workers.kind_for(self.name, self.options.get("queue", "default"))
         spec = self._spec(kind, args, kwargs)
         function_options.write_expiry(self.options, spec["args"])
-        if self.options.get("unique_call"):
+        if self.options.get("unique_call") or self.options.get("on_conflict"):
             spec.setdefault("unique", function_options.key_of(self._signature, spec["args"]))
         return cast("Spec", spec)
 
@@ -255,9 +261,9 @@ class Pending(Generic[T]):
 class FunctionRegistry:
     """The functions of one client, indexed by name."""
 
-    def __init__(self, client: Client, encode: Callable[[Any], Any] | None, hooks: SubmitHooks | None = None) -> None:
+    def __init__(self, client: Client, encode: Callable[[Any], Any] | None) -> None:
         self._client = client
-        self._hooks = hooks or SubmitHooks()
+        self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
         self._encodes = encode is not None
         self._aio: aio.Client | None = None
@@ -313,13 +319,6 @@ class FunctionRegistry:
         from .. import aio  # noqa: PLC0415
 
         return (await aio.Job(self._aio_client(), job.id).wait(timeout)).result
-
-    async def submit(self, spec: Spec) -> Job:
-        """Submits a job without blocking the event loop, and returns a handle for the blocking client."""
-        from ..client import Job  # noqa: PLC0415  The client module imports this module.
-
-        submitted = await self._aio_client().submit(**cast("Any", self._hooks.apply(spec)))
-        return Job(self._client, submitted.id, submitted.existed)
 
     def _aio_client(self) -> aio.Client:
         from .. import aio  # noqa: PLC0415
@@ -407,9 +406,13 @@ def _invoke(function: Function[..., Any], call: function_options.Invocation, tas
     return result
 
 
-def _retry_if_failed(job: Job) -> None:
-    """Retries a failed unique call, which still holds its key. Skips jobs that are on hold or must not run twice."""
-    with suppress(Forbidden, NotFound):
-        fields = job.refresh().fields
-        if job.status == "buried" and fields["rerun_on_loss"] and fields["held_by"][0].startswith("buried;"):
-            job.client.call(endpoints.kick_if_buried(job.id))
+async def _in_submit_thread(call: Callable[[], T]) -> T:
+    import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
+
+    return await asyncio.get_running_loop().run_in_executor(_submit_threads(os.getpid()), copy_context().run, call)
+
+
+@functools.cache
+def _submit_threads(_process: int) -> ThreadPoolExecutor:
+    """Returns one pool per process, because a forked process inherits no threads."""
+    return ThreadPoolExecutor(SUBMIT_THREADS_MAX, "raftq adelay")

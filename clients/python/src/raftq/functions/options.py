@@ -7,11 +7,13 @@ import hashlib
 import inspect
 import json
 import time
+import traceback
+import warnings
 from collections.abc import Mapping
 from typing import Any
 
-from ..spec import FunctionOptions, Spec, times_to_ms, unknown_field
-from ..worker.task import Fail, Task
+from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
+from ..worker.task import PACKAGE, Fail, Task
 
 #: These options are not sent as job fields.
 CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")
@@ -23,8 +25,9 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     """Validates the options and returns a deep copy, because the caller may mutate them. Raises `ValueError` or `TypeError`."""
     unknown = unknown_field(options, FunctionOptions, Spec)
     if unknown is not None:
-        raise TypeError(f"cannot use the option {unknown[0]}: {unknown[1]}")
-    own = copy.deepcopy(times_to_ms(options))
+        # The function remains usable locally and in a worker, and a newer cluster might know the option.
+        warnings.warn(f"the cluster may reject the option {unknown[0]}: {unknown[1]}", stacklevel=_caller_level())
+    own = expand_shorthands(copy.deepcopy(times_to_ms(options)))
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
         raise ValueError(f"timeout_s is {limit!r}; give seconds")
@@ -35,6 +38,12 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     except TypeError:
         raise TypeError(f"retry_on is {own['retry_on']!r}; give exceptions: retry_on=(ConnectionError, TimeoutError)") from None
     return own
+
+
+def _caller_level() -> int:
+    """Returns the `stacklevel` that attributes a warning to the first frame outside this package."""
+    frames = enumerate(traceback.walk_stack(inspect.currentframe()))
+    return next((level for level, (frame, _) in frames if not frame.f_code.co_filename.startswith(PACKAGE)), 1)
 
 
 def write(options: Mapping[str, Any], call: Invocation) -> None:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from .._transport.request import segment, to_json
-from ..errors import Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
+from .. import _legacy
+from .._transport.request import segment
+from ..errors import Error, Forbidden, Invalid, TooLarge, Unauthorized
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -24,10 +24,7 @@ PAUSE_S = 5.0
 
 def schedule(when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
     """Builds a schedule that submits `spec` at the times in `when`."""
-    whole = {**when, "spec": spec}
-    mark = hashlib.sha256(to_json(whole)).hexdigest()
-    # The hash lets a starting worker skip an unchanged schedule, because redefining a schedule restarts its interval.
-    return {**whole, "spec": {**spec, "args": {**spec["args"], "definition": mark}}}
+    return {**when, "spec": spec}
 
 
 def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> None:
@@ -37,14 +34,14 @@ def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) 
 
 
 def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
-    """Creates the missing schedules and updates the changed schedules, retrying after transient errors."""
+    """Creates or updates the schedules, retrying after transient errors."""
     pause = threading.Event()
     while schedules:
         name, wanted = next(iter(schedules.items()))
         try:
             _define(client, name, wanted)
         except (Invalid, TooLarge, Forbidden, Unauthorized) as error:
-            log.error("cannot create the schedule for %s: %s", name, error)
+            log.error("cannot create or update the schedule for %s: %s", name, error)
         except Error as error:
             log.info("cannot create the schedule for %s, retrying: %s", name, error)
             pause.wait(PAUSE_S)
@@ -53,12 +50,7 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
 
 
 def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
-    path = f"/v1/schedules/{segment(name)}"
-    try:
-        (op,) = client.request("GET", path)["spec"]["ops"]
-        if op["args"].get("definition") == wanted["spec"]["args"]["definition"]:
-            return
-    except (NotFound, KeyError, TypeError, ValueError):  # The schedule is missing, or was created manually.
-        pass
-    client.request("PUT", path, wanted)
-    log.info("updated the schedule for %s", name)
+    definition = wanted if _legacy.keeps_schedule_intervals(client) else _legacy.changed_schedule(client, name, wanted)
+    if definition is not None:
+        client.request("PUT", f"/v1/schedules/{segment(name)}", definition)
+        log.info("defined the schedule for %s", name)

@@ -15,7 +15,7 @@ import socket
 import threading
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
@@ -30,6 +30,7 @@ from .heartbeat import Heartbeat
 from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
 from .lender import Lender
 from .middleware import A, Pipeline
+from .resources import Gpus, ResourceLedger, Resources
 from .signals import Stopped, StopSignals
 from .slots import SlotThreads
 from .task import Task, invoke_handler, is_generator_function
@@ -43,6 +44,8 @@ log = logging.getLogger("raftq")
 
 # The long-poll duration: short enough to detect a frozen leader quickly, and long enough to add negligible load.
 WAIT_MS = 10_000
+# The interval between the claims of a busy worker with limited resources. A long poll would keep offering outdated amounts.
+BUSY_POLL_S = 0.5
 # A loop that waits this long for a task may have failed to complete its earlier tasks.
 STALL_WARNING_S = 10.0
 # The server's limit for one claim.
@@ -60,6 +63,9 @@ class Worker:
     `slots` is the number of tasks that the worker holds at a time. Several threads can iterate concurrently. With a single loop,
     the extra tasks are prefetched, which saves round trips for jobs that take a few milliseconds. The default kind is `body`.
 
+    `gpus` lists the worker's device IDs, and `resources` contains its other named resources and labels, for example
+    `{"license": 2, "avx512": True}`. The worker claims only the jobs that fit, and `task.gpus` lists a job's devices.
+
     On SIGTERM, the worker stops claiming and releases the jobs that have not started. The main thread's task has `grace` seconds
     to finish. After that, or after a second SIGTERM, `SystemExit` is raised in the task and its job is released.
     """
@@ -75,9 +81,14 @@ class Worker:
         grace: float,
         name: str | None,
         in_processes: bool = False,
+        gpus: Gpus = (),
+        resources: Resources | None = None,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise ValueError(f"invalid slots {slots}: expected 1 to {SLOTS_MAX}")
+        self._resources = ResourceLedger(gpus, resources)
+        #: Set when a finished task may have freed resources.
+        self._freed = threading.Event()
         host = socket.gethostname()
         self.name = name or f"{host}-{os.getpid()}-{uuid.uuid4().hex[:6]}"
         self.slots = slots
@@ -100,7 +111,7 @@ class Worker:
         #: Counts of free slots for the next long poll, followed by `None` after a stop.
         self._free: SimpleQueue[int | None] = SimpleQueue()
         self._session = client.session()
-        self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._granted)
+        self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._on_slots_freed)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
         self._rejection: ApiError | None = None
         self._stopped_at = math.inf
@@ -125,6 +136,8 @@ class Worker:
             host=socket.gethostname(),
             pid=os.getpid(),
             metadata={"queues": self._claim["queues"], "kinds": self._claim["kinds"]},
+            instance=uuid.uuid4().hex,
+            **self._resources.capacity.fields,
         )
         if not self._in_processes:
             self._free.put(self.slots)
@@ -205,13 +218,14 @@ class Worker:
     def claim_by_id(self, session: Session, job_id: int) -> Task | None:
         """Claims a job for a lent slot and delivers its task. Returns `None` if the job can't be claimed."""
         request = {name: value for name, value in self._claim.items() if name != "queues"}
-        sent = now()
-        try:
-            jobs = session.call(endpoints.claim({**request, "ids": [job_id]}), math.inf)
-        except SessionClosed:
-            self._claim_interrupted = True
-            raise
-        tasks = self._accept(jobs, sent)
+        with self._exclusive_claim():
+            sent = now()
+            try:
+                jobs = self._send_claim(session, {**request, "ids": [job_id]})
+            except SessionClosed:
+                self._claim_interrupted = True
+                raise
+            tasks = self._accept(jobs, sent)
         for task in tasks:
             task.is_borrowed = True
         self._deliver(tasks)
@@ -247,6 +261,7 @@ class Worker:
         self._session.close()
         self.lender.stop()
         self._free.put(None)
+        self._freed.set()
         self._release_ready()
 
     def close(self) -> None:
@@ -290,14 +305,15 @@ class Worker:
 
     def _claim_all(self) -> None:
         while slots := self._free_slots():
-            sent = 0.0
-            jobs: list[dict[str, Any]] = []
+            tasks: list[Task] = []
+            self._freed.clear()
+            is_busy = self._resources.is_busy
+            request = {**self._claim, "start": False, "max": slots, "wait_ms": 0 if is_busy else WAIT_MS}
             try:
-                reserved = self._session.call(
-                    endpoints.claim({**self._claim, "start": False, "max": slots, "wait_ms": WAIT_MS}), math.inf
-                )
-                if reserved:
-                    sent, jobs = self._started(reserved)
+                with self._exclusive_claim():
+                    if reserved := self._send_claim(self._session, request):
+                        sent, jobs = self._started(reserved)
+                        tasks = self._accept(jobs, sent)
             except SessionClosed:
                 self._claim_interrupted = True
                 return
@@ -308,7 +324,19 @@ class Worker:
                     return self._stop_claiming()
                 log.warning("cannot claim jobs, retrying: %s", error)
                 self._session.pause(PAUSE_S)
-            self._granted(jobs, sent, slots)
+            self._fill(tasks, slots)
+            if is_busy and not tasks:
+                self._freed.wait(BUSY_POLL_S)
+
+    def _exclusive_claim(self) -> AbstractContextManager[object]:
+        """Prevents two claims from offering the same resources. A long poll never blocks a lent slot, which implies a task."""
+        return self._resources.lock if self._resources.is_limited else nullcontext()
+
+    def _send_claim(self, session: Session, request: dict[str, Any]) -> list[dict[str, Any]]:
+        offer = self._resources.offer()
+        granted = session.call(endpoints.claim({**request, **offer.fields}), math.inf)
+        offer.assign(granted)
+        return granted
 
     def _started(self, reserved: list[dict[str, Any]]) -> tuple[float, list[dict[str, Any]]]:
         """Starts the jobs that a long poll reserved, so that their leases run from now instead of from the start of the poll.
@@ -342,11 +370,16 @@ class Worker:
         return 0
 
     def _next_claim(self, slots: int) -> bytes | None:
-        """Returns the non-blocking claim to attach to a batch of lease calls."""
-        return None if self.stopping else to_json({**self._claim, "max": slots})
+        """Returns the non-blocking claim to attach to a batch of lease calls, which can't wait for an exclusive claim."""
+        if self.stopping or self._resources.is_limited:
+            return None
+        return to_json({**self._claim, "max": slots, **self._resources.capacity.fields})
 
-    def _granted(self, jobs: list[dict[str, Any]], sent: float, slots: int) -> None:
-        tasks = self._accept(jobs, sent)
+    def _on_slots_freed(self, jobs: list[dict[str, Any]], sent: float, slots: int) -> None:
+        self._fill(self._accept(jobs, sent), slots)
+        self._freed.set()
+
+    def _fill(self, tasks: list[Task], slots: int) -> None:
         self._deliver(tasks)
         if slots > len(tasks):
             self._free.put(slots - len(tasks))
@@ -357,7 +390,9 @@ class Worker:
         for task in tasks:
             if task.lost:
                 log.warning("cannot start job %s: its lease expired while this process was frozen or disconnected", task.id)
-        return [task for task in tasks if not task.gone]
+        tasks = [task for task in tasks if not task.gone]
+        self._resources.track(tasks)
+        return tasks
 
     def _deliver(self, tasks: list[Task]) -> None:
         for task in tasks:

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from .. import _legacy
 from ..errors import Error
 
 if TYPE_CHECKING:
@@ -46,14 +47,14 @@ class Heartbeat:
         while not self._closed:
             self._changed.clear()
             for name, entry in list(self._entries.items()):
-                self._try(self._client.enter_worker, name, **entry)
+                self._try(_legacy.register_worker, self._client, name, entry)
             self._changed.wait(TTL_S / 3)
         for name in self._entries:
             self._try(self._client.remove_worker, name)
 
     @staticmethod
-    def _try(call: Callable[..., None], *args: str, **entry: object) -> None:
+    def _try(call: Callable[..., None], *args: object) -> None:
         try:
-            call(*args, **entry)
+            call(*args)
         except Error as error:
             log.info("cannot update the worker registration: %s", error)

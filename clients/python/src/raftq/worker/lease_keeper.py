@@ -22,6 +22,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
 from .. import _endpoints as endpoints
+from .. import _legacy
 from .._transport.clock import now
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
@@ -265,6 +266,11 @@ class LeaseKeeper:
         task = call.task
         if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
+        simpler = _legacy.without_optional_fields(call.item) if call.ends else None
+        if simpler is not None:
+            if b'"delay_limit":' in call.item:
+                log.warning("cannot delay the limit group of job %s, so only this job waits: %s", task.id, error["message"])
+            return self._outbox.append(LeaseCall(task, simpler, True, 0))
         log.error("the cluster refuses a report of job %s: %s", task.id, error["message"])
         if not call.ends:
             # The log lines, progress or checkpoint were rejected, so the lease was not renewed. Renew without them.

@@ -93,7 +93,7 @@ current_loan: ContextVar[SlotLoan] = ContextVar("loan", default=default_loan)
 
 
 @contextmanager
-def blocking_wait(job_id: int) -> Iterator[None]:
+def blocking_wait(job_id: int | None) -> Iterator[None]:
     """Lends the current task's slot during a synchronous wait, which may also be blocking the shared event loop."""
     # There is no shared loop unless a job has imported its module.
     blocking = getattr(sys.modules.get(f"{__package__}.event_loop"), "blocking", nullcontext)

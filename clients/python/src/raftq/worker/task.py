@@ -12,13 +12,13 @@ import threading
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Union
 
 from .._transport.clock import now
 from .._transport.request import to_json
-from ..spec import Priority, Spec, decode_body, serialize_spec
+from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
 from .signals import Stopped
 
 if TYPE_CHECKING:
@@ -44,27 +44,46 @@ LEVELS_MAX = 100
 SUCCESS = '"do":"finish","outcome":"success"'
 
 NEVER_RUNS = "has a `yield`, so a call would run none of its code: return a list instead"
+DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `delay`"
 
 
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
+#: The name of the limit group to delay along with a job, or `True` for all of the job's limit groups.
+DelayLimit = Union[str, bool]
 
 
 class Fail(Exception):
-    """Fails the current task with a custom reason. `retryable=False` makes the failure permanent."""
+    """Fails the current task with a custom reason. `retryable=False` makes the failure permanent.
 
-    def __init__(self, reason: object, error: object = "", *, retryable: bool = True, delay: Any = None) -> None:
+    With `delay_limit`, the other jobs of that limit group also wait for `delay`.
+    """
+
+    delay_limit: DelayLimit = False
+
+    def __init__(
+        self, reason: object, error: object = "", *, retryable: bool = True, delay: Any = None, delay_limit: DelayLimit = False
+    ) -> None:
         self.reason = str(reason)
         self.error = str(error)
         super().__init__(self.reason, self.error)
         self.retryable = retryable
         #: The seconds before the retry, which override the job's backoff. The constructor also accepts a `timedelta`.
         self.delay: float | None = None if delay is None else _seconds(delay)
+        if delay_limit and delay is None:
+            raise ValueError(DELAY_REQUIRED)
+        self.delay_limit = delay_limit
 
 
 class Snooze(Exception):
-    """Requeues the current job without using a retry. `delay` is a number of seconds or a `timedelta`."""
+    """Requeues the current job without using a retry. `delay` is a number of seconds or a `timedelta`.
 
-    def __init__(self, delay: float | timedelta) -> None:
+    With `delay_limit`, the other jobs of that limit group also wait, for example after an HTTP 429 response.
+    """
+
+    delay_limit: DelayLimit = False
+
+    def __init__(self, delay: float | timedelta, *, delay_limit: DelayLimit = False) -> None:
+        self.delay_limit = delay_limit
         self.delay = _seconds(delay)
         if not math.isfinite(self.delay):
             raise ValueError(f"cannot snooze for {delay!r}: expected a finite number of seconds")
@@ -170,6 +189,41 @@ class Task:
         return int(self.claimed["op"]["attempts"])
 
     @property
+    def failures(self) -> int | None:
+        """The number of retries that this op has used. Snoozes and lost leases don't count. `None` if the node is too old."""
+        return self.job.get("failures")
+
+    @property
+    def retries(self) -> int | None:
+        """The job's retry limit. This attempt is the last if `failures` equals the limit. `None` if the node is too old."""
+        return self.job.get("retries")
+
+    @property
+    def scheduled_at(self) -> datetime | None:
+        """When the job was meant to start: its schedule's occurrence, its start time, or else its submission."""
+        ms = self.job.get("scheduled_at")
+        return None if ms is None else datetime.fromtimestamp(ms / 1000, timezone.utc)
+
+    @property
+    def tenant(self) -> str | None:
+        return self.job.get("tenant")
+
+    @property
+    def resources(self) -> Mapping[str, float]:
+        """The amounts of the named resources that the job has requested."""
+        return self.job.get("resources") or {}
+
+    @property
+    def gpus(self) -> list[str]:
+        """The IDs of the devices that the worker has assigned to the job."""
+        return list(self.claimed.get("gpus", ()))
+
+    @property
+    def index(self) -> int | None:
+        """The job's index in the array of `Client.submit_array`."""
+        return (self.job.get("meta") or {}).get(INDEX_KEY)
+
+    @property
     def job(self) -> Mapping[str, Any]:
         """The job's fields at claim time, including `queue`, `name`, `priority`, `meta`, `checkpoint` and `results`."""
         job: Mapping[str, Any] = self.claimed["job"]
@@ -233,18 +287,31 @@ class Task:
             fields["remove"] = True
         self._end(fields)
 
-    def fail(self, reason: str, error: str = "", *, retryable: bool = True, delay: float | None = None) -> None:
-        """Fails the task. For what happens next, see docs/jobs.md, Failures and retries."""
+    def fail(
+        self,
+        reason: str,
+        error: str = "",
+        *,
+        retryable: bool = True,
+        delay: float | None = None,
+        delay_limit: DelayLimit = False,
+        signal: int | None = None,
+    ) -> None:
+        """Fails the task; see `Fail`. `signal` is the number of the signal that terminated the job's process."""
         fields = {"do": "finish", "outcome": "failure", "fail_reason": _printable(reason) or "failed"}
         fields["error"] = _shorten(str(error), ERROR_BYTES_MAX)
         more: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
             more["delay_ms"] = _ms(delay)
-        self._end({**fields, **more})
+        if signal is not None:
+            more["signal"] = signal
+        self._end({**fields, **more, **_delay_limit_field(delay_limit, delay)})
 
-    def release(self, delay: float = 0, priority: Priority | None = None) -> None:
-        """Requeues the job without using a retry, optionally with a delay or a new priority."""
-        self._end({"do": "release", "delay_ms": _ms(delay), **_priority_field(priority)})
+    def release(self, delay: float = 0, priority: Priority | None = None, *, delay_limit: DelayLimit = False) -> None:
+        """Requeues the job without using a retry, optionally with a delay or a new priority. For `delay_limit`, see `Snooze`."""
+        self._end(
+            {"do": "release", "delay_ms": _ms(delay), **_priority_field(priority), **_delay_limit_field(delay_limit, delay)}
+        )
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job on hold until a user kicks it, optionally with a new priority."""
@@ -263,7 +330,7 @@ class Task:
         elif ends:
             self.release()
         elif isinstance(error, Snooze):
-            self.release(error.delay)
+            self.release(error.delay, delay_limit=error.delay_limit)
         else:
             self._fail(error)
         return not ends
@@ -281,7 +348,9 @@ class Task:
         if isinstance(error, Fail):
             # A subclass may omit the fields, and a delay may be infinite. Treat those cases like any other exception.
             with contextlib.suppress(AttributeError, TypeError, ValueError, OverflowError):
-                return self.fail(error.reason, error.error, retryable=error.retryable, delay=error.delay)
+                return self.fail(
+                    error.reason, error.error, retryable=error.retryable, delay=error.delay, delay_limit=error.delay_limit
+                )
             retryable = getattr(error, "retryable", True)
         else:
             retryable = isinstance(error, self.retry_on)
@@ -420,6 +489,14 @@ def _newest(lines: list[str]) -> list[str]:
 
 def _priority_field(priority: Priority | None) -> dict[str, Any]:
     return {} if priority is None else {"priority": priority}
+
+
+def _delay_limit_field(limit: DelayLimit, delay: float | None) -> dict[str, Any]:
+    if not limit:
+        return {}
+    if delay is None:
+        raise ValueError(DELAY_REQUIRED)
+    return {"delay_limit": {"delay_ms": _ms(delay), **({} if limit is True else {"name": limit})}}
 
 
 def _seconds(time: Any) -> float:

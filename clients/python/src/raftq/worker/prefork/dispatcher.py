@@ -23,7 +23,7 @@ from .execution import Execution
 if TYPE_CHECKING:
     from .. import Worker
     from ..task import Task
-    from .pool import ProcessPool
+    from .pool import ChildProcess, ProcessPool
 
 log = logging.getLogger("raftq")
 
@@ -41,6 +41,8 @@ class Dispatcher:
         self._executions: dict[int, Execution] = {}
         #: The tasks that are waiting for a process.
         self._waiting: deque[Task] = deque()
+        #: The tasks for whose devices a process has been started.
+        self._prepared: deque[tuple[Task, ChildProcess]] = deque()
         #: One entry for each background thread that is starting or stopping a process.
         self._background: deque[None] = deque()
         self._wake_receiver, self._wake_sender = socket.socketpair()
@@ -70,7 +72,7 @@ class Dispatcher:
 
     def _run(self) -> None:
         with self._wake_receiver, self._wake_sender:
-            while self._executions or self._background or self._waiting or not self._worker.stopping:
+            while self._executions or self._background or self._prepared or self._waiting or not self._worker.stopping:
                 self._wait()
                 for execution in [execution for execution in self._executions.values() if execution.is_over]:
                     self._end(execution)
@@ -97,6 +99,10 @@ class Dispatcher:
             self._waiting.append(task)
             if len(self._waiting) > len(idle):  # The task uses a lent slot, which has no process yet.
                 self._in_background(lambda: self._pool.start_with_retry(self._worker))
+        while self._prepared:
+            task, child = self._prepared.popleft()
+            idle.append(child)
+            run_guarded(self._begin, task)
         while self._waiting and (idle or self._worker.stopping):
             run_guarded(self._begin, self._waiting.popleft())
 
@@ -104,11 +110,22 @@ class Dispatcher:
         if self._worker.stopping:
             return task.release()
         limit_s = self._pool.limit_s(task)
-        child = self._pool.idle.pop()
+        child = self._pool.take_idle(task.claimed.get("gpus"))
+        if child.gpus != task.claimed.get("gpus"):
+            return self._in_background(lambda: self._restart_for(task, child))
         execution = Execution(task, limit_s, child, self._worker, self._pool.allow, self._worker.lender.new_loan)
         self._executions[child.fileno()] = execution
         self._poll.register(child, select.POLLIN)
         return execution.begin()
+
+    def _restart_for(self, task: Task, child: ChildProcess) -> None:
+        """Replaces a child that has other devices than `task`, because GPU libraries read the device list only once."""
+        self._pool.retire([child])
+        replacement = self._pool.start_for(self._worker, task.gpus)
+        if replacement is None:
+            task.release()
+        else:
+            self._prepared.append((task, replacement))
 
     def _end(self, execution: Execution) -> None:
         child = execution.child

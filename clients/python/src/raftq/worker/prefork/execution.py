@@ -135,7 +135,7 @@ class Execution:
             # Most real-time signals have no name.
             name = next((known.name for known in signal.Signals if known == -code), f"signal {-code}")
             hint = ", perhaps because memory ran out" if name == "SIGKILL" else ""
-            task.fail("signal", f"the process that ran the function was ended by {name}{hint}")
+            task.fail("signal", f"the process that ran the function was ended by {name}{hint}", signal=-code)
         else:
             task.fail("exited", f"the function's process terminated with exit code {code}")
 

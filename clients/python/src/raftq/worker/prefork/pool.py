@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 from ...functions.loader import LoadError
 from .. import Worker
 from ..lender import waiting_max
+from ..resources import device_environment
 from ..task import Task
 from . import watchdog
 from .channel import Channel
@@ -46,14 +47,16 @@ RESTART_S = 2.0
 class ChildProcess:
     """The worker's handle to a child process."""
 
-    def __init__(self, modules: list[str]) -> None:
-        """Starts the process, which begins by importing the modules."""
+    def __init__(self, modules: list[str], gpus: list[str] | None = None) -> None:
+        """Starts the process, which begins by importing the modules. With `gpus`, the process sees only those devices."""
+        self.gpus = gpus
+        environment = None if gpus is None else {**os.environ, **device_environment(gpus)}
         ours, theirs = socket.socketpair()
         with theirs:
             command = [sys.executable, "-m", "raftq.worker.prefork.child", str(theirs.fileno()), *modules]
             # A separate session prevents Ctrl-C from reaching the child.
             self._process = subprocess.Popen(
-                command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, start_new_session=True
+                command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, env=environment, start_new_session=True
             )
         self.id = self._process.pid
         #: The number of functions that the child has run.
@@ -170,10 +173,12 @@ class RecyclePolicy(NamedTuple):
 class ProcessPool:
     """One child process per slot. A child is reused until a function leaves it unusable."""
 
-    def __init__(self, modules: list[str], slots: int, replace: RecyclePolicy) -> None:
+    def __init__(self, modules: list[str], slots: int, replace: RecyclePolicy, *, has_gpus: bool = False) -> None:
         """Starts the first child. Raises `LoadError` if the modules can't be loaded."""
         self._modules = modules
         self._policy = replace
+        #: The devices of a child that no job has needed yet.
+        self._default_gpus: list[str] | None = [] if has_gpus else None
         # A replacement can start while its predecessor is exiting.
         self._watchdog = Watchdog(2 * (slots + waiting_max(slots)))
         self.allow = self._watchdog.allow
@@ -181,10 +186,11 @@ class ProcessPool:
         self.idle: list[ChildProcess] = []
         try:
             #: The configuration that the first child discovered.
-            self.found = self._start()
+            first, self.found = self._start(None, self._default_gpus)
         except LoadError:
             self._watchdog.close()
             raise
+        self.idle.append(first)
         self._unopened = [None]
 
     def close(self) -> None:
@@ -192,17 +198,16 @@ class ProcessPool:
         self.retire(self.idle)
         self._watchdog.close()
 
-    def _start(self, worker: Worker | None = None) -> dict[str, Any]:
-        """Starts a child and waits until it is ready."""
-        child = ChildProcess(self._modules)
+    def _start(self, worker: Worker | None, gpus: list[str] | None) -> tuple[ChildProcess, dict[str, Any]]:
+        """Starts a child, waits until it is ready, and returns the child with the configuration that it discovered."""
+        child = ChildProcess(self._modules, gpus)
         self._watchdog.enter(child)
         try:
             found = child.ready(worker)
         except LoadError:
             self._end(child)
             raise
-        self.idle.append(child)
-        return found
+        return child, found
 
     def open(self, worker: Worker) -> None:
         """Opens a slot once a child is ready, so that a claimed job never waits for imports."""
@@ -214,14 +219,26 @@ class ProcessPool:
 
     def start_with_retry(self, worker: Worker) -> None:
         """Starts another child, retrying until that succeeds or `worker` stops."""
+        child = self.start_for(worker, self._default_gpus)
+        if child is not None:
+            self.idle.append(child)
+
+    def take_idle(self, gpus: list[str] | None) -> ChildProcess:
+        """Removes the most recently used child that has these devices, or else the least recently used child."""
+        child = next((child for child in reversed(self.idle) if child.gpus == gpus), self.idle[0])
+        self.idle.remove(child)
+        return child
+
+    def start_for(self, worker: Worker, gpus: list[str] | None) -> ChildProcess | None:
+        """Returns a new child with these devices, or `None` if `worker` stops first."""
         while not worker.stopping:
             try:
-                self._start(worker)
-                return
+                return self._start(worker, gpus)[0]
             except (LoadError, OSError) as error:
                 if not worker.stopping:
                     log.error("cannot start a child process, retrying: %s", error)
                     time.sleep(RESTART_S)
+        return None
 
     def replace(self, execution: Execution, worker: Worker) -> None:
         """Stops the child of a finished execution, reports the outcome and starts a replacement."""

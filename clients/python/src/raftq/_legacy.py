@@ -1,0 +1,112 @@
+"""The fallbacks for nodes and clusters below feature level 11.
+
+A node of an earlier release rejects a field that it doesn't know as `invalid`. A current node rejects a new feature as `busy`
+while the cluster still has an older member. This is the only module that interprets the text of a server message.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, cast
+
+from . import _endpoints as endpoints
+from ._transport.clock import now
+from ._transport.request import segment, to_json
+from .errors import ApiError, Busy, Forbidden, Invalid, NotFound
+
+if TYPE_CHECKING:
+    from .client import Client, Job
+
+# From this feature level on, redefining a schedule with the same timing doesn't restart its interval.
+STABLE_SCHEDULES_LEVEL = 11
+# How long to use a fallback before checking whether the cluster has been upgraded.
+RECHECK_S = 60.0
+# An outcome is still worth reporting without these fields.
+OPTIONAL_LEASE_FIELDS = ("delay_limit", "signal")
+#: The value of `suspended` for each beginning of a sentence in `held_by`.
+SUSPENSIONS = {"buried;": "failed", "put aside": "on_hold", "buried until": "unschedulable"}
+
+
+def requires_upgrade(error: ApiError) -> bool:
+    """Returns whether the cluster's feature level is too low for a request. An overloaded node returns the same error code."""
+    return isinstance(error, Busy) and "once all members" in error.message
+
+
+def suspension(fields: Mapping[str, Any]) -> str | None:
+    """Derives `suspended` for a buried job from the sentences in `held_by`."""
+    sentences = fields.get("held_by") or ()
+    return next((value for text in sentences for prefix, value in SUSPENSIONS.items() if text.startswith(prefix)), None)
+
+
+class UniqueCallSubmitter:
+    """Submits a job with `on_conflict="retry_failed"`, and emulates that policy if the cluster doesn't support it."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._emulates_until = -math.inf
+
+    def submit(self, spec: Mapping[str, Any]) -> Job:
+        if now() >= self._emulates_until:
+            try:
+                return self._client.submit(**cast("Any", {**spec, "on_conflict": "retry_failed"}))
+            except ApiError as error:
+                if not (requires_upgrade(error) or _rejects_field(error, "on_conflict")):
+                    raise
+        job = self._client.submit(**cast("Any", spec))
+        # The first rejection might have concerned another feature, so only a success shows that the policy was the cause.
+        if now() >= self._emulates_until:
+            self._emulates_until = now() + RECHECK_S
+        if job.existed:
+            retry_if_failed(job)
+        return job
+
+
+def retry_if_failed(job: Job) -> None:
+    """Retries a failed unique call, which still holds its key. Skips jobs that are on hold or must not run twice."""
+    with suppress(Forbidden, NotFound):
+        if job.refresh().suspended == "failed" and job.fields["rerun_on_loss"]:
+            job.client.call(endpoints.kick_if_buried(job.id))
+
+
+def register_worker(client: Client, name: str, entry: Mapping[str, Any]) -> None:
+    """Registers a worker, without its `instance` if the node doesn't know that field."""
+    try:
+        client.enter_worker(name, **entry)
+    except Invalid as error:
+        if not _rejects_field(error, "instance"):
+            raise
+        client.enter_worker(name, **{field: value for field, value in entry.items() if field != "instance"})
+
+
+def without_optional_fields(item: bytes) -> bytes | None:
+    """Returns a rejected lease call without the fields that need feature level 11, or `None` if the call has no such field."""
+    call = json.loads(item)
+    remaining = {name: value for name, value in call.items() if name not in OPTIONAL_LEASE_FIELDS}
+    return None if len(remaining) == len(call) else to_json(remaining)
+
+
+def keeps_schedule_intervals(client: Client) -> bool:
+    """Returns whether redefining a schedule with the same timing leaves its next run unchanged."""
+    with suppress(Forbidden, NotFound):
+        return bool((client.request("GET", "/v1/cluster").get("feature_level") or 0) >= STABLE_SCHEDULES_LEVEL)
+    return False
+
+
+def changed_schedule(client: Client, name: str, wanted: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Returns the definition with its hash, or `None` if the stored schedule has that hash and must not be redefined."""
+    digest = hashlib.sha256(to_json(wanted)).hexdigest()
+    # The schedule can be missing, or can have been created manually.
+    with suppress(NotFound, KeyError, TypeError, ValueError):
+        (op,) = client.request("GET", f"/v1/schedules/{segment(name)}")["spec"]["ops"]
+        if op["args"].get("definition") == digest:
+            return None
+    spec = wanted["spec"]
+    return {**wanted, "spec": {**spec, "args": {**spec["args"], "definition": digest}}}
+
+
+def _rejects_field(error: ApiError, name: str) -> bool:
+    return isinstance(error, Invalid) and error.details.get("field") == name

@@ -1,0 +1,331 @@
+"""An in-memory cluster, for testing programs that submit functions.
+
+The fake supports submitting, awaiting and fetching jobs. Arguments and results pass through JSON, as they do in production.
+The fake also applies conflict policies, `max_fails` and dependencies on the outcomes of groups. Delays, limits, resources,
+schedules and other dependencies are recorded but have no effect.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import threading
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import parse_qs, unquote
+
+from .._transport.request import Request
+from ..errors import Invalid, NotFound
+from ..job import ENDED, SETTLED
+from ..spec import Spec, unknown_field
+from ..worker.middleware import Pipeline
+from ..worker.task import Task, invoke_handler
+from . import conflicts, groups
+from .settings import FakeSettings
+
+if TYPE_CHECKING:
+    from ..client import Job
+    from ..functions import FunctionRegistry
+
+T = TypeVar("T")
+Fields = dict[str, Any]
+Handler = Callable[[Task], object]
+
+#: The fields of a job whose spec doesn't set them.
+DEFAULTS: Fields = {
+    **dict.fromkeys(("name", "meta", "checkpoint", "progress", "fail_reason", "suspended", "signal")),
+    "queue": "default",
+    "status": "queued",
+    "rerun_on_loss": True,
+    "retries": 0,
+    "version": 1,
+}
+
+
+class FakeCluster:
+    """The jobs of one test. With `run`, a job runs during its submission if it calls a function or its kind has a handler."""
+
+    def __init__(
+        self,
+        functions: FunctionRegistry,
+        make: Callable[[Fields], Job],
+        *,
+        run: bool,
+        handlers: Mapping[str, Handler] | None = None,
+    ) -> None:
+        self._functions = functions
+        self._handlers = handlers or {}
+        self._settings = FakeSettings()
+        #: The spec of each job, for reruns.
+        self._specs: dict[int, Fields] = {}
+        #: The jobs that wait for the outcome of a group, by ID.
+        self._blocked: dict[int, Fields] = {}
+        self._by_key: dict[str, Fields] = {}
+        self._lock = threading.Lock()
+        self._make = make
+        self._run = run
+        #: The jobs, in submission order.
+        self.jobs: list[Job] = []
+        #: The IDs of the jobs that were deleted on success.
+        self.removed: set[int] = set()
+
+    def respond(self, call: Request[T]) -> T:
+        """Returns the result that a node would return for `call`."""
+        result: T = call.read(self._route_request(call))
+        return result
+
+    def _route_request(self, call: Request[Any]) -> Any:
+        path, _, query = call.path.partition("?")
+        route, *rest = map(unquote, path[len("/v1/") :].split("/"))
+        body = json.loads(call.body or b"{}")
+        if call.method == "POST" and path == "/v1/jobs":
+            response = self._by_key.get(call.key or "") or self._submit_all(body)
+            return self._by_key.setdefault(call.key, response) if call.key else response
+        if call.method == "POST" and route == "jobs":
+            found = self._action_response(rest, body)
+        elif call.method == "GET" and route == "jobs":
+            found = self._job_response(int(rest[0]), rest[1:], query) if rest else _worker_jobs(query)
+        elif call.method == "GET" and route == "groups":
+            found = self._awaited_group(rest[0], query) if rest else self._list_groups(parse_qs(query))
+        else:
+            found = self._settings.respond(call.method, route, rest, body)
+        if found is None:
+            raise NotImplementedError(f"{call.method} {path} needs a cluster, and this is a test without one")
+        return found
+
+    @property
+    def _stored(self) -> list[Fields]:
+        return [job.fields for job in self.jobs if job.id not in self.removed]
+
+    def _submit_all(self, body: Fields) -> Fields:
+        specs = body.get("jobs", [body])
+        errors = [_validate(spec) for spec in specs]
+        first_error = next(filter(None, errors), None)
+        if first_error is not None and body.get("atomic", "jobs" not in body):
+            raise Invalid(first_error["message"], first_error["details"])
+        once = body.get("once", False)
+        return {"results": [{"ok": False, "error": e} if e else self.submit(spec, once=once) for spec, e in zip(specs, errors)]}
+
+    def submit(self, spec: Fields, *, once: bool = False) -> Fields:
+        """Records a job, and runs the job if running is enabled."""
+        ops = spec.get("ops") or [{name: spec[name] for name in ("kind", "args", "body") if name in spec}]
+        ops = [{"kind": "body", "result": None, "attempts": 0, "history": [], **op} for op in ops]
+        fields = {**DEFAULTS, **spec, "ops": ops, "log": [], "scheduled_at": _start_time(spec)}
+        with self._lock:
+            stored = self._stored if spec.get("unique") else []
+            holder, outcome = conflicts.resolve(stored, {**spec, "on_conflict": "skip_succeeded"} if once else spec)
+            if holder is None:
+                holder = {**fields, "id": len(self.jobs) + 1}
+                self.jobs.append(self._make(holder))
+            elif outcome != "existing":
+                _replace_spec(holder, self._specs[holder["id"]], fields)
+            if outcome != "existing":
+                self._specs[holder["id"]] = spec
+        if outcome != "existing":
+            self._start(holder)
+        return {"ok": True, "id": holder["id"], "existed": outcome != "created", "outcome": outcome}
+
+    def _action_response(self, rest: list[str], body: Fields) -> Fields | None:
+        if rest == ["bulk"] and body.get("do") in ("kick", "retry", "unhold"):
+            return self._bulk_response(body["do"], body["select"])
+        if rest == ["rerun"]:
+            originals = [self._job_response(number, [], "")["id"] for number in body["ids"]]
+            copies = {number: self._rerun(number) for number in sorted(originals)}
+            return {"results": [{**copies[number], "of": number} for number in originals]}
+        if rest[1:] not in (["rerun"], ["kick"]):
+            return None
+        fields = self._job_response(int(rest[0]), [], "")
+        if rest[1] == "rerun":
+            return self._rerun(fields["id"])
+        self._kick([fields])
+        return {"job": fields}
+
+    def _rerun(self, number: int) -> Fields:
+        return self.submit({name: value for name, value in self._specs[number].items() if name != "on_conflict"})
+
+    def _bulk_response(self, action: str, select: Fields) -> Fields:
+        selected = [job for job in self._stored if _matches(job, select)]
+        if "ids" not in select and "status" not in select:
+            selected = [job for job in selected if job["status"] == "buried"]
+        on_hold = [job for job in selected if job["suspended"] == "on_hold"]
+        skipped = on_hold if action == "retry" and "ids" not in select else []
+        changed = self._kick(on_hold if action == "unhold" else [job for job in selected if job not in skipped])
+        return {"changed": changed, "refused": 0, "refusals": [], "skipped_on_hold": len(skipped), "next": None}
+
+    def _kick(self, jobs: list[Fields]) -> int:
+        kicked = [fields for fields in jobs if fields["status"] in ("buried", "error", "canceled")]
+        for fields in kicked:
+            fields.update(status="queued", fail_reason=None, suspended=None, held_by=[])
+        for fields in kicked:
+            if fields["status"] == "queued":
+                self._start(fields)
+        return len(kicked)
+
+    def _start(self, fields: Fields) -> None:
+        """Runs a waiting job if its dependencies allow that, and then the jobs that were waiting for its groups."""
+        if fields.get("depends"):
+            with self._lock:
+                self._blocked[fields["id"]] = fields
+        else:
+            self._execute(fields)
+        while (ready := self._take_unblocked()) is not None:
+            if ready["status"] == "queued":
+                self._execute(ready)
+
+    def _take_unblocked(self) -> Fields | None:
+        with self._lock:
+            for fields in self._blocked.values():
+                fields["status"] = groups.status_by_outcomes(fields, self._stored)
+                if fields["status"] != "blocked":
+                    return self._blocked.pop(fields["id"])
+        return None
+
+    def _execute(self, fields: Fields) -> None:
+        handlers = [self._handler(op) for op in fields["ops"]]
+        if not self._run or None in handlers:
+            return
+        # Jobs run during their submission, so the failures that would have put this job on hold have already happened.
+        if fields.get("max_fails") and "held_by" not in fields and groups.has_too_many_failures(fields, self._stored):
+            fields.update(status="buried", suspended="on_hold", held_by=["on hold"])
+            return
+        for op, handle in zip(fields["ops"], handlers):
+            if handle is not None and op.get("status") != "success" and not FakeExecution(self, fields, op).run(handle):
+                return
+
+    def _handler(self, op: Fields) -> Handler | None:
+        if op["kind"] in self._handlers:
+            return partial(Pipeline().run, self._handlers[op["kind"]])
+        return self._functions.run if self._functions.knows(op.get("args")) else None
+
+    def _group_response(self, name: str) -> Fields:
+        members = groups.members(self._stored, name)
+        if not members:
+            raise NotFound(f"there is no group {name}")
+        return groups.describe(name, members)
+
+    def _awaited_group(self, name: str, query: str) -> Fields:
+        group = self._group_response(name)
+        if "wait_ms" in parse_qs(query):
+            raise RuntimeError(f"group {name} has waiting jobs, and nothing runs them in this test")
+        return group
+
+    def _list_groups(self, query: dict[str, list[str]]) -> Fields:
+        jobs = [job for job in self._stored if "active" not in query or job["status"] not in ENDED]
+        names = {name for job in jobs for name in job.get("groups") or () if name.startswith(query.get("prefix", [""])[0])}
+        return {"groups": [self._group_response(name) for name in sorted(names)], "next": None}
+
+    def _job_response(self, number: int, what: list[str], query: str) -> Any:
+        if not 1 <= number <= len(self.jobs) or number in self.removed:
+            raise NotFound(f"there is no job {number}")
+        fields = self.jobs[number - 1].fields
+        if what == ["wait"]:
+            if fields["status"] not in SETTLED:
+                raise RuntimeError(f"job {number} is {fields['status']}, and nothing runs it in this test")
+            return {"job": fields}
+        if what == ["log"]:
+            return {"log": fields["log"] if query.startswith("after=0&") else []}
+        return fields
+
+
+def _start_time(spec: Fields) -> int:
+    return int(spec.get("run_at_ms") or time.time() * 1000 + (spec.get("delay_ms") or 0))
+
+
+def _replace_spec(job: Fields, old_spec: Fields, new: Fields) -> None:
+    """Gives a waiting or failed job the fields of a new submission, and keeps the job's history."""
+    for op, old in zip(new["ops"], job["ops"]):
+        op.update({name: old[name] for name in ("result", "attempts", "history", "status") if name in old})
+    kept = {name: job[name] for name in ("log", "checkpoint")}
+    for name in old_spec:
+        del job[name]
+    job.update({**new, **kept})
+
+
+def _matches(job: Fields, select: Fields) -> bool:
+    for name, wanted in select.items():
+        if name not in ("ids", "group", "queue", "status", "name", "tenant"):
+            raise NotImplementedError(f"the filter {name} needs a cluster, and this is a test without one")
+        values = (job.get("groups") or ()) if name == "group" else [job.get("id" if name == "ids" else name)]
+        if set(values).isdisjoint(wanted if isinstance(wanted, list) else [wanted]):
+            return False
+    return True
+
+
+def _worker_jobs(query: str) -> Fields | None:
+    """Lists a worker's jobs. The list is always empty, because jobs run without workers."""
+    return {"jobs": [], "next": None} if "worker" in parse_qs(query) else None
+
+
+def _validate(spec: Fields) -> Fields | None:
+    """Returns the error that a node would report for an unknown field."""
+    unknown = unknown_field(spec, Spec)
+    return None if unknown is None else {"code": "invalid", "message": ": ".join(unknown), "details": {"field": unknown[0]}}
+
+
+class FakeExecution:
+    """Runs the attempts of one op, and acts as the lease holder for their tasks."""
+
+    def __init__(self, cluster: FakeCluster, fields: Fields, op: Fields) -> None:
+        self._cluster = cluster
+        self._fields = fields
+        self._op = op
+        self._outcome: Fields = {}
+        #: The last attempt number after which a failure is retried.
+        self._retries_end = 0
+
+    def run(self, handle: Handler) -> bool:
+        """Runs the op, retrying without backoff. Returns whether the op succeeded."""
+        self._retries_end = self._op["attempts"] + self._fields.get("retries", 0)
+        first_attempt = self._op["attempts"] + 1
+        while self._fields["status"] == "queued":
+            self._op["attempts"] += 1
+            ops = self._fields["ops"]
+            self._fields["results"] = [op["result"] for op in ops[: ops.index(self._op)]]
+            self._fields["failures"] = self._op["attempts"] - first_attempt
+            task = Task({"job": self._fields, "op": self._op, "lease": self._op["attempts"], "lease_ms": 0}, math.inf, self)
+            with task:
+                task.result = invoke_handler(handle, task)
+            self._end(self._outcome)
+            if self._outcome["do"] == "release":
+                return False
+        if self._fields["status"] != "success":
+            return False
+        self._op["status"] = "success"
+        if self._op is not self._fields["ops"][-1]:
+            self._fields["status"] = "queued"
+        elif self._outcome.get("remove"):
+            self._cluster.removed.add(self._fields["id"])
+        return True
+
+    def _end(self, reported: Fields) -> None:
+        """Applies an attempt's outcome to the job, as the cluster would."""
+        if reported.get("outcome") == "success":
+            self._fields["status"], self._op["result"] = "success", reported.get("result")
+            for spec in reported.get("jobs", ()):
+                self._cluster.submit(spec)
+        elif reported["do"] != "release":
+            reason = self._fields["fail_reason"] = reported.get("fail_reason") or reported.get("reason") or "buried"
+            self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
+            is_last = reported["do"] == "bury" or not reported.get("retryable", True)
+            if is_last or self._op["attempts"] > self._retries_end:
+                self._fields["status"] = {"error": "error"}.get(self._fields.get("on_failure", ""), "buried")
+                if self._fields["status"] == "buried":
+                    self._fields["suspended"] = "on_hold" if reported["do"] == "bury" else "failed"
+                self._fields["held_by"] = ["on hold" if reported["do"] == "bury" else f"buried; {reason}"]
+
+    def end(self, task: Task, item: bytes) -> None:
+        self.news(task)
+        self._outcome = json.loads(item)
+
+    def news(self, task: Task) -> None:
+        for name, text in task.take_news():
+            value = json.loads(text)
+            if name == "log":
+                self._fields["log"].append({**value, "serial": len(self._fields["log"]) + 1})
+            else:
+                self._fields[name] = value
+
+    def look(self, task: Task) -> None:
+        """Does nothing, because fake jobs are never canceled."""

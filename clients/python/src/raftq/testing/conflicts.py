@@ -1,0 +1,30 @@
+"""Applies the conflict policies to the jobs of the in-memory cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from ..job import ENDED
+
+Fields = dict[str, Any]
+
+
+def resolve(jobs: Iterable[Fields], spec: Fields) -> tuple[Fields | None, str]:
+    """Returns the job that holds the spec's unique key, if any, and the outcome of the submission."""
+    key, policy = spec.get("unique"), spec.get("on_conflict", "keep")
+    holder = next((job for job in jobs if job.get("unique") == key and _holds_key(job, spec, policy)), None) if key else None
+    if holder is None:
+        return None, "created"
+    if policy == "replace":
+        return holder, "replaced"
+    is_retried = policy in ("retry_failed", "skip_succeeded") and holder["suspended"] == "failed"
+    return holder, "retried" if is_retried else "existing"
+
+
+def _holds_key(job: Fields, spec: Fields, policy: str) -> bool:
+    if job["status"] in ENDED:
+        return policy == "skip_succeeded" and job["status"] == "success"
+    if policy == "replace" or spec.get("unique_until") == "start":
+        return bool(job["ops"][0]["attempts"] == 0)
+    return not (policy == "add_if_failed" and job["suspended"] == "failed")
