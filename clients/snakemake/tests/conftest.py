@@ -13,7 +13,7 @@ from workflow import Workflow
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path_factory.mktemp("cluster"))
     command = [binary(), "--server", ",".join(cluster.addresses.values()), "worker", "--queue", "default,large"]
-    command += ["--slots", "4", "--cores", "4", "--ram", "8G", "--lease", "1h"]
+    command += ["--slots", "4", "--cores", "4", "--ram", "8G", "--lease", "1h", "--gpus", "3,5"]
     try:
         cluster.start()
         with subprocess.Popen(command, env=clean_environment()) as worker:

@@ -2,21 +2,38 @@
 
 import pytest
 
-from snakemake_executor_plugin_raftq.resources import ResourceError, needs_of
+from snakemake_executor_plugin_raftq.resources import ResourceError, named_resources_of, needs_of
 
 
 def test_needs_with_standard_resources_converts_units() -> None:
     assert needs_of(2, {"mem_mb": 99.5, "runtime": 2, "disk_mb": 1000}) == {"cores": 2, "ram_mb": 100, "time_s": 120}
 
 
-def test_needs_with_zero_gpus_is_accepted() -> None:
-    assert needs_of(1, {"gpu": 0, "gres": "scratch:1"}) == {"cores": 1}
+@pytest.mark.parametrize("resources", [{}, {"gpu": 0, "gres": "scratch:1"}, {"gpu": "0"}, {"gres": "gpu:0"}])
+def test_named_resources_without_gpus_are_empty(resources: dict[str, object]) -> None:
+    assert named_resources_of(resources) == {}
 
 
-@pytest.mark.parametrize("resources", [{"gpu": 1}, {"gpu": "a100:2"}, {"gpus": 2}, {"nvidia_gpu": 1}, {"gres": "ssd:1,gpu:1"}])
-def test_needs_with_gpus_is_rejected(resources: dict[str, object]) -> None:
-    with pytest.raises(ResourceError, match="requests GPUs"):
-        needs_of(1, resources)
+@pytest.mark.parametrize(
+    ("resources", "count"),
+    [
+        ({"gpu": 1}, 1),
+        ({"gpu": "a100:2"}, 2),
+        ({"gpus": "0.5"}, 0.5),
+        ({"nvidia_gpu": 2, "gpu": 2}, 2),
+        ({"gres": "ssd:1,gpu"}, 1),
+        ({"gres": "gpu:a100"}, 1),
+        ({"gres": "gpu:a100:2,gpu:v100:1"}, 3),
+    ],
+)
+def test_named_resources_with_gpus_have_their_count(resources: dict[str, object], count: float) -> None:
+    assert named_resources_of(resources) == {"gpu": count}
+
+
+@pytest.mark.parametrize("resources", [{"gpu": "many"}, {"gpu": -1}, {"gpu": 1.5}, {"gres": "gpu:a100:x"}])
+def test_named_resources_with_invalid_gpus_are_rejected(resources: dict[str, object]) -> None:
+    with pytest.raises(ResourceError, match="expected a whole number of GPUs"):
+        named_resources_of(resources)
 
 
 @pytest.mark.parametrize("value", ["plenty", -1])

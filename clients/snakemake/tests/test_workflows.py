@@ -82,7 +82,7 @@ def test_workflow_with_failing_jobs_shows_each_cause(workflow: Workflow) -> None
 
         rule train:
             output: "trained"
-            resources: gpu=1
+            resources: gpu="many"
             shell: "touch {output}"
 
         rule misroute:
@@ -97,9 +97,23 @@ def test_workflow_with_failing_jobs_shows_each_cause(workflow: Workflow) -> None
     assert "Reason: exit_nonzero" in log
     assert "bad input in line 42" in log
     assert "bad input in line 43" in log
-    assert "cannot submit train: the rule requests GPUs (gpu=1)" in log
+    assert "cannot submit train: invalid gpu 'many'" in log
     assert "cannot submit misroute: " in log
     assert [job["status"] for job in workflow.jobs()] == ["error", "error"]
+
+
+def test_workflow_with_gpu_rule_gets_devices(workflow: Workflow) -> None:
+    workflow.start(
+        """
+        rule train:
+            output: "devices"
+            resources: gpu=2
+            shell: "echo $CUDA_VISIBLE_DEVICES > {output}"
+        """
+    )
+    assert workflow.wait() == 0
+    assert (workflow.directory / "devices").read_text() == "3,5\n"
+    assert [job["resources"] for job in workflow.jobs()] == [{"gpu": 2}]
 
 
 def test_workflow_with_oversized_job_explains_wait_and_fails_after_deletion(workflow: Workflow) -> None:

@@ -14,7 +14,7 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.jobs import JobExecutorInterface
 
-from .resources import ResourceError, needs_of
+from .resources import ResourceError, named_resources_of, needs_of
 from .settings import ExecutorSettings
 
 T = TypeVar("T")
@@ -111,7 +111,7 @@ class Executor(RemoteExecutor):
 
     def _spec(self, job: JobExecutorInterface) -> Spec:
         resources = dict(job.resources.items())
-        return {
+        spec: Spec = {
             "name": job.name.encode()[:NAME_BYTES_MAX].decode(errors="ignore"),
             "queue": str(resources.get("raftq_queue") or self._settings.queue),
             "groups": [self._group],
@@ -124,6 +124,10 @@ class Executor(RemoteExecutor):
             # Snakemake's `--retries` submits a new job, so the failed job must finish instead of staying on hold.
             "on_failure": "error",
         }
+        # Older nodes reject this field even if it is empty.
+        if named := named_resources_of(resources):
+            spec["resources"] = named
+        return spec
 
     def _inherited_variables(self) -> dict[str, str]:
         if not self._settings.env_inherit:
@@ -159,7 +163,7 @@ class Executor(RemoteExecutor):
         if self._checks_while_waiting[job.id] < CHECKS_BEFORE_EXPLANATION or rule in self._explained_rules:
             return
         with suppress(raftq.Error):
-            self.logger.info(f"raftq job {job.id} ({rule}) is waiting: {'; '.join(job.why())}")
+            self.logger.info(f"raftq job {job.id} ({rule}) is waiting: {'; '.join(job.explain())}")
             self._explained_rules.add(rule)
 
 
