@@ -31,6 +31,17 @@ async fn rerun_pipeline_keeps_only_dependencies_among_the_jobs() {
 }
 
 #[tokio::test]
+async fn rerun_job_that_waits_for_later_job_submits_the_dependency_first() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    let jobs = json!([{ "body": "", "depends": [["@load"]] }, { "body": "", "as": "load" }]);
+    cluster.submit_json(&json!({ "jobs": jobs })).await;
+
+    let results = rerun(&cluster, &[1, 2]).await;
+    assert_eq!(results, json!([{ "of": 1, "ok": true, "id": 4 }, { "of": 2, "ok": true, "id": 3 }]));
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn rerun_group_with_callback_ignores_failed_original() {
     let cluster = TestCluster::single_at_newest_level().await;
     let callback = json!({ "body": "", "depends": [["group:sweep", ["success"]]] });

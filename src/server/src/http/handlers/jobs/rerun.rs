@@ -52,21 +52,17 @@ pub async fn rerun_jobs(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         return Err(ApiError::invalid("ids", "expected at least one job ID"));
     }
     call.leader_only().await?;
-    // A job waits only for the members of a group that precede it, so the copies keep the order of the originals. The
-    // order depends only on the request, because a retry with the same idempotency key gets the stored results.
-    let mut order: Vec<(JobId, usize)> = ids.iter().copied().zip(0..).collect();
-    order.sort_unstable();
-    let sorted: Vec<JobId> = order.iter().map(|(id, _)| *id).collect();
-    let view = call.view().await?;
-    let (call, jobs) = run_blocking(move || {
-        let jobs = build_copies(&call, &view, &sorted);
-        Ok((call, jobs))
+    let (view, requested) = (call.view().await?, ids.clone());
+    let (call, (positions, jobs)) = run_blocking(move || {
+        let copies = build_copies(&call, &view, &requested);
+        Ok((call, copies))
     })
     .await?;
     let committed = call.propose(Command::Submit { jobs, atomic: false }).await?;
     let CommandResponse::Submitted(submitted) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let mut results = vec![RerunResult::default(); ids.len()];
-    for ((of, at), submitted) in order.into_iter().zip(submitted) {
+    for (at, submitted) in positions.into_iter().zip(submitted) {
+        let of = ids[at];
         results[at] = match submitted.and_then(require_new) {
             Ok(copy) => RerunResult { of, ok: true, id: Some(copy.id), error: None },
             Err(refusal) => RerunResult { of, ok: false, id: None, error: Some(error_body(&call, refusal)) },
@@ -75,8 +71,8 @@ pub async fn rerun_jobs(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&RerunJobsResponse { results }).at_index(committed.index))
 }
 
-/// Builds one batch item per ID. `ids` is sorted. The core rejects the copies that depend on a rejected item.
-fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> Vec<BatchItem> {
+/// Builds one batch item per ID, in dependency order, and returns the position in `ids` of each item.
+fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usize>, Vec<BatchItem>) {
     let mut set = RerunSet::default();
     let mut originals = BTreeMap::new();
     for id in ids.iter().copied().collect::<BTreeSet<_>>() {
@@ -84,18 +80,18 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> Vec<Batch
         original.iter().for_each(|spec| set.insert(id, spec));
         originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, &spec).map(|()| spec)));
     }
-    let copy = |(at, id): (usize, &JobId)| {
-        let original = originals[id].clone()?;
-        let mut targets = original.awaited().flat_map(|on| set.targets(*id, on));
-        if let Some(rejected) = targets.find(|target| originals[target].is_err()) {
-            let message = format!("cannot rerun job {id}: it depends on job {rejected}, which cannot be rerun");
-            return Err(Refusal::Conflict { message: message.into() });
+    let (positions, mut jobs, mut named) = (set.order(ids), Vec::new(), BTreeSet::new());
+    for id in positions.iter().map(|at| ids[*at]) {
+        if let Some(rejected) = set.dependencies(id).find(|target| originals[target].is_err()) {
+            let message = format!("cannot rerun job {id}: it waits for job {rejected}, which was not run again");
+            originals.insert(id, Err(Refusal::Conflict { message: message.into() }));
         }
-        let is_first_copy = at == 0 || ids[at - 1] != *id;
-        let batch_name = is_first_copy.then(|| batch_name(*id));
-        Ok(Arc::new(Spec { batch_name, ..copy_spec(&original, |op| set.translate(*id, op)) }))
-    };
-    ids.iter().enumerate().map(copy).collect()
+        let batch_name = named.insert(id).then(|| batch_name(id));
+        let copy =
+            |original: Arc<Spec>| Arc::new(Spec { batch_name, ..copy_spec(&original, |op| set.translate(id, op)) });
+        jobs.push(originals[&id].clone().map(copy));
+    }
+    (positions, jobs)
 }
 
 fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<Spec>, Refusal> {

@@ -19,7 +19,7 @@ const ONLY_SUCCESS: FinalStatuses = FinalStatuses { success: true, error: false,
 /// The original jobs of one rerun.
 #[derive(Default)]
 pub struct RerunSet {
-    ids: BTreeSet<JobId>,
+    specs: BTreeMap<JobId, Arc<Spec>>,
     members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
 }
 
@@ -29,17 +29,45 @@ pub fn batch_name(original: JobId) -> Box<str> {
 }
 
 impl RerunSet {
-    pub fn insert(&mut self, id: JobId, spec: &Spec) {
-        self.ids.insert(id);
+    pub fn insert(&mut self, id: JobId, spec: &Arc<Spec>) {
+        self.specs.insert(id, Arc::clone(spec));
         for group in &spec.groups {
             self.members.entry(Arc::clone(group)).or_default().insert(id);
         }
     }
 
+    /// Returns the positions of `ids` in the order of submission. Each job follows its dependencies, because a job waits
+    /// only for the members of a group that precede it.
+    pub fn order(&self, ids: &[JobId]) -> Vec<usize> {
+        let first_positions: BTreeMap<JobId, usize> = ids.iter().enumerate().rev().map(|(at, id)| (*id, at)).collect();
+        let (mut order, mut visited) = (Vec::with_capacity(ids.len()), BTreeSet::new());
+        for (at, id) in ids.iter().enumerate() {
+            if first_positions[id] != at {
+                order.push(at);
+            }
+            // The search keeps its own stack, because a chain can have thousands of jobs.
+            let mut path = Vec::from_iter(visited.insert(*id).then(|| (*id, self.dependencies(*id))));
+            while let Some((current, dependencies)) = path.last_mut() {
+                if let Some(next) = dependencies.find(|on| visited.insert(*on)) {
+                    path.push((next, self.dependencies(next)));
+                } else {
+                    order.push(first_positions[&*current]);
+                    path.pop();
+                }
+            }
+        }
+        order
+    }
+
+    /// Returns the jobs of the set that job `id` waits for.
+    pub fn dependencies(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        self.specs.get(&id).into_iter().flat_map(|spec| spec.awaited()).flat_map(move |on| self.targets(id, on))
+    }
+
     /// Returns the jobs of the set that job `id` waits for through this dependency.
-    pub fn targets(&self, id: JobId, on: &JobRef) -> impl Iterator<Item = JobId> {
+    fn targets(&self, id: JobId, on: &JobRef) -> impl Iterator<Item = JobId> {
         let (job, members) = match on {
-            JobRef::Id(on) => (self.ids.get(on), None),
+            JobRef::Id(on) => (self.specs.get_key_value(on).map(|(id, _)| id), None),
             JobRef::Group(group) => (None, self.members.get(group)),
             // A stored spec refers to the other jobs of its batch by ID.
             JobRef::Back(_) | JobRef::Named(_) => (None, None),
