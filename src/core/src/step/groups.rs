@@ -67,7 +67,7 @@ impl ApplyContext<'_> {
         let new = || Box::new(GroupTotals { batch: self.index, ..GroupTotals::default() });
         let mut totals = self.state.group_totals(self.rows, group).unwrap_or_else(new);
         totals.by_queue.entry(job.shape.queue.clone()).or_default().count(job.status());
-        totals.started_at = totals.started_at.into_iter().chain(job.started_at.time()).min();
+        totals.started_at = totals.started_at.into_iter().chain(job.started_at.time().or(job.ended_at.time())).min();
         totals.last_finished_at = totals.last_finished_at.max(self.wall());
         self.state.changes.put(RowKey::Group(group.clone(), job.id), Row::CountedIn(totals.batch));
         self.state.changes.put(RowKey::GroupTotals(group.clone()), Row::GroupTotals(totals));

@@ -240,7 +240,7 @@ pub enum StartTime {
 pub enum OnConflict {
     /// Returns the live job that has the key. A finished job does not hold its key.
     Keep,
-    /// Like `Keep`, but a failed job takes the new spec and start time, and is retried.
+    /// Like `Keep`, but a failed job takes the new spec and start time, and is retried unless it must not run twice.
     RetryFailed,
     /// Like `RetryFailed`, but a job that succeeded holds its key until it is deleted.
     SkipSucceeded,

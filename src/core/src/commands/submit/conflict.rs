@@ -40,14 +40,21 @@ pub fn resolve(step: &mut ApplyContext, id: JobId, spec: &Spec, policy: OnConfli
             update(step, id, replacement)?;
             SubmitOutcome::Replaced
         }
-        (OnConflict::RetryFailed | OnConflict::SkipSucceeded, Some(holder))
-            if step.can_change(id) && is_retryable(step, holder) =>
-        {
-            retry(step, id, spec)
-        }
+        (_, Some(holder)) if would_retry(step, holder, policy) => retry(step, id, spec),
         _ => SubmitOutcome::Existing,
     };
     Ok(Submitted { id, outcome })
+}
+
+/// Returns whether the policy retries this job. A recurring submission does not repeat a job that must not run twice,
+/// whereas resubmitting a list is an explicit request to finish that list.
+pub fn would_retry(step: &ApplyContext, holder: &Job, policy: OnConflict) -> bool {
+    let applies = match policy {
+        OnConflict::RetryFailed => holder.policy.rerun_on_loss,
+        OnConflict::SkipSucceeded => true,
+        OnConflict::Keep | OnConflict::AddIfFailed | OnConflict::Replace => false,
+    };
+    applies && is_retryable(step, holder) && step.can_change(holder.id)
 }
 
 /// Returns whether a job has failed and can run again without a user's decision. A job that must not run twice and

@@ -58,7 +58,17 @@ pub fn submit(
         return CommandResponse::Refused(refusal);
     }
     cardinality::evict_unused_groups(step, jobs);
-    let plans = plan(step, jobs, reserved_capacity(step.state), default_policy);
+    let mut plans = plan(step, jobs, reserved_capacity(step.state), default_policy);
+    let retried: BTreeSet<JobId> = plans.iter().flatten().filter_map(|plan| retried_job(step, plan)).collect();
+    if !retried.is_empty() {
+        // A failed job cannot take new dependencies, so a new job replaces it.
+        let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
+        let outdated = resubmitted_list::outdated_jobs(step.state, jobs, &lines, JobId(0), |id| retried.contains(&id));
+        plans = plan_without(step, jobs, reserved_capacity(step.state), default_policy, &outdated);
+        if !is_aborted(&plans, atomic) {
+            replace_outdated(step, &plans, &lines, outdated);
+        }
+    }
     CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, default_policy))
 }
 
@@ -75,9 +85,9 @@ pub fn resubmit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earli
     if !outdated.is_empty() {
         plans = plan_without(step, jobs, reserved, default_policy, &outdated);
     }
-    let is_aborted = atomic && plans.iter().any(Result::is_err);
+    let is_accepted = !is_aborted(&plans, atomic);
     let mut renewed = BTreeSet::new();
-    for ((plan, line), new) in plans.iter().zip(lines).zip(assign_ids(step, &plans)).filter(|_| !is_aborted) {
+    for ((plan, line), new) in plans.iter().zip(lines).zip(assign_ids(step, &plans)).filter(|_| is_accepted) {
         match (plan, line, new) {
             (Ok(JobPlan::Existing(spec, id)), ..) if renewed.insert(*id) => resubmit::update_settings(step, *id, spec),
             (Ok(_), LineOutcome::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(step, id, new),
@@ -85,6 +95,27 @@ pub fn resubmit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earli
         }
     }
     CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, default_policy))
+}
+
+/// Returns the failed job that a plan with `retry_failed` would retry.
+fn retried_job(step: &ApplyContext, plan: &JobPlan) -> Option<JobId> {
+    let JobPlan::Existing(spec, id) = plan else { return None };
+    let policy = spec.on_conflict.filter(|policy| *policy == OnConflict::RetryFailed)?;
+    conflict::would_retry(step, step.live_job(*id)?, policy).then_some(*id)
+}
+
+fn replace_outdated(step: &mut ApplyContext, plans: &JobPlans, lines: &[LineOutcome], mut outdated: BTreeSet<JobId>) {
+    for (line, new) in lines.iter().zip(assign_ids(step, plans)) {
+        if let (LineOutcome::Job(id), Some(new)) = (*line, new)
+            && outdated.remove(&id)
+        {
+            resubmit::replace(step, id, new);
+        }
+    }
+}
+
+fn is_aborted(plans: &JobPlans, atomic: bool) -> bool {
+    atomic && plans.iter().any(Result::is_err)
 }
 
 fn check_request(step: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal> {
@@ -135,7 +166,7 @@ fn execute_unless_aborted(
     atomic: bool,
     default_policy: OnConflict,
 ) -> Vec<Result<Submitted, Refusal>> {
-    if atomic && plans.iter().any(Result::is_err) {
+    if is_aborted(&plans, atomic) {
         return plans.into_iter().map(|plan| Err(plan.err().unwrap_or(Refusal::Aborted))).collect();
     }
     execute_plans(step, plans, default_policy)
