@@ -117,6 +117,17 @@ fn edit_limit_to_lift_restriction_announces_waiting_jobs() {
     }
 }
 
+#[test]
+fn end_delay_after_rate_period_has_passed_reopens_group_without_tick() {
+    let mut replica = Replica::new();
+    let jobs = replica.submit_all(vec![with_rate("smtp", Rate { count: 1, per_ms: 1_000 }); 2]);
+    assert_eq!(replica.take(10), [jobs[0].id]);
+    replica.edit_limit("smtp", LimitChange { delay_ms: Some(30_000), ..LimitChange::default() });
+    replica.advance(5_000);
+    replica.edit_limit("smtp", LimitChange { delay_ms: Some(0), ..LimitChange::default() });
+    assert_eq!(replica.take(10), [jobs[1].id]);
+}
+
 pub fn with_rate(name: &str, rate: Rate) -> Spec {
     Spec { limits: vec![(name.into(), None)], rates: [(name.into(), rate)].into(), ..spec() }
 }

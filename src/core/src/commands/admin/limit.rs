@@ -36,6 +36,8 @@ pub fn change_limit(step: &mut ApplyContext, name: &Arc<str>, change: &LimitChan
         if let Some(delay_ms) = change.delay_ms {
             group.delayed_until = (delay_ms > 0).then(|| now.after(delay_ms));
         }
+        // No tick expires old claims during a delay, and a shorter period also makes claims obsolete.
+        group.expire(now);
         // A group that exists only for a delay disappears by itself, and a delay alone does not pin a group.
         group.is_implicit = !group.is_defined() || (group.is_implicit && (change.max, change.rate) == (None, None));
     });
