@@ -12,6 +12,7 @@ use raftq_types::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
+use super::rates::is_announced;
 use crate::{
     log::{claim, spec, success},
     random::{for_each_seed, pick},
@@ -201,10 +202,13 @@ impl Run {
         let claim = self.claim();
         let expected = self.scan(&claim);
         let forecast = self.replica.state.forecast().expect(&claim);
+        self.replica.effects.clear();
         let granted: Vec<JobId> = self.replica.claim(claim).iter().map(|grant| grant.job).collect();
         assert_eq!(granted, expected);
         if self.is_upgraded() {
-            assert_eq!(forecast, expected.len(), "the forecast is wrong");
+            // A grant can free further slots of a rate. The leader then has to make a new forecast.
+            let is_outdated = forecast > 0 && is_announced(&self.replica);
+            assert!(forecast == expected.len() || is_outdated, "{forecast} jobs were forecast instead of {expected:?}");
         }
         self.granted += granted.len();
     }

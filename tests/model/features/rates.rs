@@ -128,6 +128,20 @@ fn end_delay_after_rate_period_has_passed_reopens_group_without_tick() {
     assert_eq!(replica.take(10), [jobs[1].id]);
 }
 
+#[test]
+fn claim_that_expires_old_claims_announces_the_freed_slots() {
+    let mut replica = Replica::new();
+    replica.submit_all(vec![with_rate("smtp", Rate { count: 4, per_ms: 60_000 }); 10]);
+    replica.take(2);
+    replica.advance(30_000);
+    replica.take(1);
+    replica.advance(30_000);
+    replica.effects.clear();
+    assert_eq!(replica.take(1).len(), 1);
+    assert!(is_announced(&replica));
+    assert_eq!(replica.take(10).len(), 2);
+}
+
 pub fn with_rate(name: &str, rate: Rate) -> Spec {
     Spec { limits: vec![(name.into(), None)], rates: [(name.into(), rate)].into(), ..spec() }
 }
@@ -141,6 +155,6 @@ fn wait_for_announcement(replica: &mut Replica) {
     }
 }
 
-fn is_announced(replica: &Replica) -> bool {
+pub fn is_announced(replica: &Replica) -> bool {
     replica.effects.iter().any(|effect| matches!(effect, Effect::Ready { .. }))
 }

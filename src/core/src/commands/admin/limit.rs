@@ -86,10 +86,17 @@ pub fn record_claim(step: &mut ApplyContext, shape: &JobShape) {
     let now = step.now();
     for name in &shape.limits {
         if let Some(rate) = step.state.limits.get(name).and_then(|group| group.rate) {
+            let mut has_freed_slots = false;
             step.state.edit_limit(name, |group| {
+                let remaining = group.window.remaining(rate);
                 group.window.expire(rate, now);
+                has_freed_slots = group.window.remaining(rate) > remaining;
                 group.window.record(rate, now);
             });
+            // Ticks do not expire claims while the group is open, so the leader's forecast did not count these slots.
+            if has_freed_slots {
+                step.wake_limit(name);
+            }
         }
     }
 }
