@@ -178,7 +178,7 @@ impl Model {
     /// Returns how much of the queue's capacity is reserved for deferred jobs.
     pub(super) fn reserved(&self) -> u64 {
         let kept = || self.kept_jobs.values().map(|jobs| jobs.len() as u64).sum();
-        if !self.level.rules().deferred_children_count_as_live { 0 } else { kept() }
+        if self.level.rules().deferred_children_count_as_live { kept() } else { 0 }
     }
 
     /// Children inherit the priority of the op that submits them, and the job's reasons, unless they set their own.

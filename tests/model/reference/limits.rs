@@ -110,7 +110,7 @@ pub fn wrong_claim(claim: &Claim) -> Field {
 }
 
 pub fn wrong_call(action: &LeaseAction, level: FeatureLevel) -> Field {
-    let checkpoint_max = if !level.rules().large_checkpoints { CHECKPOINT_BYTES } else { CHECKPOINT_JSON_BYTES };
+    let checkpoint_max = if level.rules().large_checkpoints { CHECKPOINT_JSON_BYTES } else { CHECKPOINT_BYTES };
     match action {
         LeaseAction::Start { .. } => None,
         LeaseAction::Touch { log, progress, checkpoint, .. } => long_line(log)

@@ -126,10 +126,10 @@ impl Model {
     /// have been taken either.
     fn may_take(&self, schedule: &Schedule, slot: &DueSlot, next: NextSlot) -> bool {
         let come = slot.at <= self.now.wall;
-        let new = if !self.level.rules().schedule_spans {
-            schedule.taken.iter().all(|taken| taken.slot < slot.at)
-        } else {
+        let new = if self.level.rules().schedule_spans {
             schedule.spans.iter().all(|span| slot.at < span.from || span.to < slot.at)
+        } else {
+            schedule.taken.iter().all(|taken| taken.slot < slot.at)
         };
         let ahead = match next {
             NextSlot::Slot(next) => slot.at < next,
