@@ -1,4 +1,4 @@
-//! In-process tests that compare the core with a naive model and with other replicas of itself.
+//! In-process tests of the core: against a naive model, against other replicas of itself, and by its outcomes.
 
 mod agree;
 mod agreement;

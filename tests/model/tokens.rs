@@ -1,8 +1,8 @@
 //! Applies random logs with tokens of every kind. The model does not support tokens, so responses are not compared. For
 //! any permissions, the core must not panic, must maintain its invariants, and must remain a function of its rows.
 //!
-//! The steps are meaningful only in the state for which they were generated. The log therefore also runs without tokens, and the core with
-//! tokens is reset to that state every few entries.
+//! The steps are meaningful only in the state for which they were generated. The log therefore also runs without
+//! tokens, and the core with tokens is reset to that state every few entries.
 
 use std::{
     collections::BTreeMap,

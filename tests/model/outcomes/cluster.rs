@@ -73,7 +73,8 @@ impl Cluster {
         id
     }
 
-    /// Starts a worker process, or restarts the leader with its pool on. A previous process of the worker releases its jobs first.
+    /// Starts a worker process, or restarts the leader with its pool on. A previous process of the worker releases its
+    /// jobs first.
     pub fn start_worker(&mut self, machine: Machine) {
         self.release_jobs(machine.name);
         self.last_instance += 1;

@@ -1,5 +1,5 @@
-//! Specific clusters. The first three scenarios violate the main property under the previous rules, which shows that the
-//! property can detect a wrong heuristic.
+//! Specific clusters. The first three scenarios violate the main property under the previous rules, which shows that
+//! the property can detect a wrong heuristic.
 
 use raftq_types::{
     command::Command,

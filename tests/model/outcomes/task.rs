@@ -1,4 +1,4 @@
-//! The work behind a simulated job, and what has happened to the job so far.
+//! The work behind a simulated job, and the job's history.
 
 use std::collections::BTreeSet;
 

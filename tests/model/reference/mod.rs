@@ -59,7 +59,8 @@ pub use registry::Worker;
 pub use schedules::Schedule;
 
 /// The model specifies the levels up to this one, whose logs must always replay identically. A model that copies every
-/// heuristic cannot show that a heuristic is wrong, so `outcomes` and `features` test the newer levels by their results.
+/// heuristic cannot show that a heuristic is wrong, so `outcomes` and `features` test the newer levels by their
+/// results.
 pub const NEWEST_MODELED_LEVEL: FeatureLevel = FeatureLevel(10);
 
 /// The complete state of the queue.
