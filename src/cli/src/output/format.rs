@@ -26,13 +26,13 @@ pub enum Style {
 }
 
 impl Style {
-    /// Returns the color of a job status.
+    /// Returns the color of a job's API status, or of its term from [`super::vocabulary`].
     pub fn for_status(status: &str) -> Self {
         match status {
-            "success" => Self::Good,
-            "error" | "buried" => Self::Bad,
+            "success" | "succeeded" => Self::Good,
+            "error" | "buried" | "failed" => Self::Bad,
             "running" | "reserved" | "canceling" => Self::Busy,
-            "delayed" | "blocked" => Self::Held,
+            "delayed" | "blocked" | "on hold" => Self::Held,
             "canceled" => Self::Dim,
             _ => Self::Plain,
         }
@@ -133,6 +133,14 @@ pub fn pluralize(number: u64, one: &str) -> String {
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
 }
 
+/// Draws a bar and a percentage, such as `██████░░░░  60%`. Rounds down, so that only complete work shows 100%.
+pub fn progress_bar(fraction: f64, width: usize) -> String {
+    // The epsilon compensates for fractions such as 0.29, which is slightly below 29% in binary.
+    let percent = (fraction.clamp(0.0, 1.0) * 100.0 + 1e-9) as usize;
+    let filled = percent * width / 100;
+    format!("{}{} {percent:3}%", "█".repeat(filled), "░".repeat(width - filled))
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Cell {
     pub text: String,
@@ -142,6 +150,11 @@ pub struct Cell {
 impl Cell {
     pub fn new(text: impl AsRef<str>, style: Style) -> Self {
         Self { text: sanitize_line(text.as_ref()), style }
+    }
+
+    /// Shows a count, or a dash for zero so that the other counts stand out.
+    pub fn count(number: u64, style: Style) -> Self {
+        if number == 0 { Self::new("-", Style::Dim) } else { Self::new(number.to_string(), style) }
     }
 }
 
@@ -237,6 +250,13 @@ mod tests {
             assert_eq!(truncate_to_width(text, width), shown);
             assert!(truncate_to_width(text, width).width() <= width);
         }
+    }
+
+    #[test]
+    fn draw_progress_of_incomplete_work_stays_below_100_percent() {
+        assert_eq!(progress_bar(0.999, 4), "███░  99%");
+        assert_eq!(progress_bar(7.0, 4), "████ 100%");
+        assert_eq!(progress_bar(f64::NAN, 4), "░░░░   0%");
     }
 
     #[test]

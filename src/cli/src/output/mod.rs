@@ -7,9 +7,14 @@
 //! returns its normal exit code. A command that has only printing left exits early ([`Console::check_stdout_open`]).
 
 pub mod confirm;
+pub mod control_lines;
+pub mod details;
 pub mod error_messages;
 pub mod format;
+pub mod humanize;
+pub mod summary;
 mod terminal_state;
+pub mod vocabulary;
 
 use std::{
     fmt,
@@ -26,6 +31,7 @@ use serde_json::{Value, json};
 
 use super::{
     output::{
+        details::Details,
         format::{RenderContext, Style},
         terminal_state::TerminalState,
     },
@@ -41,7 +47,7 @@ pub enum OutputFormat {
     Plain,
 }
 
-/// When to use colours. The variants have no help of their own, as clap would spread the help of every command over
+/// When to use color. The variants have no help text, because clap would then spread the help of every command over
 /// twice as many lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ColorWhen {
@@ -171,35 +177,56 @@ impl Console {
             return self.json(answer);
         }
         let items = answer[name].as_array().map_or(&[][..], Vec::as_slice);
+        if self.is_terminal() {
+            let labels: Vec<String> = fields.iter().map(|field| humanize::label(field)).collect();
+            let row = |item: &Value| fields.iter().map(|field| humanize::value(field, &item[*field])).collect();
+            let headings: Vec<&str> = labels.iter().map(String::as_str).collect();
+            return self.rows(&headings, &items.iter().map(row).collect::<Vec<_>>());
+        }
         let row = |item: &Value| fields.iter().map(|field| format_cell(field, &item[*field])).collect();
         self.rows(fields, &items.iter().map(row).collect::<Vec<_>>())
     }
 
     /// Prints named fields, one per line.
     pub fn record(&self, fields: &[(&str, String)]) -> io::Result<()> {
-        let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-        let lines: String = fields
-            .iter()
-            .map(|(name, value)| match self.format {
-                OutputFormat::Table => {
-                    let (name, value) = (format::sanitize_line(name), format::sanitize(value));
-                    format!("{name:width$}  {}\n", value.replace('\n', &format!("\n{:width$}  ", "")))
-                }
-                OutputFormat::Plain | OutputFormat::Json => format!("{name}\t{}\n", escape(value)),
-            })
-            .collect();
-        self.raw(big_numbers::restore_numbers(lines).as_bytes())
+        if !self.is_terminal() {
+            let lines: String = fields.iter().map(|(name, value)| format!("{name}\t{}\n", escape(value))).collect();
+            return self.raw(big_numbers::restore_numbers(lines).as_bytes());
+        }
+        let mut details = Details::default();
+        for (name, value) in fields {
+            let value = value.parse().map_or(value.as_str(), |flag| humanize::yes_no(flag));
+            details.add(&humanize::words(name), big_numbers::restore_numbers(value.to_owned()));
+        }
+        self.details(&details)
     }
 
-    /// Prints any response: unchanged with `--json`, and otherwise as one path and value per field.
+    /// Prints labeled values on a terminal.
+    pub fn details(&self, details: &Details) -> io::Result<()> {
+        self.raw(details.render(self.color).as_bytes())
+    }
+
+    /// Prints any response: unchanged with `--json`, and otherwise as one line per field.
     pub fn document(&self, value: &Value) -> io::Result<()> {
         if self.is_json() {
             return self.json(value);
         }
         let mut fields = Vec::new();
         flatten("", value, &mut fields);
-        let fields: Vec<(&str, String)> = fields.iter().map(|(path, value)| (path.as_str(), value.clone())).collect();
-        self.record(&fields)
+        if self.is_terminal() {
+            let mut details = Details::default();
+            for (path, value) in &fields {
+                details.add(&humanize::label(path), humanize::value(field_name(path), value));
+            }
+            return self.details(&details);
+        }
+        let fields = fields.iter().map(|(path, value)| (path.as_str(), format_cell(field_name(path), value)));
+        self.record(&fields.collect::<Vec<_>>())
+    }
+
+    /// Reports the result of a change: `sentence` on a terminal, and otherwise the response.
+    pub fn outcome(&self, sentence: &str, response: &Value) -> io::Result<()> {
+        if self.is_terminal() { self.line(sentence) } else { self.document(response) }
     }
 
     /// Prints a note to standard error.
@@ -229,7 +256,7 @@ impl Console {
         }
         let dropped = stderr::write_or_drop(line.as_bytes());
         if dropped > 0 {
-            self.note(&format!("{dropped} lines before the last one are missing: they could not be written"));
+            self.note(&format!("dropped {dropped} lines because standard error was not being read"));
         }
     }
 
@@ -273,7 +300,7 @@ static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Adds context to a write error, because `No space left on device` alone could refer to the cluster.
 pub fn stdout_error(error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("standard output can't be written: {error}"))
+    io::Error::new(error.kind(), format!("cannot write to standard output: {error}"))
 }
 
 /// No ETA is shown before this time, because early rates are too noisy.
@@ -306,7 +333,7 @@ fn render_table(headings: &[&str], rows: &[Vec<String>]) -> String {
     if let Some((width, _)) = terminal_size::terminal_size() {
         table.set_width(width.0);
     }
-    table.set_header(headings.iter().map(|heading| heading.to_uppercase()));
+    table.set_header(headings.iter().map(|heading| heading.replace('_', " ").to_uppercase()));
     for row in rows {
         table.add_row(row.iter().map(|cell| format::sanitize_line(cell)));
     }
@@ -323,15 +350,20 @@ fn escape(cell: &str) -> String {
 }
 
 /// Turns `{"a": {"b": 1}}` into `a.b 1`.
-fn flatten(path: &str, value: &Value, fields: &mut Vec<(String, String)>) {
+fn flatten<'v>(path: &str, value: &'v Value, fields: &mut Vec<(String, &'v Value)>) {
     let below = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
     match value {
         Value::Object(object) => object.iter().for_each(|(name, value)| flatten(&below(name), value, fields)),
         Value::Array(items) if items.iter().any(|item| item.is_object() || item.is_array()) => {
             items.iter().enumerate().for_each(|(index, item)| flatten(&below(&index.to_string()), item, fields));
         }
-        value => fields.push((path.to_owned(), format_cell(path.rsplit('.').next().unwrap_or(path), value))),
+        value => fields.push((path.to_owned(), value)),
     }
+}
+
+/// Returns the last component of a dotted path.
+fn field_name(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or(path)
 }
 
 /// Formats a job field for display: timestamps in local time, `-` for a missing value, and comma-separated lists.
@@ -385,8 +417,10 @@ mod tests {
     #[test]
     fn flatten_produces_dotted_paths() {
         let mut fields = Vec::new();
-        flatten("", &json!({ "a": { "b": 1, "c": [1, 2] }, "d": [{ "e": null }] }), &mut fields);
-        let fields: Vec<_> = fields.iter().map(|(path, value)| format!("{path}={value}")).collect();
+        let document = json!({ "a": { "b": 1, "c": [1, 2] }, "d": [{ "e": null }] });
+        flatten("", &document, &mut fields);
+        let fields: Vec<_> =
+            fields.iter().map(|(path, value)| format!("{path}={}", format_cell(path, value))).collect();
         assert_eq!(fields, ["a.b=1", "a.c=1,2", "d.0.e=-"]);
     }
 

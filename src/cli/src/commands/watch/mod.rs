@@ -286,7 +286,8 @@ impl<'a> OutputFollower<'a> {
         }
         let begins = self.begins.filter(|(first, _)| first.sort_key(&of).is_eq()).map_or([0; 2], |(_, begins)| begins);
         let selection = self.selection;
-        let mut printed = self.running.remove(&of.lease).unwrap_or_else(|| AttemptPrinter::new(selection, begins));
+        let mut printed =
+            self.running.remove(&of.lease).unwrap_or_else(|| AttemptPrinter::new(context, selection, begins));
         let before = printed.bytes();
         for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
             let (window, total) = output.window(name);

@@ -3,16 +3,17 @@
 use std::time::{Duration, Instant};
 
 use raftq_api::Written;
-use raftq_worker::LOG_PREFIX;
 
 use super::filter::{LineMatcher, OutputFilter};
-use crate::{context::CliContext, error::CliError, requests::output_reader::StreamName};
+use crate::{
+    context::CliContext, error::CliError, output::control_lines::ControlLineFilter, requests::output_reader::StreamName,
+};
 
 pub struct AttemptPrinter {
     stdout: StreamProgress,
     stderr: StreamProgress,
-    /// `None` if log lines are not printed separately, in which case they stay in the output.
-    unlogged: Option<LogLineFilter>,
+    /// `None` if the output is piped and log lines are not printed separately.
+    control_lines: Option<ControlLineFilter>,
     matching: [LineMatcher; 2],
     /// Whether only standard error was requested, in which case it is printed to standard output.
     is_error_alone: bool,
@@ -20,12 +21,16 @@ pub struct AttemptPrinter {
 
 impl AttemptPrinter {
     /// Starts printing at the given offsets.
-    pub fn new(selection: &OutputFilter, [stdout, stderr]: [u64; 2]) -> Self {
+    pub fn new(context: &CliContext, selection: &OutputFilter, [stdout, stderr]: [u64; 2]) -> Self {
         let matching = || LineMatcher::new(selection.pattern.clone());
+        let control_lines = match context.output.is_terminal() {
+            true => Some(ControlLineFilter::default()),
+            false => selection.is_everything().then(ControlLineFilter::log_lines_only),
+        };
         Self {
             stdout: StreamProgress { bytes: stdout, ..StreamProgress::default() },
             stderr: StreamProgress { bytes: stderr, ..StreamProgress::default() },
-            unlogged: selection.is_everything().then(LogLineFilter::default),
+            control_lines,
             matching: [matching(), matching()],
             is_error_alone: selection.name == Some(StreamName::Stderr),
         }
@@ -47,8 +52,8 @@ impl AttemptPrinter {
     pub fn print(&mut self, context: &CliContext, name: StreamName, bytes: &[u8]) -> Result<(), CliError> {
         match name {
             StreamName::Stdout => {
-                let unlogged = self.unlogged.as_mut().map(|unlogged| unlogged.filter(bytes));
-                let passed = self.matching[0].filter(unlogged.as_deref().unwrap_or(bytes));
+                let visible = self.control_lines.as_mut().map(|lines| lines.filter(bytes));
+                let passed = self.matching[0].filter(visible.as_deref().unwrap_or(bytes));
                 context.output.command_stdout(&passed)?;
             }
             StreamName::Stderr => {
@@ -69,7 +74,7 @@ impl AttemptPrinter {
 
     /// Flushes the buffered output and returns the number of missing bytes in each stream.
     pub fn finish(mut self, context: &CliContext) -> Result<[u64; 2], CliError> {
-        let held = self.unlogged.take().map(LogLineFilter::flush).unwrap_or_default();
+        let held = self.control_lines.take().map(ControlLineFilter::flush).unwrap_or_default();
         let mut last = self.matching[0].filter(&held);
         last.extend(self.matching[0].flush());
         context.output.command_stdout(&last)?;
@@ -128,56 +133,6 @@ impl StreamProgress {
     }
 }
 
-/// Filters lines for the job's log out of standard output.
-enum LogLineFilter {
-    /// The beginning of a line that may still turn out to be for the log.
-    Undecided(Vec<u8>),
-    /// Within a line that is not for the log.
-    Show,
-    /// Within a line for the log.
-    Skip,
-}
-
-impl Default for LogLineFilter {
-    fn default() -> Self {
-        Self::Undecided(Vec::new())
-    }
-}
-
-impl LogLineFilter {
-    /// Returns the part of `news` to print, preceded by any buffered bytes.
-    fn filter(&mut self, news: &[u8]) -> Vec<u8> {
-        let mut shown = Vec::with_capacity(news.len());
-        for part in news.split_inclusive(|byte| *byte == b'\n') {
-            match self {
-                Self::Skip => {}
-                Self::Show => shown.extend_from_slice(part),
-                Self::Undecided(begun) => {
-                    begun.extend_from_slice(part);
-                    if begun.starts_with(LOG_PREFIX.as_bytes()) {
-                        *self = Self::Skip;
-                    } else if !LOG_PREFIX.as_bytes().starts_with(begun) {
-                        shown.extend_from_slice(begun);
-                        *self = Self::Show;
-                    }
-                }
-            }
-            if part.ends_with(b"\n") {
-                *self = Self::default();
-            }
-        }
-        shown
-    }
-
-    /// Returns the bytes that are still buffered at the end of the stream.
-    fn flush(self) -> Vec<u8> {
-        match self {
-            Self::Undecided(begun) => begun,
-            Self::Show | Self::Skip => Vec::new(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -226,17 +181,5 @@ mod tests {
         assert!(!stream.has_gap("two\nthree\n", Some(14)));
         assert_eq!(stream.advance(20, 4), "\n... omitting 12 bytes ...\n");
         assert_eq!((stream.bytes, stream.omitted), (24, 12));
-    }
-
-    #[test]
-    fn log_directives_are_hidden_across_chunks() {
-        let text = "::raftq log one\na\n::raftq lo\n::raftq progress 0.5\nb ::raftq log no\n::raftq log two\n::raf";
-        for size in [1, 2, 7, text.len()] {
-            let mut unlogged = LogLineFilter::default();
-            let mut shown: Vec<u8> = text.as_bytes().chunks(size).flat_map(|chunk| unlogged.filter(chunk)).collect();
-            shown.extend(unlogged.flush());
-            let shown = String::from_utf8(shown).expect("text");
-            assert_eq!(shown, "a\n::raftq lo\n::raftq progress 0.5\nb ::raftq log no\n::raf");
-        }
     }
 }

@@ -1,0 +1,49 @@
+//! Summarizes a change to many jobs in one sentence, for a terminal.
+
+use raftq_api::BulkAnswer;
+
+use super::format::pluralize;
+
+/// Returns a sentence such as `Canceled 12 jobs (3 unchanged, 1 rejected).` `verb` is the command's name.
+pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String {
+    if counts.matched == 0 {
+        return "No jobs match.".to_owned();
+    }
+    let (infinitive, past) = conjugate(verb);
+    // A dry run only counts the matches.
+    let action = match is_dry_run {
+        true => format!("Would {infinitive} {}", pluralize(counts.matched, "job")),
+        false => format!("{past} {}", pluralize(counts.changed, "job")),
+    };
+    let others = [(counts.unchanged, "unchanged"), (counts.refused, "rejected")];
+    let others: Vec<String> =
+        others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
+    if others.is_empty() { format!("{action}.") } else { format!("{action} ({}).", others.join(", ")) }
+}
+
+fn conjugate(verb: &str) -> (&'static str, &'static str) {
+    match verb {
+        "cancel" | "kill" => ("cancel", "Canceled"),
+        "retry" | "kick" => ("retry", "Retried"),
+        "hold" | "bury" => ("hold", "Held"),
+        "unhold" => ("unhold", "Lifted the hold on"),
+        "delete" => ("delete", "Deleted"),
+        "archive" => ("archive", "Archived"),
+        "edit" => ("edit", "Edited"),
+        _ => ("change", "Changed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summarize_bulk_change_omits_zero_counts() {
+        let counts = |matched, changed, refused| BulkAnswer { matched, changed, refused, ..BulkAnswer::default() };
+        assert_eq!(bulk_summary("cancel", &counts(13, 12, 1), false), "Canceled 12 jobs (1 rejected).");
+        assert_eq!(bulk_summary("kick", &counts(1, 1, 0), false), "Retried 1 job.");
+        assert_eq!(bulk_summary("delete", &counts(2, 0, 0), true), "Would delete 2 jobs.");
+        assert_eq!(bulk_summary("cancel", &counts(0, 0, 0), true), "No jobs match.");
+    }
+}

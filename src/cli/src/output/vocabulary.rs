@@ -1,0 +1,87 @@
+//! The terms that a terminal shows in place of API values: waiting, running, succeeded, failed, on hold and canceled.
+//!
+//! Piped output and `--json` keep the API values, because scripts match them.
+
+use raftq_api::QueueView;
+
+/// The API statuses of waiting jobs.
+pub const WAITING: [&str; 3] = ["queued", "delayed", "blocked"];
+/// The API statuses of jobs that a worker has claimed.
+pub const RUNNING: [&str; 3] = ["reserved", "running", "canceling"];
+
+/// Returns the term for an API status. `suspended` distinguishes a failed job from a job on hold, because both have the
+/// status `buried`. An unknown status is returned unchanged.
+pub fn state_name<'a>(status: &'a str, suspended: Option<&str>) -> &'a str {
+    match (status, suspended) {
+        ("buried", Some("on_hold" | "unschedulable")) => "on hold",
+        ("buried" | "error", _) => "failed",
+        ("success", _) => "succeeded",
+        _ if WAITING.contains(&status) => "waiting",
+        _ if RUNNING.contains(&status) => "running",
+        _ => status,
+    }
+}
+
+/// Describes a failure in a few words, such as `exit code 3` or `time limit exceeded`.
+pub fn describe_failure(fail_reason: Option<&str>, exit_code: Option<i64>, signal: Option<i64>) -> String {
+    let text = match (fail_reason, exit_code, signal) {
+        (Some("exit_nonzero") | None, Some(code), _) => return format!("exit code {code}"),
+        (Some("signal") | None, _, Some(signal)) => return format!("signal {signal}"),
+        (None, ..) => "unknown cause",
+        (Some("exit_nonzero"), ..) => "nonzero exit code",
+        (Some("time"), ..) => "time limit exceeded",
+        (Some("ram"), ..) => "out of memory",
+        (Some("lost_contact"), ..) => "worker lost",
+        (Some("not_found"), ..) => "program not found",
+        (Some("not_executable"), ..) => "not executable",
+        (Some("cwd_missing"), ..) => "directory not found",
+        (Some("env_invalid"), ..) => "invalid environment",
+        (Some("start_failed"), ..) => "failed to start",
+        (Some("invalid_exit"), ..) => "invalid result",
+        (Some("killed"), ..) => "killed by a cancel",
+        (Some("dependency"), ..) => "dependency not met",
+        (Some("preceding_op"), ..) => "earlier op failed",
+        (Some("resources_impossible"), ..) => "too large",
+        // Workers can report custom reasons.
+        (Some(other), ..) => other,
+    };
+    text.to_owned()
+}
+
+/// Returns how many jobs in `queue` have one of the API `statuses`.
+pub fn count_jobs(queue: &QueueView, statuses: &[&str]) -> u64 {
+    statuses.iter().filter_map(|status| queue.counts.get(*status)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_state_every_status_uses_the_vocabulary() {
+        for (status, suspended, name) in [
+            ("queued", None, "waiting"),
+            ("delayed", None, "waiting"),
+            ("blocked", None, "waiting"),
+            ("reserved", None, "running"),
+            ("canceling", None, "running"),
+            ("success", None, "succeeded"),
+            ("error", None, "failed"),
+            ("buried", Some("failed"), "failed"),
+            ("buried", Some("on_hold"), "on hold"),
+            ("buried", Some("unschedulable"), "on hold"),
+            ("canceled", None, "canceled"),
+            ("added_later", None, "added_later"),
+        ] {
+            assert_eq!(state_name(status, suspended), name);
+        }
+    }
+
+    #[test]
+    fn describe_failure_at_a_limit_reports_the_limit_instead_of_the_signal() {
+        assert_eq!(describe_failure(Some("time"), None, Some(15)), "time limit exceeded");
+        assert_eq!(describe_failure(Some("signal"), None, Some(11)), "signal 11");
+        assert_eq!(describe_failure(Some("exit_nonzero"), Some(3), None), "exit code 3");
+        assert_eq!(describe_failure(Some("smtp_down"), None, None), "smtp_down");
+    }
+}
