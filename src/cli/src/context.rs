@@ -8,7 +8,13 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{GlobalArgs, error::CliError, output::Console, parse::units, requests::token_source};
+use super::{
+    GlobalArgs,
+    error::CliError,
+    output::Console,
+    parse::units,
+    requests::{legacy, token_source},
+};
 
 /// How often a waiting command polls the number of remaining jobs.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -94,8 +100,7 @@ impl CliContext {
         path: &str,
         query: &[(&str, String)],
     ) -> Result<T, CliError> {
-        self.send_json(self.apply_consistency(Call::read(path_with_query(path, query), self.deadline_between_polls())))
-            .await
+        self.read_until(path, query, self.deadline_between_polls()).await
     }
 
     /// Returns the deadline for a read between polls, which tolerates the same outages as the polls.
@@ -119,8 +124,26 @@ impl CliContext {
     }
 
     pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, CliError> {
-        let call = self.apply_consistency(Call::read(path_with_query(path, query), self.deadline()));
-        self.send_json(call).await
+        self.read_until(path, query, self.deadline()).await
+    }
+
+    /// Sends a read, and repeats the read without the job fields that a released node rejects.
+    async fn read_until<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+        deadline: Instant,
+    ) -> Result<T, CliError> {
+        let call =
+            |query: &[(&str, String)]| self.apply_consistency(Call::read(path_with_query(path, query), deadline));
+        let failure = match self.send_json(call(query)).await {
+            Err(failure) if legacy::rejects_field(&failure, "fields") => failure,
+            outcome => return outcome,
+        };
+        match legacy::without_typed_fields(query) {
+            Some(query) => self.send_json(call(&query)).await,
+            None => Err(failure),
+        }
     }
 
     /// Sends a request and decodes the response. Numbers in user-supplied JSON retain their full precision until

@@ -35,8 +35,8 @@ use raftq_api::ErrorBody;
 
 use self::{
     commands::{
-        beanstalkd, bench, certs, cluster, drain, generated, hold, inspect, list, logs, modify, node, pool, priority,
-        queues, rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
+        beanstalkd, bench, certs, cluster, drain, generated, inspect, list, logs, modify, node, pool, priority, queues,
+        rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -132,7 +132,11 @@ enum Command {
                       raftq submit -- ./extract --day 2026-11-20\n  \
                       raftq submit --wait --shell 'sort names | uniq'\n  \
                       raftq submit -q etl --retries 3 --depends 17:success -- ./load\n  \
-                      raftq submit --group nightly --once --commands jobs.txt"
+                      raftq submit --group nightly --once --commands jobs.txt\n  \
+                      raftq submit --array 1-1000 --gpus 0.5 --max-fails 3 --group sweep -- ./train\n  \
+                      raftq submit --depends group:sweep:success -- ./report\n  \
+                      raftq submit --tenant acme --limit smtp:5/s -- ./send-mail\n  \
+                      raftq submit --unique reindex --debounce 5m -- ./reindex"
     )]
     Submit(Box<submit::SubmitArgs>),
     /// List jobs
@@ -152,7 +156,8 @@ enum Command {
     Show(show::ShowArgs),
     /// Wait for jobs to finish
     #[command(after_help = "Waits for all selected jobs. Exits with 0 if every job succeeded, and with 1 if any job \
-                            failed, was canceled or is on hold. Ctrl-C stops the wait but not the jobs.\n\n\
+                            failed, was canceled or is on hold. With --group, the exit code and the totals include \
+                            the jobs that finished earlier. Ctrl-C stops the wait but not the jobs.\n\n\
                             Examples:\n  \
                             raftq wait 17 && echo done\n  \
                             raftq wait 17-99 --timeout 10m\n  \
@@ -169,49 +174,50 @@ enum Command {
     /// Cancel jobs
     #[command(
         after_help = "Canceling a running job requires --kill or --after-op. Jobs that require a canceled job to \
-                      succeed cannot run either.\n\n\
+                      succeed are canceled too. The command lists these dependents, also with --dry-run.\n\n\
                       Examples:\n  \
                       raftq cancel 17\n  \
                       raftq cancel 17 --kill\n  \
+                      raftq cancel 17 --dry-run\n  \
                       raftq cancel --status waiting --queue etl --reason 'wrong day'"
     )]
     Cancel(modify::CancelArgs),
     /// Run failed or canceled jobs again
     #[command(
-        alias = "requeue",
         after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a delayed job \
-                      or a job on hold starts that job. Without IDs or --status, only unfinished jobs are selected, \
-                      so add `--status failed,canceled` to include finished jobs.\n\n\
-                      Examples:\n  raftq retry 17\n  raftq retry --status failed --group nightly"
+                      or a job on hold starts that job, but a selection never lifts a hold. Without IDs, --since or \
+                      --status, only unfinished jobs are selected, so add `--status failed,canceled` to include finished jobs.\n\n\
+                      Examples:\n  raftq retry 17\n  raftq retry --status failed --group nightly\n  \
+                      raftq retry --since yesterday --queue etl"
     )]
-    Retry(modify::KickArgs),
-    /// Retry jobs, like `raftq retry`
-    #[command(hide = true, after_help = "Examples:\n  raftq kick 17")]
+    Retry(modify::RetryArgs),
+    /// Retry jobs, like `raftq retry`, but lift holds if a selection matches no other job
+    #[command(hide = true, alias = "requeue", after_help = "Examples:\n  raftq kick 17")]
     Kick(modify::KickArgs),
     /// Submit copies of jobs, including jobs that succeeded
     #[command(
-        after_help = "Each copy gets a new ID. To run a failed job again under the same ID, use `raftq retry`.\n\n\
+        after_help = "Each copy gets a new ID, and dependencies among the jobs also apply to the copies. To run a \
+                      failed job again under the same ID, use `raftq retry`.\n\n\
                       Examples:\n  raftq rerun 17\n  raftq rerun 17-19"
     )]
     Rerun(rerun::RerunArgs),
     /// Put jobs on hold so that they do not start
-    #[command(
-        after_help = "A job stays on hold until you run `raftq unhold`. The hold replaces any remaining delay. A \
+    #[command(after_help = "A job stays on hold until you run `raftq unhold`. A delayed job keeps its start time. A \
                       failed job is put on hold only if you pass its ID.\n\n\
                       Examples:\n  raftq hold 17 --reason 'not before Monday'\n  \
-                      raftq hold --status waiting --queue etl"
-    )]
-    Hold(hold::HoldArgs),
-    /// Release jobs that are on hold
+                      raftq hold --status waiting --queue etl")]
+    Hold(modify::HoldArgs),
+    /// Lift the hold on jobs
     #[command(after_help = "Changes only jobs that are on hold. To run a failed job again, use `raftq retry`.\n\n\
                             Examples:\n  raftq unhold 17\n  raftq unhold --queue etl")]
-    Unhold(hold::UnholdArgs),
+    Unhold(modify::UnholdArgs),
     /// Put jobs on hold, like `raftq hold`
     #[command(hide = true, after_help = "Examples:\n  raftq bury 17 --reason 'not before Monday'")]
-    Bury(modify::BuryArgs),
+    Bury(modify::HoldArgs),
     /// Change the fields of jobs that are not running
     #[command(after_help = "Examples:\n  \
                             raftq edit 17 --set cwd=/srv/etl --set retries=3\n  \
+                            raftq edit --group sweep --gpus 1\n  \
                             raftq edit 17 --if-version 4711 --set queue=slow")]
     Edit(modify::EditArgs),
     /// Delete jobs permanently
@@ -349,13 +355,14 @@ enum Command {
     /// Submit a job and follow its output, like `raftq submit --follow`
     #[command(hide = true, after_help = "Examples:\n  raftq run -- ./extract")]
     Run(Box<submit::SubmitArgs>),
-    /// Print a job's output
+    /// Print the output of jobs
     #[command(
         alias = "log",
         after_help = "Copies the command's standard output to standard output, and the command's standard error to \
-                      standard error.\n\n\
+                      standard error. A terminal does not show `::raftq` control lines, but a pipe gets every byte.\n\n\
                       Examples:\n  \
                       raftq logs 17\n  \
+                      raftq logs --group nightly --status failed --tail 5\n  \
                       raftq logs 17 -f --tail 20\n  \
                       raftq logs 17 --attempt 2 --stderr\n  \
                       raftq logs 17 --grep 'error|warning'"
@@ -485,11 +492,11 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Watch(args) => watch::run(&context, args).await,
         Command::Cancel(args) => modify::cancel(&context, args).await,
         Command::Kill(args) => modify::kill(&context, args).await,
-        Command::Retry(args) | Command::Kick(args) => modify::kick(&context, args).await,
+        Command::Retry(args) => modify::retry(&context, args).await,
+        Command::Kick(args) => modify::kick(&context, args).await,
         Command::Rerun(args) => rerun::run(&context, args).await,
-        Command::Hold(args) => hold::hold(&context, args).await,
-        Command::Unhold(args) => hold::unhold(&context, args).await,
-        Command::Bury(args) => modify::bury(&context, args).await,
+        Command::Hold(args) | Command::Bury(args) => modify::hold(&context, args).await,
+        Command::Unhold(args) => modify::unhold(&context, args).await,
         Command::Edit(args) => modify::edit(&context, args).await,
         Command::Queues(noun) => queues::queues(&context, noun.args).await,
         Command::Pause(args) => queues::pause(&context, args).await,

@@ -100,6 +100,7 @@ fn wait_for_command_that_cannot_start_prints_the_cause() {
 #[test]
 fn wait_with_selection_covers_matching_jobs() {
     let cluster = small();
+    await_newest_level(&cluster);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments].concat()).out.trim().to_owned();
     submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
     let ids = [(); 2].map(|()| submit(&["-g", "night", "-q", "later", "--", "true"]));
@@ -157,7 +158,7 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
     assert_says(&submit(&["-d", "1"]), "use -d 1:success");
     assert_says(
         &submit(&["-d", "2"]),
-        "this waits for job 2, which has failed or was set aside: `raftq retry 2` runs it",
+        "the new job waits for job 2, which has failed or is on hold: `raftq retry 2` runs it",
     );
     let many: Vec<String> = (0..101).flat_map(|_| ["-d".to_owned(), "1".to_owned()]).collect();
     assert_says(&submit(&many.iter().map(String::as_str).collect::<Vec<_>>()), "`group:NAME`");
@@ -181,7 +182,7 @@ fn why_reports_buried_dependency() {
     world.verb(blocker, "bury", json!({}));
     let ran = raftq(&cluster, &["why", &id.to_string()]);
     assert_eq!(ran.out, format!("blocked: waits for job {blocker}\n"));
-    assert_says(&ran, &format!("job {blocker}, which has failed or was set aside: `raftq retry {blocker}` runs it"));
+    assert_says(&ran, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
 }
 
 #[test]
@@ -196,7 +197,7 @@ fn kick_reports_skipped_jobs() {
     assert!(ran.exit == Some(0) && ran.out.starts_with("matched\t1\n"), "{}", ran.out);
     assert_says(
         &ran,
-        "not changed: 2 jobs that ended in error or canceled; to run these again too, add --status error,canceled",
+        "skipped 2 jobs that finished as failed or canceled; to retry them too, add --status failed,canceled",
     );
     let told = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
     assert_eq!((told.out.lines().next(), &*told.said), (Some("matched\t2"), ""));
@@ -208,7 +209,7 @@ fn unknown_group_or_queue_prints_warning() {
     // Older feature levels do not support dependencies on groups.
     await_newest_level(&cluster);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit", "--sleep", "600"], arguments].concat());
-    assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no active job");
+    assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no unfinished job");
     submit(&["-g", "night"]);
     assert_eq!(submit(&["-d", "group:night"]).said, "");
     let paused = raftq(&cluster, &["pause", "defaul"]);

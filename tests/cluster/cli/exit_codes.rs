@@ -82,7 +82,7 @@ fn note_on_terminal_starts_on_new_line() {
     let cluster = Cluster::of_one();
     let follow = r#"raftq submit --follow --shell "printf abc""#;
     let on_terminal = typed(&cluster, &format!("script -qec '{follow}' /dev/null")).stdout;
-    assert!(on_terminal.contains("abc\r\nraftq: job 1: success"), "{on_terminal}");
+    assert!(on_terminal.contains("abc\r\nraftq: job 1: succeeded"), "{on_terminal}");
     let piped = typed(&cluster, &format!("{follow} 2>&1")).stdout;
     assert!(piped.contains("abcraftq: job 2: success"), "not a byte is added to what programs read: {piped}");
 }
@@ -275,7 +275,7 @@ fn priority_command_confirms_job_and_value() {
     let ended = typed(&cluster, "raftq priority 6 4");
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "4\tcanceled (unchanged)\n"), "as it was released");
     assert!(
-        ended.stderr.starts_with("raftq: job 4 has already ended (canceled) and was not changed\n"),
+        ended.stderr.starts_with("raftq: job 4 has already finished (canceled) and was not changed\n"),
         "{}",
         ended.stderr
     );

@@ -40,8 +40,8 @@ const TABLE: &[Typed] = &[
     // A file is validated before anything is submitted. For a stream, the error shows where to resume.
     typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: trailing comma"),
     typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
-    typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were submitted before this"),
-    typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "fix it and submit the rest"),
+    typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were already submitted"),
+    typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "fix this line and submit the rest"),
     typed("raftq submit --file wrong.jsonl", 2, 0, "line 2: retires: "),
     typed("raftq submit --batch 1 --file chain.jsonl", 0, 3, ""),
     // Command lines.

@@ -4,18 +4,18 @@ use super::exit_codes::typed;
 use crate::{harness::Cluster, jobs::holders::await_newest_level};
 
 #[track_caller]
-fn succeed(cluster: &Cluster, line: &str) -> String {
+pub fn succeed(cluster: &Cluster, line: &str) -> String {
     let output = typed(cluster, line);
     assert_eq!(output.code, 0, "{line}: {}", output.stderr);
     output.stdout
 }
 
-fn statuses(cluster: &Cluster) -> String {
+pub fn statuses(cluster: &Cluster) -> String {
     succeed(cluster, "raftq list -o status").split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Starts a cluster in which job 1 failed, job 2 is delayed and job 3 is on hold. All jobs are in the group `night`.
-fn cluster_with_held_job() -> Cluster {
+pub fn cluster_with_held_job() -> Cluster {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     assert_eq!(typed(&cluster, "raftq submit -g night --wait -- false").code, 1);
@@ -34,7 +34,7 @@ fn unhold_by_selection_releases_only_held_jobs() {
     assert!(succeed(&cluster, "raftq unhold -g night --dry-run").contains("matched\t1\n"));
     assert_eq!(statuses(&cluster), "buried delayed buried");
 
-    assert_eq!(succeed(&cluster, "raftq unhold -g night"), "3\tqueued\n");
+    assert!(succeed(&cluster, "raftq unhold -g night").starts_with("matched\t1\nchanged\t1\n"));
     assert!(succeed(&cluster, "raftq unhold -g night").contains("matched\t0\n"));
     assert_eq!(statuses(&cluster), "buried delayed queued");
     assert_eq!(succeed(&cluster, "raftq list 1 -o version"), failed_version);

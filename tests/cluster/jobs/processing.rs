@@ -258,7 +258,7 @@ fn child_jobs_during_drain_are_submitted_afterward() {
         fs::write(gate(&cluster, queue), "").expect("writable");
         let (code, said) = Process::said(&cluster, &["wait", &id.to_string()]);
         assert_eq!(code, Some(0), "{said}");
-        assert!(said.contains("2 jobs that it left are not submitted yet"), "{said}");
+        assert!(said.contains("2 child jobs were not submitted yet"), "{said}");
         assert_eq!(world.client.list("queue=children").len(), before);
         cluster.kill_leader();
         cluster.heal();
@@ -266,7 +266,7 @@ fn child_jobs_during_drain_are_submitted_afterward() {
         let count = || (world.client.list("queue=children").len() == before + 2).then_some(());
         eventually("they are submitted", SETTLE, count);
         let (code, said) = Process::said(&cluster, &["wait", &id.to_string()]);
-        assert!(code == Some(0) && said.contains("it submitted jobs"), "{said}");
+        assert!(code == Some(0) && said.contains(": submitted jobs"), "{said}");
     }
 }
 

@@ -79,7 +79,7 @@ fn quiesce_and_drain_report_unserved_jobs() {
     for wait in [&["pool", "quiesce"][..], &["drain", "on", "--wait"]] {
         let (code, said) = Process::said(&cluster, &[wait, &["--timeout", "2s"]].concat());
         assert_eq!(code, Some(6), "{wait:?}: {said}");
-        assert!(said.contains(&format!("job {id} waits: the pool takes no jobs of its queue and kind")), "{said}");
+        assert!(said.contains(&format!("job {id} is waiting: no known worker serves")), "{said}");
     }
     world.verb(id, "cancel", json!({}));
     let (code, said) = Process::said(&cluster, &["pool", "quiesce", "--timeout", "20s"]);

@@ -48,7 +48,7 @@ fn resubmit_list_applies_new_limits() {
     // A running job retains its settings.
     typed(&cluster, "raftq submit --once --shell 'sleep 600'; raftq list --wait --running");
     let said = typed(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
-    assert!(said.contains("job 3 existed already and keeps its own retries, timeout_s"), "{said}");
+    assert!(said.contains("job 3 already exists and keeps its own retries, timeout_s"), "{said}");
 }
 
 /// Simulates a crontab entry whose previous job has failed.
@@ -65,7 +65,7 @@ fn submit_with_unique_key_of_failed_job_reruns_it() {
     let once = "raftq submit --unique pay --no-rerun-on-loss --wait --shell 'echo paid >> paid; false' 2>&1";
     typed(&cluster, once);
     let said = typed(&cluster, once).stdout;
-    assert!(said.contains("job 2 has this unique key and has failed or was set aside, so nothing runs"), "{said}");
+    assert!(said.contains("job 2 has this unique key and has failed or is on hold, so nothing runs"), "{said}");
     assert_eq!(typed(&cluster, "cat paid").stdout, "paid\n");
 }
 
@@ -96,7 +96,7 @@ fn rerun_several_jobs_preserves_dependencies() {
     assert_eq!(typed(&cluster, "raftq rerun 3 1 2").stdout, "6\n5\n4\n", "each id stands where its job was named");
     let refused = typed(&cluster, "raftq rerun 1 2 2>&1");
     assert!(
-        refused.code == 1 && refused.stdout.contains("it waits for job 2, which was not run again"),
+        refused.code == 1 && ["job 1: ", "job 2: "].iter().all(|job| refused.stdout.contains(job)),
         "{}",
         refused.stdout
     );
@@ -118,7 +118,7 @@ fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
     );
     let said =
         typed(&cluster, "raftq pause default; raftq policy --live-jobs-max 3; raftq --json rerun 1 2 2>&1").stdout;
-    assert!(said.contains("these run again already: 1 as 5"), "{said}");
+    assert!(said.contains(r#""id":5"#) && said.contains("queue_full"), "{said}");
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn resubmit_list_skips_job_that_failed_by_loss() {
     let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
     typed(&cluster, &format!("{submit}; {lose}; raftq wait 1"));
     let again = typed(&cluster, &format!("{submit} 2>&1; raftq kick 1 >&2; raftq list -o id,status")).stdout;
-    assert!(again.contains("does not run for now") && again.ends_with("\n1\n1\tqueued\n"), "{again}");
+    assert!(again.contains("so nothing runs") && again.ends_with("\n1\n1\tqueued\n"), "{again}");
 }
 
 #[test]
@@ -456,7 +456,7 @@ fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
     assert_eq!(typed(&cluster, &list("true", 0, "")).stdout, before);
     let said = typed(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
     assert!(
-        said.contains("line 2: depends: a line for which it waits was refused") && said.ends_with(before),
+        said.contains("line 2: depends: a line that this job depends on was rejected") && said.ends_with(before),
         "{said}"
     );
     let mended = typed(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
@@ -543,7 +543,7 @@ fn resubmit_with_fewer_dependencies_prints_warning() {
     {
         let (_, said) = give_again([&[far, before], &[far, now]], "", "true");
         assert_eq!(
-            said.contains("job 3 existed already and keeps its own depends"),
+            said.contains("job 3 already exists and keeps its own depends"),
             differs,
             "{before}, then {now}: {said}"
         );
@@ -564,7 +564,7 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     assert_eq!(typed(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
     let said = typed(&cluster, &list("echo part >> ran")).stdout;
     assert!(
-        said.starts_with("3\n4\n") && said.contains("holds up group `p`") && said.contains("`raftq cancel 1`"),
+        said.starts_with("3\n4\n") && said.contains("blocks group `p`") && said.contains("`raftq cancel 1`"),
         "{said}"
     );
     let live = typed(&cluster, "raftq kick 2 2>&1");
@@ -575,7 +575,7 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         "it is set aside"
     );
     assert_eq!(
-        typed(&cluster, "raftq cancel 1 >&2; raftq wait -g p >&2 && raftq wait 4 >&2; cat ran").stdout,
+        typed(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2 && raftq wait 4 >&2; cat ran").stdout,
         "part\nmerge\n"
     );
 }

@@ -90,7 +90,7 @@ fn logs_with_missing_output_reports_unreachable_member() {
     cluster.wait_ready(runner);
     for command in [&["logs", "1"][..], &["watch", "1"]] {
         let (code, said) = Process::said(&cluster, command);
-        let told = format!("a part of job 1's output is missing: node {} may have it", holder.id);
+        let told = format!("part of the output of job 1 is missing: node {} may have it", holder.id);
         assert!(code == Some(0) && said.contains(&told), "{command:?}: {said}");
     }
 }
@@ -157,7 +157,7 @@ fn watch_during_backoff_prints_retry_time() {
     let id = World::new(&cluster, "default").submit(&spec).to_string();
     let _watch = Process::start(&cluster, "watch", &["watch", &id]);
     let said = || fs::read_to_string(cluster.directory().join("watch.log")).expect("readable");
-    let told = format!("job {id} waits until ");
+    let told = format!("job {id} is waiting until ");
     eventually("it says so", SOON, || (said().contains("tried\n") && said().contains(&told)).then_some(()));
 }
 

@@ -270,7 +270,7 @@ fn wait_for_unserved_job_prints_reason_once() {
     let waiting = commands.map(|command| Process::start(&cluster, command, &[command, &id.to_string()]));
     let told = |command: &str| {
         let said = fs::read_to_string(cluster.directory().join(format!("{command}.log"))).expect("readable");
-        said.matches(&format!("job {id} waits: ")).count()
+        said.matches(&format!("job {id} is waiting: ")).count()
     };
     eventually("both say why", Duration::from_secs(30), || {
         commands.iter().all(|command| told(command) > 0).then_some(())

@@ -13,6 +13,7 @@ use super::wait::blockers::{BlockerReporter, REPORT_INTERVAL};
 use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
+    output::vocabulary::state_name,
     parse::units,
 };
 
@@ -82,22 +83,24 @@ struct Stats {
 
 /// Polls the job counts instead of each job, as `raftq wait` does. Each poll is one read for any number of jobs.
 async fn wait_until_drained(context: &CliContext) -> CliResult {
-    let (mut told, mut tell_at, mut holds) = (None, Instant::now(), BlockerReporter::default());
+    let (mut reported, mut report_at, mut holds) = (None, Instant::now(), BlockerReporter::default());
     loop {
         let stats: Stats = context.read("/v1/stats", &[]).await?;
         let left = stats.remaining();
         if left == 0 {
             return Ok(ExitKind::Ok);
         }
-        if Instant::now() >= tell_at {
-            if told != Some(left) {
+        if Instant::now() >= report_at {
+            if reported != Some(left) {
                 context.output.note(&stats.describe());
             }
             holds.report(context).await?;
-            (told, tell_at) = (Some(left), Instant::now() + REPORT_INTERVAL);
+            (reported, report_at) = (Some(left), Instant::now() + REPORT_INTERVAL);
         }
         if !context.pause_before_next(POLL_INTERVAL).await {
-            return Err(CliError::TimedOut(format!("{left} jobs are not done; the queue stays drained")));
+            return Err(CliError::TimedOut(format!(
+                "timed out with {left} unfinished jobs; the cluster keeps rejecting submissions"
+            )));
         }
     }
 }
@@ -110,8 +113,12 @@ impl Stats {
 
     /// Describes the remaining jobs. Includes buried jobs, because blocked jobs may depend on them.
     fn describe(&self) -> String {
-        let counts = self.live.iter().filter(|(_, count)| **count > 0);
-        let counts: Vec<String> = counts.map(|(status, count)| format!("{count} {status}")).collect();
+        let mut by_state = BTreeMap::<&str, u64>::new();
+        for (status, count) in self.live.iter().filter(|(_, count)| **count > 0) {
+            let state = if status == "buried" { "failed or on hold" } else { state_name(status, None) };
+            *by_state.entry(state).or_default() += count;
+        }
+        let counts: Vec<String> = by_state.iter().rev().map(|(state, count)| format!("{count} {state}")).collect();
         let etc =
             self.etc_ms.map(|ms| format!("; about {} at this rate", units::format_duration(Duration::from_millis(ms))));
         format!("{}{}", counts.join(", "), etc.unwrap_or_default())
@@ -128,6 +135,6 @@ mod tests {
         let live: BTreeMap<String, u64> = live.map(|(status, count)| (status.to_owned(), count)).into();
         let stats = Stats { live, etc_ms: Some(250_000) };
         assert_eq!(stats.remaining(), 43);
-        assert_eq!(stats.describe(), "2 buried, 40 queued, 3 running; about 4m10s at this rate");
+        assert_eq!(stats.describe(), "40 waiting, 3 running, 2 failed or on hold; about 4m10s at this rate");
     }
 }

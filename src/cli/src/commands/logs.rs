@@ -12,19 +12,28 @@ use super::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    parse::units::IdRange,
+    output::control_lines::ControlLineFilter,
+    parse::{selector::SelectorArgs, units::IdRange},
     requests::{
         job_json::JobJson,
         output_reader::{self, AttemptRef, ByteRange, OutputStream, StreamChunk, StreamName},
+        resolve_selector,
     },
 };
 
+/// The number of additional lines that `--tail` reads on a terminal, to make up for hidden control lines.
+const TAIL_EXTRA_LINES: u64 = 1000;
+
 #[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)),
+    mut_arg("name", |name| name.short(None))
+)]
 pub struct LogsArgs {
-    /// Job IDs or ranges, such as `17 20-29`
-    #[arg(required = true, value_name = "ID")]
-    ids: Vec<IdRange>,
-    /// Keep printing output until the job finishes, like `raftq watch`
+    #[command(flatten)]
+    select: SelectorArgs,
+    /// Keep printing output until the job finishes, like `raftq watch`. With several jobs, print each job's output when
+    /// the job finishes
     #[arg(long, short)]
     follow: bool,
     /// Print only the last N lines of each stream [default: all lines]
@@ -59,7 +68,7 @@ impl LogsArgs {
     /// Selects the full output of these jobs' newest attempts.
     pub fn for_jobs(ids: &[IdRange]) -> Self {
         Self {
-            ids: ids.to_vec(),
+            select: SelectorArgs { ids: ids.to_vec(), ..SelectorArgs::default() },
             follow: false,
             tail: None,
             head: None,
@@ -69,6 +78,18 @@ impl LogsArgs {
             stdout: false,
             stderr: false,
         }
+    }
+
+    /// Returns the selected jobs. A selection by properties includes finished jobs.
+    async fn resolve_ids(&self, context: &CliContext) -> Result<Vec<u64>, CliError> {
+        if !self.select.is_by_property() {
+            return Ok(self.select.ids.iter().flat_map(|ids| ids.iter()).collect());
+        }
+        let ids = resolve_selector::resolve_ids(context, &self.select).await?;
+        if ids.is_empty() {
+            context.output.note("no job matches the selection");
+        }
+        Ok(ids)
     }
 
     fn output_filter(&self) -> OutputFilter {
@@ -86,16 +107,19 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
         return follow(context, args).await;
     }
     let selection = args.output_filter();
+    let ids = args.resolve_ids(context).await?;
     // The JSON object stays compatible with the first release.
-    if context.output.is_json() && selection.is_everything() && args.head.is_none() {
-        return show::run(context, ShowArgs::for_output(args.ids)).await;
+    if context.output.is_json() && selection.is_everything() && args.head.is_none() && !ids.is_empty() {
+        return show::run(context, ShowArgs::for_output(ids.into_iter().map(IdRange::single).collect())).await;
     }
     let mut is_missing = false;
-    let ids = || args.ids.iter().flat_map(|ids| ids.iter());
-    for id in ids() {
+    for &id in &ids {
+        if context.output.is_terminal() && (ids.len() > 1 || args.select.is_by_property()) {
+            context.output.line(&format!("==> job {id} <=="))?;
+        }
         match print(context, id, &selection, args.head).await {
             Ok(()) => {}
-            Err(failure) if failure.rejection().is_some() && ids().nth(1).is_some() => {
+            Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
                 context.output.report_rejection("job", id, &failure.body());
                 is_missing = true;
             }
@@ -108,11 +132,16 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
 
 /// `raftq logs -f` and `raftq tail`.
 pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
-    let mut ids = args.ids.iter().flat_map(|ids| ids.iter());
-    match (ids.next(), ids.next()) {
-        (Some(id), None) => watch::follow_filtered(context, id, &args.output_filter()).await,
-        _ => Err(CliError::usage("one job can be followed at a time; `raftq wait` waits for several")),
+    match *args.resolve_ids(context).await? {
+        [] => Ok(ExitKind::Ok),
+        [id] => watch::follow_filtered(context, id, &args.output_filter()).await,
+        ref ids => follow_many(context, ids, &args.output_filter()).await,
     }
+}
+
+/// Waits for the jobs, and prints each job's output when the job finishes.
+pub async fn follow_many(context: &CliContext, ids: &[u64], selection: &OutputFilter) -> CliResult {
+    wait::follow_jobs(context, ids, &|id| Box::pin(print(context, id, selection, None))).await
 }
 
 async fn print(context: &CliContext, id: u64, selection: &OutputFilter, head: Option<u64>) -> Result<(), CliError> {
@@ -130,7 +159,8 @@ async fn print(context: &CliContext, id: u64, selection: &OutputFilter, head: Op
         output_reader::warn_unreachable_members(context, id, &members);
     }
     if is_silent {
-        let job: JobJson = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
+        let job: JobJson =
+            context.read_between_polls(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
         wait::report_output_files(context, &job);
     }
     Ok(())
@@ -147,7 +177,10 @@ async fn print_stream(
 ) -> Result<Option<(AttemptRef, u64)>, CliError> {
     let mut sink = LineSink::new(context, stream.name, selection, head);
     let (mut at, mut attempt) = match selection.tail.filter(|_| selection.pattern.is_none()) {
-        Some(lines) => output_reader::find_last_lines(context, stream, lines).await?,
+        Some(lines) => {
+            let extra = if sink.control_lines.is_some() { TAIL_EXTRA_LINES } else { 0 };
+            output_reader::find_last_lines(context, stream, lines.saturating_add(extra)).await?
+        }
         None => (0, None),
     };
     loop {
@@ -156,7 +189,9 @@ async fn print_stream(
         match stream.read(context, ByteRange::From(at)).await? {
             StreamChunk::Unsupported => {
                 let id = stream.job;
-                context.output.note(&format!("this version of the cluster keeps only the ends of job {id}'s output"));
+                context
+                    .output
+                    .note(&format!("this cluster's version stores only the start and end of the output of job {id}"));
                 show::run(context, ShowArgs::for_output(vec![IdRange::single(id)])).await?;
                 return Ok(None);
             }
@@ -175,7 +210,9 @@ async fn print_stream(
                     let line_end = if at == 0 { "" } else { "\n" };
                     sink.put(format!("{line_end}... omitting {} bytes ...\n", begins - at).as_bytes())?;
                     if selection.pattern.is_some() {
-                        context.output.note(&format!("{} bytes are not kept, and were not searched", begins - at));
+                        context
+                            .output
+                            .note(&format!("{} bytes were not searched, because they are not stored", begins - at));
                     }
                 }
                 sink.put(&bytes)?;
@@ -194,6 +231,8 @@ async fn print_stream(
 struct LineSink<'a> {
     context: &'a CliContext,
     is_error: bool,
+    /// Hides `::raftq` lines on a terminal. A pipe gets every byte.
+    control_lines: Option<ControlLineFilter>,
     matching: LineMatcher,
     /// The number of lines left to print.
     head: Option<u64>,
@@ -203,10 +242,12 @@ struct LineSink<'a> {
 
 impl<'a> LineSink<'a> {
     fn new(context: &'a CliContext, name: StreamName, selection: &OutputFilter, head: Option<u64>) -> Self {
-        let most = selection.tail.filter(|_| selection.pattern.is_some());
+        let hides_control_lines = name == StreamName::Stdout && context.output.is_terminal();
+        let most = selection.tail.filter(|_| selection.pattern.is_some() || hides_control_lines);
         Self {
             context,
             is_error: name == StreamName::Stderr && selection.name.is_none(),
+            control_lines: hides_control_lines.then(ControlLineFilter::default),
             matching: LineMatcher::new(selection.pattern.clone()),
             head,
             last: most.map(|most| (VecDeque::new(), usize::try_from(most).unwrap_or(usize::MAX))),
@@ -218,7 +259,8 @@ impl<'a> LineSink<'a> {
     }
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), CliError> {
-        let passed = self.matching.filter(bytes);
+        let visible = self.control_lines.as_mut().map(|control_lines| control_lines.filter(bytes));
+        let passed = self.matching.filter(visible.as_deref().unwrap_or(bytes));
         self.take(&passed)
     }
 
@@ -228,7 +270,11 @@ impl<'a> LineSink<'a> {
             return self.print(shown);
         };
         for line in passed.split_inclusive(|byte| *byte == b'\n') {
-            last.push_back(line.to_vec());
+            // A line can span several chunks.
+            match last.back_mut().filter(|previous| !previous.ends_with(b"\n")) {
+                Some(previous) => previous.extend_from_slice(line),
+                None => last.push_back(line.to_vec()),
+            }
             if last.len() > *most {
                 last.pop_front();
             }
@@ -237,6 +283,9 @@ impl<'a> LineSink<'a> {
     }
 
     fn finish(mut self) -> Result<(), CliError> {
+        if let Some(control_lines) = self.control_lines.take() {
+            self.put(&control_lines.flush())?;
+        }
         let rest = self.matching.flush();
         self.take(&rest)?;
         match self.last.take() {

@@ -55,6 +55,7 @@ mod tests {
         for (line, part) in [
             ("submit ls -l", r#"command: ["ls", "-l"]"#),
             ("submit -q etl --retries 2 ./load --all", r#"command: ["./load", "--all"]"#),
+            ("submit ./train --gpus 2", r#"command: ["./train", "--gpus", "2"]"#),
             ("run echo hello", r#"command: ["echo", "hello"]"#),
             ("submit sort -n file", r#"command: ["sort", "-n", "file"]"#),
             ("submit 'sort a | uniq'", r#"shell: Some("sort a | uniq")"#),

@@ -38,11 +38,11 @@ impl InputFile {
     pub fn open(path: &Path) -> Result<Self, CliError> {
         let path = &home::expand(path).map_err(|error| CliError::usage(error.to_string()))?;
         let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
-        let unreadable = |error: io::Error| CliError::usage(format!("{name} cannot be read: {error}"));
+        let unreadable = |error: io::Error| CliError::usage(format!("cannot read {name}: {error}"));
         let mut file = open(path).map_err(unreadable)?;
         let kind = file.metadata().map_err(unreadable)?.file_type();
         if kind.is_dir() {
-            return Err(CliError::usage(format!("{name} is a directory; name a file")));
+            return Err(CliError::usage(format!("cannot read {name}: it is a directory; specify a file")));
         }
         let start = if kind.is_file() { file.stream_position().ok() } else { None };
         Ok(Self { name, file, start })
@@ -80,7 +80,7 @@ impl InputFile {
         let directory = std::env::temp_dir();
         let copied = spool(self.reader()?, &directory).map_err(|error| {
             CliError::usage(format!(
-                "{} cannot be copied into {}: {error}; set TMPDIR to use another directory",
+                "cannot copy {} into {}: {error}; set TMPDIR to use another directory",
                 self.name,
                 directory.display()
             ))
@@ -111,7 +111,7 @@ impl InputFile {
                 io::ErrorKind::FileTooLarge => "; a job is limited to 1 MiB, so pass the path of the data instead",
                 _ => "",
             };
-            format!("{} cannot be read: {error}{hint}", self.name)
+            format!("cannot read {}: {error}{hint}", self.name)
         })
     }
 }
@@ -139,7 +139,7 @@ fn open(path: &Path) -> io::Result<File> {
 /// Opens the file in an option value: `@FILE` is a file and `@-` is standard input.
 pub fn open_value(path: &str) -> Result<InputFile, String> {
     match path {
-        "" => Err("give the name of a file after `@`; `@-` is standard input".to_owned()),
+        "" => Err("invalid value '@': expected a file name after `@`, or `@-` for standard input".to_owned()),
         _ => InputFile::open(Path::new(path)).map_err(|failure| failure.to_string()),
     }
 }

@@ -72,6 +72,13 @@ impl SelectorArgs {
             .collect()
     }
 
+    /// Narrows the selection to the jobs that also match all of `conditions`.
+    pub fn and_filter(self, conditions: impl IntoIterator<Item = String>) -> Self {
+        let existing = self.filter.iter().map(|filter| format!("({filter})"));
+        let conditions: Vec<String> = existing.chain(conditions).collect();
+        Self { filter: (!conditions.is_empty()).then(|| conditions.join(" and ")), ..self }
+    }
+
     /// The query for GET /v1/jobs.
     pub fn query(&self) -> Vec<(&'static str, String)> {
         let mut query = self.properties();

@@ -17,7 +17,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
         ErrorKind::InvalidUtf8 => {
             let word = words.iter().find(|word| word.to_str().is_none())?;
             Some(format!(
-                "the argument {word:?} is not UTF-8, as jobs must be; rename the file, or use a pattern that matches it in a \
+                "invalid argument {word:?}: expected UTF-8; rename the file, or use a pattern that matches it in a \
                  --shell line"
             ))
         }
@@ -28,7 +28,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
         ErrorKind::UnknownArgument => match error.get(ContextKind::InvalidArg)? {
             ContextValue::String(word) if !word.starts_with('-') => command_before_dashes(word, words),
             ContextValue::String(_) if words.first().is_some_and(|word| word == "kill") => Some(
-                "`raftq kill ID...` takes no signal: it sends TERM, and KILL 5 s later; a second one kills at once"
+                "`raftq kill ID...` takes no signal: it sends SIGTERM, and SIGKILL after 5 s; run it again to kill immediately"
                     .into(),
             ),
             ContextValue::String(flag) => unknown_flag_hint(flag, error, words),
@@ -44,23 +44,23 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
 
 /// Commands of other tools that have no single counterpart here, or one with a different name.
 const FOREIGN_COMMANDS: [(&str, &str); 17] = [
-    ("sbatch", "it is `raftq submit job.sh` here"),
-    ("srun", "it is `raftq run COMMAND` here"),
-    ("squeue", "it is `raftq list` here, and `raftq list --pending` shows only waiting jobs"),
-    ("scancel", "it is `raftq cancel ID...` here, and `raftq kill ID...` for running jobs"),
-    ("sacct", "it is `raftq list --since today` here"),
-    ("sinfo", "it is `raftq workers` here"),
+    ("sbatch", "use `raftq submit job.sh`"),
+    ("srun", "use `raftq run COMMAND`"),
+    ("squeue", "use `raftq list`, and `raftq list --pending` shows only waiting jobs"),
+    ("scancel", "use `raftq cancel ID...`, and `raftq kill ID...` for running jobs"),
+    ("sacct", "use `raftq list --since today`"),
+    ("sinfo", "use `raftq workers`"),
     ("scontrol", "`raftq show ID...` shows a job, and `raftq edit ID...` changes it"),
-    ("follow", "it is `raftq watch ID...` here"),
-    ("restart", "it is `raftq retry ID...` here"),
+    ("follow", "use `raftq watch ID...`"),
+    ("restart", "use `raftq retry ID...`"),
     ("stop", "`raftq kill ID...` stops a job, `raftq pause QUEUE` a queue"),
     ("start", "`raftq retry ID...` starts a job again, `raftq resume QUEUE` a queue"),
-    ("top", "it is `raftq status --watch` here"),
-    ("clean", "`raftq autoarchive all` hides ended jobs, `raftq delete --status success` deletes them"),
+    ("top", "use `raftq status --watch`"),
+    ("clean", "`raftq autoarchive all` hides finished jobs, `raftq delete --status success` deletes them"),
     ("get", "`raftq list` shows jobs, `raftq show ID` one of them"),
-    ("describe", "it is `raftq show ID` here"),
-    ("cron", "it is `raftq schedule` here"),
-    ("exec", "it is `raftq run -- COMMAND` here"),
+    ("describe", "use `raftq show ID`"),
+    ("cron", "use `raftq schedule`"),
+    ("exec", "use `raftq run -- COMMAND`"),
 ];
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
@@ -76,27 +76,28 @@ fn foreign_command_hint(word: &str, words: &[OsString]) -> Option<String> {
     let ids = words.iter().filter_map(|word| word.to_str()).filter(|word| word.parse::<u64>().is_ok());
     let ids = ids.collect::<Vec<_>>().join(" ");
     let meant = if ids.is_empty() { (*meant).to_owned() } else { meant.replace("ID...", &ids) };
-    Some(format!("there is no command `{word}`: {meant}"))
+    Some(format!("unknown command `{word}`: {meant}"))
 }
 
 /// Handles `raftq priority 17 high`.
 fn priority_order_hint(word: &str, words: &[OsString]) -> Option<String> {
     let is_meant = words.iter().any(|word| word == "priority") && parse_priority(word).is_ok();
-    is_meant.then(|| format!("`{word}` is not a job id: write `raftq priority ID... --to {word}`"))
+    is_meant.then(|| format!("invalid job ID '{word}': to set a priority, use `raftq priority ID... --to {word}`"))
 }
 
 /// Slurm flags for which clap would suggest the wrong flag or nothing.
-const SLURM_FLAGS: [(&[&str], &str); 10] = [
-    (&["--mem"], "`--ram SIZE` says what the job needs, and `--ram-limit SIZE` ends it if it takes more"),
-    (&["--cpus", "-c"], "it is `--cores N` here"),
-    (&["--output", "-o"], "it is `--stdout FILE` here; without it, `raftq show ID --output` has the end of the output"),
-    (&["--error"], "it is `--stderr FILE` here"),
-    (&["--after", "--dependency"], "it is `--depends ID`, or `--depends ID:success`, here"),
-    (&["--nice"], "it is `--priority N` here, and lower runs first"),
-    (&["--begin"], "it is `--delay TIME` or `--run-at TIME` here"),
-    (&["--array", "-a"], "each part is a job of its own here, and `--commands FILE` submits one for each line"),
-    (&["-J"], "it is `--name NAME` here"),
-    (&["-D"], "it is `--cwd DIR` here"),
+const SLURM_FLAGS: [(&[&str], &str); 11] = [
+    (&["--mem"], "`--ram SIZE` reserves memory, and `--ram-limit SIZE` kills a job that uses more"),
+    (&["--cpus", "-c"], "use `--cores N`"),
+    (&["--output", "-o"], "use `--stdout FILE`; without it, `raftq show ID --output` has the end of the output"),
+    (&["--error"], "use `--stderr FILE`"),
+    (&["--after", "--dependency"], "use `--depends ID`, or `--depends ID:success`"),
+    (&["--nice"], "use `--priority N`, and lower runs first"),
+    (&["--begin"], "use `--delay TIME` or `--run-at TIME`"),
+    (&["--array", "-a"], "use `raftq submit --array INDEXES`"),
+    (&["--gres", "--gpus-per-task", "-G"], "use `--gpus N` for GPUs, and `--resource NAME=AMOUNT` for other resources"),
+    (&["-J"], "use `--name NAME`"),
+    (&["-D"], "use `--cwd DIR`"),
 ];
 
 /// Handles `raftq submit --priorty high -- ./load`. clap would suggest passing the flag after `--`, where the flag
@@ -114,7 +115,7 @@ fn unknown_flag_hint(flag: &str, error: &clap::Error, words: &[OsString]) -> Opt
         Some(ContextValue::String(near)) if !is_alias(near) => format!("; did you mean `{near}`?"),
         _ => format!("; see `raftq {command} --help`"),
     };
-    Some(format!("there is no flag `{name}`{}", of_slurm.unwrap_or(near)))
+    Some(format!("unknown flag `{name}`{}", of_slurm.unwrap_or(near)))
 }
 
 /// Returns whether the flag is only an alias in `raftq submit`. Aliases resemble many unrelated flags.
@@ -180,7 +181,7 @@ pub fn unquoted_line(ArgContext { before, rest, .. }: &ArgContext) -> Option<Str
 }
 
 fn quote(command: &str, line: &str) -> String {
-    format!("quote the line, so that it is one word: `raftq {command} ... --shell {}`", shell_quote(line))
+    format!("quote the command line to make it one argument: `raftq {command} ... --shell {}`", shell_quote(line))
 }
 
 pub fn is_shell_command(word: &str) -> bool {
@@ -196,7 +197,7 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
     }
     let command = if command == "schedule add" { "schedule add NAME" } else { command };
     Some(if is_shell_command(word) {
-        format!("`{word}` is a line of the shell: write `raftq {command} ... --shell {}`", shell_quote(word))
+        format!("`{word}` is a shell command line; use `raftq {command} ... --shell {}`", shell_quote(word))
     } else {
         let at = around.at?;
         let (flags, rest) = trailing_flags(words, at);
@@ -204,20 +205,21 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
         let line = before.chain(flags).chain(["--".to_owned()]).chain(rest);
         let line: Vec<String> =
             line.map(|word| if is_shell_command(&word) { shell_quote(&word) } else { word }).collect();
-        format!(
-            "Put `--` before the command: raftq {}. All that stands behind `--` goes to the command",
-            line.join(" ")
-        )
+        format!("put `--` before the command: raftq {}. All arguments after `--` go to the command", line.join(" "))
     })
 }
+
+/// Flags that the releases did not have. After a job's command, they remain arguments of that command, so that a script
+/// with `raftq submit ./train --gpus 2` keeps its meaning.
+const NEWER_FLAGS: [&str; 7] = ["array", "debounce", "gpus", "max-fails", "on-conflict", "resource", "tenant"];
 
 /// Splits the words of a job's command into long `raftq submit` flags with their values, and the remaining command.
 pub fn trailing_flags(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
     let tree = Cli::command();
     let submit = tree.find_subcommand("submit").expect("it exists");
     let known = |word: &str| {
-        let name = word.strip_prefix("--")?.split('=').next();
-        submit.get_arguments().chain(tree.get_arguments()).find(|one| one.get_long() == name)
+        let name = word.strip_prefix("--")?.split('=').next().filter(|name| !NEWER_FLAGS.contains(name))?;
+        submit.get_arguments().chain(tree.get_arguments()).find(|one| one.get_long() == Some(name))
     };
     let (mut flags, mut command) = (Vec::new(), Vec::new());
     let mut behind = words[at..].iter().map(|word| word.to_string_lossy().into_owned());
@@ -266,21 +268,22 @@ mod tests {
             ("submit -n echo echo -n hello --wait", "raftq submit -n echo --wait -- echo -n hello"),
             (
                 "submit --shell sort nums --wait",
-                "quote the line, so that it is one word: `raftq submit ... --shell 'sort nums'`",
+                "quote the command line to make it one argument: `raftq submit ... --shell 'sort nums'`",
             ),
             ("run --shell=ls -l", "raftq run ... --shell 'ls -l'`"),
             ("submit --wrap sort nums --wait", "`raftq submit ... --shell 'sort nums'`"),
-            ("submit --shell 'sort a' --priorty high", "there is no flag `--priorty`; did you mean `--priority`?"),
-            ("--server a:1 submit --priorty high -- true", "there is no flag `--priorty`"),
-            ("submit --priorty high -- true", "there is no flag `--priorty`; did you mean `--priority`?"),
-            ("submit --frobnicate -- true", "there is no flag `--frobnicate`; see `raftq submit --help`"),
-            ("submit --mem=4G -- true", "there is no flag `--mem`: `--ram SIZE`"),
+            ("submit --shell 'sort a' --priorty high", "unknown flag `--priorty`; did you mean `--priority`?"),
+            ("--server a:1 submit --priorty high -- true", "unknown flag `--priorty`"),
+            ("submit --priorty high -- true", "unknown flag `--priorty`; did you mean `--priority`?"),
+            ("submit --frobnicate -- true", "unknown flag `--frobnicate`; see `raftq submit --help`"),
+            ("submit --mem=4G -- true", "unknown flag `--mem`: `--ram SIZE`"),
             ("submit --output f -- true", "--stdout FILE"),
             ("submit --after 17 -- true", "--depends ID"),
             ("submit --nice 5 -- true", "--priority N"),
             ("submit --begin now -- true", "--run-at TIME"),
             ("submit --cpus 2 -- true", "--cores N"),
-            ("schedule add n --every 5m --array 1-9 -- true", "--commands FILE"),
+            ("schedule add n --every 5m --array 1-9 -- true", "raftq submit --array"),
+            ("submit --gres=gpu:1 -- true", "--gpus N"),
         ] {
             let words: Vec<OsString> = words(line).into_iter().map(OsString::from).collect();
             let line = std::iter::once("raftq".into()).chain(words.clone());

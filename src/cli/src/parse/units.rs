@@ -1,6 +1,7 @@
 //! Parses and formats command-line values: durations, sizes, priorities, IDs and times.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     path::{Path, PathBuf},
     str::FromStr,
@@ -26,22 +27,24 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let before = digits.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     if before.ends_with(['d', 'h', 'm', 's']) && digits.len() < text.len() {
         let sum = parse_duration(before)?.checked_add(parse_duration(&text[before.len()..])?);
-        return sum.ok_or_else(|| format!("`{text}` is out of range"));
+        return sum.ok_or_else(|| format!("invalid duration '{text}': the value is out of range"));
     }
-    let number: f64 = digits.parse().map_err(|_| format!("unknown duration {text}: write 1h, 90m or 3600"))?;
+    let number: f64 =
+        digits.parse().map_err(|_| format!("invalid duration '{text}': expected a value such as 1h, 90m or 3600"))?;
     let seconds = match &text[digits.len()..] {
         "ms" => 0.001,
         "" | "s" => 1.0,
         "m" => 60.0,
         "h" => 3600.0,
         "d" => 86400.0,
-        unit => return Err(format!("`{unit}` is not a unit of time; use ms, s, m, h or d")),
+        unit => return Err(format!("invalid time unit '{unit}': expected ms, s, m, h or d")),
     };
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| format!("`{text}` is out of range"))
+    Duration::try_from_secs_f64(number * seconds)
+        .map_err(|_| format!("invalid duration '{text}': the value is out of range"))
 }
 
 /// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
-fn parse_clock_duration(text: &str) -> Option<Duration> {
+pub fn parse_clock_duration(text: &str) -> Option<Duration> {
     let (days, clock) = text.split_once('-').unwrap_or(("0", text));
     let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
     let [hours, minutes, seconds] = parts?[..] else { return None };
@@ -65,33 +68,43 @@ pub fn parse_path_string() -> impl TypedValueParser<Value = String> {
 
 /// Parses a name for use in a URL path. An empty name would address a different resource.
 pub fn parse_name(text: &str) -> Result<String, String> {
-    if text.is_empty() { Err("a name needs at least one character".to_owned()) } else { Ok(text.to_owned()) }
+    if text.is_empty() {
+        Err("invalid name '': expected at least one character".to_owned())
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 /// Parses a command's timeout. Rejects zero, because no response could arrive but a write might still be applied.
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = parse_duration(text)?;
     let long_enough = timeout >= Duration::from_millis(1);
-    long_enough.then_some(timeout).ok_or_else(|| format!("`{text}` leaves no time for an answer; give at least 1ms"))
+    long_enough.then_some(timeout).ok_or_else(|| format!("invalid timeout '{text}': expected at least 1ms"))
 }
 
 /// Parses a number of cores, such as `2` or `0.5`.
 pub fn parse_cores(text: &str) -> Result<Cores, String> {
-    serde_json::from_str(text).map_err(|_| format!("`{text}` is not a number of cores; write 2, or 0.5"))
+    serde_json::from_str(text)
+        .map_err(|_| format!("invalid number of cores '{text}': expected a value such as 2 or 0.5"))
 }
 
 /// Megabytes: `500`, `500M`, `2G`, `1T`; a bare number is MB.
 pub fn parse_megabytes(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: f64 = digits.parse().map_err(|_| format!("`{text}` is not a size; write 500, 500M or 2G"))?;
+    let number: f64 =
+        digits.parse().map_err(|_| format!("invalid size '{text}': expected a value such as 500, 500M or 2G"))?;
     let factor = match text[digits.len()..].to_ascii_uppercase().trim_end_matches('B') {
         "" | "M" => 1.0,
         "G" => 1024.0,
         "T" => 1024.0 * 1024.0,
-        unit => return Err(format!("`{unit}` is not a unit of size; use M, G or T")),
+        unit => return Err(format!("invalid size unit '{unit}': expected M, G or T")),
     };
     let megabytes = (number * factor).ceil();
-    if (0.0..9e15).contains(&megabytes) { Ok(megabytes as u64) } else { Err(format!("`{text}` is out of range")) }
+    if (0.0..9e15).contains(&megabytes) {
+        Ok(megabytes as u64)
+    } else {
+        Err(format!("invalid size '{text}': the value is out of range"))
+    }
 }
 
 /// A job ID (`17`) or an inclusive range of IDs (`17-30`).
@@ -104,6 +117,18 @@ pub struct IdRange {
 impl IdRange {
     pub fn single(id: u64) -> Self {
         Self { first: id, last: id }
+    }
+
+    /// Merges consecutive IDs into ranges.
+    pub fn covering(ids: &BTreeSet<u64>) -> Vec<Self> {
+        let mut ranges: Vec<Self> = Vec::new();
+        for id in ids {
+            match ranges.last_mut() {
+                Some(range) if range.last + 1 == *id => range.last = *id,
+                _ => ranges.push(Self::single(*id)),
+            }
+        }
+        ranges
     }
 
     pub fn iter(self) -> std::ops::RangeInclusive<u64> {
@@ -128,14 +153,14 @@ impl FromStr for IdRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("`{text}` is not a job id; write 17, or 17-30 for a range");
+        let bad = || format!("invalid job ID '{text}': expected an ID such as 17, or a range such as 17-30");
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let (first, last): (u64, u64) = (first.parse().map_err(|_| bad())?, last.parse().map_err(|_| bad())?);
         match last.checked_sub(first) {
-            _ if first == 0 => Err(format!("`{text}` is not a job id: the first is 1")),
-            None => Err(format!("`{text}` is the wrong way round; write {last}-{first}")),
+            _ if first == 0 => Err(format!("invalid job ID '{text}': IDs start at 1")),
+            None => Err(format!("invalid range '{text}': expected the lower ID first, as in {last}-{first}")),
             Some(more) if more >= RANGE_MAX => {
-                Err(format!("`{text}` is more than {RANGE_MAX} jobs; split it into smaller ranges"))
+                Err(format!("invalid range '{text}': it has more than {RANGE_MAX} jobs; split it into smaller ranges"))
             }
             Some(_) => Ok(Self { first, last }),
         }
@@ -145,7 +170,11 @@ impl FromStr for IdRange {
 /// The id of one job.
 pub fn parse_job_id(text: &str) -> Result<u64, String> {
     let ids: IdRange = text.parse()?;
-    if ids.first == ids.last { Ok(ids.first) } else { Err(format!("`{text}` is several jobs; give one id")) }
+    if ids.first == ids.last {
+        Ok(ids.first)
+    } else {
+        Err(format!("invalid job ID '{text}': expected one ID, not a range"))
+    }
 }
 
 /// Parses the reason for a change. Rejects a blank reason, which can result from an unset shell variable.
@@ -153,7 +182,7 @@ pub fn parse_reason(text: &str) -> Result<String, String> {
     let says_something = !text.trim().is_empty();
     says_something
         .then(|| text.to_owned())
-        .ok_or_else(|| "the reason is empty; give one, or leave out the flag".to_owned())
+        .ok_or_else(|| "invalid reason '': expected some text; omit the flag to record no reason".to_owned())
 }
 
 /// Reads ten digits as seconds since 1970, as `date +%s` and `date +%s.%N` print them.
@@ -176,18 +205,18 @@ pub fn time_zone() -> Option<String> {
     TimeZone::system().iana_name().map(str::to_owned)
 }
 
-const PAST_FORMS: &str = "write today, yesterday, 06:10, 2h or 2026-12-24";
+const PAST_FORMS: &str = "expected a time such as today, yesterday, 06:10, 2h or 2026-12-24";
 
 /// The first millisecond of a time in the past: `yesterday`, `06:10`, `2h`, `2026-12-24`.
 pub fn parse_since(text: &str) -> Result<u64, String> {
     let span = reference_time().parse_span(text, Direction::Past).map(|span| span.start);
-    span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
+    span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("invalid time '{text}': {PAST_FORMS}"))
 }
 
 /// Like `since`, but returns the end of the period.
 pub fn parse_until(text: &str) -> Result<u64, String> {
     let span = reference_time().parse_span(text, Direction::Past).map(|span| span.end);
-    span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
+    span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("invalid time '{text}': {PAST_FORMS}"))
 }
 
 /// Milliseconds since 1970, from `2026-11-21T18:00:00Z`, `2026-11-21 18:00` (local time), `18:00`, `tomorrow 6:00`, or the number
@@ -203,9 +232,9 @@ pub fn parse_wall_time(text: &str) -> Result<u64, String> {
     let time = text.parse::<Timestamp>().ok().or_else(local);
     let milliseconds = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     let coming = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
-    milliseconds
-        .or_else(coming)
-        .ok_or_else(|| format!("unknown time {text}: write 18:00, tomorrow 6:00 or 2026-11-21T18:00"))
+    milliseconds.or_else(coming).ok_or_else(|| {
+        format!("invalid time '{text}': expected a time such as 18:00, tomorrow 6:00 or 2026-11-21T18:00")
+    })
 }
 
 /// A time in the local time zone, to the second.
@@ -265,11 +294,11 @@ mod tests {
         assert_eq!("17-19".parse::<IdRange>().map(|ids| ids.iter().collect()), Ok(vec![17, 18, 19]));
         assert_eq!("1-1000000".parse::<IdRange>().map(|ids| ids.iter().count()), Ok(1_000_000));
         for (text, why) in [
-            ("0", "the first is 1"),
-            ("0-3", "the first is 1"),
-            ("19-17", "write 17-19"),
-            ("x", "not a job id"),
-            ("1-", "not a job id"),
+            ("0", "IDs start at 1"),
+            ("0-3", "IDs start at 1"),
+            ("19-17", "as in 17-19"),
+            ("x", "invalid job ID"),
+            ("1-", "invalid job ID"),
             ("1-1000001", "more than 1000000 jobs"),
         ] {
             let told = text.parse::<IdRange>().expect_err(text);
@@ -280,7 +309,7 @@ mod tests {
     #[test]
     fn single_id_rejects_range() {
         assert_eq!(parse_job_id("17"), Ok(17));
-        for (text, why) in [("build", "`build` is not a job id"), ("17-19", "is several jobs")] {
+        for (text, why) in [("build", "invalid job ID 'build'"), ("17-19", "expected one ID")] {
             assert!(parse_job_id(text).is_err_and(|told| told.contains(why)), "{text}");
         }
     }

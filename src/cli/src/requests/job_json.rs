@@ -1,8 +1,11 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
-use raftq_api::{AttemptView, BlockerView, JobView, OpView, last_line, spec::exec_args::output_files};
+use raftq_api::{
+    AttemptView, BlockerView, JobView, OpView, Suspension, WaitCause, last_line, spec::exec_args::output_files,
+};
 
-use super::decoded::Decoded;
+pub use super::legacy::sentences::UNSERVED;
+use super::{decoded::Decoded, legacy::sentences};
 
 /// A job's typed fields, together with the JSON that `--json` and `--fields` print.
 pub type JobJson = Decoded<JobView>;
@@ -47,16 +50,14 @@ impl JobJson {
     /// Returns the signal that terminated the command, if known.
     pub fn signal(&self) -> Option<u8> {
         let attempt = self.last_attempt().filter(|attempt| attempt.exit_code.is_none())?;
-        let told = attempt.error.as_deref().and_then(parse_signal);
-        // If the command exceeded its memory limit, the text may omit the signal, which is always SIGKILL.
-        told.or_else(|| (attempt.fail_reason.as_deref() == Some("ram")).then_some(SIGKILL))
+        u8::try_from(attempt.terminating_signal()?).ok()
     }
 
     /// Returns the worker's description of the last failure: why the command did not start, or why its result is
     /// invalid. Returns `None` if the text only reports the signal, which [`Self::signal`] returns.
     pub fn error(&self) -> Option<&str> {
         let attempt = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
-        last_line(attempt.error.as_deref()?).filter(|error| parse_signal(error).is_none())
+        last_line(attempt.error.as_deref()?).filter(|error| !sentences::is_signal_report(error))
     }
 
     /// Describes the location of the command's output if the output is redirected to files.
@@ -79,6 +80,26 @@ impl JobJson {
         self.held_by.iter().map(String::as_str).collect()
     }
 
+    /// Describes why the job is not running, for people. Requires the field `wait_reasons`.
+    pub fn wait_messages(&self) -> Vec<&str> {
+        match self.wait_reasons.is_empty() {
+            true => self.wait_reason(),
+            false => self.wait_reasons.iter().map(|reason| reason.message.as_str()).collect(),
+        }
+    }
+
+    /// Returns the groups that the job waits for. Requires the field `wait_reasons`.
+    pub fn awaited_groups(&self) -> Vec<&str> {
+        if self.wait_reasons.is_empty() {
+            return self.held_by.iter().filter_map(|reason| sentences::awaited_group(reason)).collect();
+        }
+        let groups = self.wait_reasons.iter().filter_map(|reason| match &reason.cause {
+            WaitCause::Group { group } => Some(group.as_str()),
+            _ => None,
+        });
+        groups.collect()
+    }
+
     /// Replaces the wait reasons with `reason`.
     pub fn set_wait_reason(&mut self, reason: String) {
         self.raw["held_by"] = vec![reason.clone()].into();
@@ -97,34 +118,27 @@ pub fn buried_blockers(blockers: &[BlockerView]) -> impl Iterator<Item = u64> {
     blockers.iter().filter(|blocker| blocker.status.as_deref() == Some("buried")).map(|blocker| blocker.id)
 }
 
-/// The wait reason of a job that the policy buried.
-pub const UNSERVED: &str = "buried until a worker has what it needs";
-
-/// Returns the user-facing status. A buried job has failed, is on hold, or is waiting for a larger worker.
-pub fn display_status(job: &JobView) -> &str {
-    status_name(job.status.as_deref().unwrap_or_default(), job.held_by.first().map_or("", String::as_str))
+/// Returns why a buried job is suspended. Requires the fields `status` and `suspended`.
+pub fn suspension(job: &JobView) -> Option<Suspension> {
+    let from_sentence = || sentences::suspension(job.held_by.first().map_or("", String::as_str));
+    job.suspended.or_else(|| (job.status.as_deref() == Some("buried")).then(from_sentence))
 }
 
-/// Returns the user-facing name of `status`. `reason` is the first wait reason, or empty if there is none.
-pub fn status_name<'a>(status: &'a str, reason: &str) -> &'a str {
-    match status {
-        "buried" if is_on_hold(status, reason) => "aside",
-        "buried" | "error" => "failed",
-        status => status,
+/// Returns the status in piped output, where a job on hold or too large for every worker is `aside`.
+pub fn display_status(job: &JobView) -> &str {
+    match suspension(job) {
+        Some(Suspension::OnHold | Suspension::Unschedulable) => "aside",
+        _ => status_name(job.status.as_deref().unwrap_or_default(), ""),
     }
 }
 
-/// Returns whether a job is on hold. The API status is `buried` for failed jobs too, so the first wait reason decides.
-pub fn is_on_hold(status: &str, reason: &str) -> bool {
-    status == "buried" && (reason == UNSERVED || reason.starts_with("put aside"))
-}
-
-const SIGKILL: u8 = 9;
-
-/// Parses the signal from an attempt's text (`ended by signal 9`), because the API has no separate field.
-fn parse_signal(text: &str) -> Option<u8> {
-    let (_, number) = text.split_once("ended by signal ")?;
-    number.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+/// Returns the user-facing name of `status`. `reason` is the first entry in `held_by`, or empty if there is none.
+pub fn status_name<'a>(status: &'a str, reason: &str) -> &'a str {
+    match status {
+        "buried" if sentences::suspension(reason) != Suspension::Failed => "aside",
+        "buried" | "error" => "failed",
+        status => status,
+    }
 }
 
 #[cfg(test)]

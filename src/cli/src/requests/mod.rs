@@ -3,6 +3,7 @@
 pub mod cluster_id_check;
 pub mod decoded;
 pub mod job_json;
+pub mod legacy;
 pub mod output_reader;
 pub mod pagination;
 pub mod resolve_selector;

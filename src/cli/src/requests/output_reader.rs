@@ -8,6 +8,7 @@ use raftq_api::ErrorBody;
 use raftq_client::{Answer, Call, path_with_query};
 use regex::bytes::Regex;
 
+use super::legacy::rejects_field;
 use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of bytes per request.
@@ -125,12 +126,6 @@ impl OutputStream {
     }
 }
 
-/// Returns whether the node rejected this parameter or header.
-fn rejects_field(failure: &CliError, name: &str) -> bool {
-    let field = failure.rejection().and_then(|error| error.details.get("field"));
-    field.is_some_and(|field| field == name)
-}
-
 /// Returns the offset of a stream's last `lines` lines, and the attempt that was read.
 pub async fn find_last_lines(
     context: &CliContext,
@@ -246,7 +241,7 @@ pub fn warn_unreachable_members(context: &CliContext, job: u64, members: &str) {
     let members = members.replace(',', " or ");
     context
         .output
-        .note(&format!("a part of job {job}'s output is missing: node {members} may have it, and does not answer"));
+        .note(&format!("part of the output of job {job} is missing: node {members} may have it, but does not respond"));
 }
 
 fn chunk_from_response(answer: Answer) -> StreamChunk {

@@ -28,7 +28,7 @@ impl ExpiryWarning {
 
 fn expiry_message(id: &str, at: u64) -> String {
     format!(
-        "the token {id} ends on {}: an administrator makes a new one with `raftq token renew {id}`",
+        "the token {id} expires on {}; an administrator can renew it with `raftq token renew {id}`",
         units::format_time(at)
     )
 }

@@ -27,7 +27,7 @@ fn parse_errors_are_one_sentence() {
         ("raftq frobnicate", "unrecognized subcommand 'frobnicate'"),
         (
             "raftq list --timeout soon",
-            "invalid value 'soon' for '--timeout <TIME>': unknown duration soon: write 1h, 90m or 3600",
+            "invalid value 'soon' for '--timeout <TIME>': invalid duration 'soon': expected a value such as 1h, 90m or 3600",
         ),
     ] {
         let error = Cli::try_parse_from(line.split(' ')).expect_err(line);

@@ -84,7 +84,7 @@ impl DependencyResolver {
     pub fn record_results(&mut self, results: &mut [SubmitResult]) {
         for at in self.behind_refused.drain(..) {
             if let Some(error) = results.get_mut(at).and_then(|result| result.error.as_mut()) {
-                "depends: a line for which it waits was refused".clone_into(&mut error.message);
+                "depends: a line that this job depends on was rejected".clone_into(&mut error.message);
             }
         }
         self.ids.extend(results.iter().map(|result| result.id));

@@ -1,4 +1,4 @@
-//! Submits jobs from a file in ordered batches.
+//! Submits jobs from a file or an array in ordered batches.
 //!
 //! A regular file is fully validated before any job is submitted, so that the user can correct and resubmit the file. A
 //! stream is submitted as it arrives. If a line cannot be read, the error reports the line to resume from.
@@ -11,12 +11,14 @@ use raftq_client::{Call, ClientError, Method};
 use serde_json::{Value, json};
 
 use super::{
-    super::wait,
+    super::{logs, wait, watch::OutputFilter},
+    Waiting,
     batch_deps::DependencyResolver,
-    job_reader::{InputFormat, InputJob, JobReader, ParsedJob},
+    conflict_args::ConflictArgs,
+    job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
     stale_failures::SubmittedGroups,
-    warnings::{References, UnchangedJobs},
+    warnings::{IgnoredSettings, References},
 };
 use crate::{
     context::CliContext,
@@ -26,13 +28,11 @@ use crate::{
 };
 
 pub struct BulkOptions {
-    pub input: InputFile,
-    pub form: InputFormat,
+    pub jobs: JobList,
     pub atomic: bool,
-    /// Skips jobs whose unique key has already succeeded. Jobs without a key get a key derived from their command.
-    pub once: bool,
+    pub conflict: ConflictArgs,
     pub batch: usize,
-    pub wait: bool,
+    pub(super) waiting: Waiting,
     /// The dependencies and limit groups that the shared flags reference.
     pub named: References,
 }
@@ -50,20 +50,25 @@ struct SubmitProgress {
     ids: Vec<u64>,
     existed: u64,
     refused: u64,
-    kept: UnchangedJobs,
+    kept: IgnoredSettings,
     /// The code of the last rejection, which determines the exit code if no job was accepted.
     code: Option<String>,
 }
 
 pub async fn run(context: &CliContext, plan: BulkOptions) -> CliResult {
-    let ahead = if plan.input.is_stream() { None } else { Some(validate_file(context, &plan)?) };
+    validate_flags(&plan).map_err(CliError::with_flag_names)?;
+    let ahead = match &plan.jobs {
+        JobList::Array { indexes, .. } => Some(indexes.0.len() as u64),
+        list if list.input().is_some_and(InputFile::is_stream) => None,
+        _ => Some(validate_file(context, &plan)?),
+    };
     let progress = context.output.progress(ahead, "submitted");
     let mut tally = SubmitProgress::default();
     let mut batches = BatchReader::open(&plan)?;
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         let lines = &batch.lines;
-        let mut answer =
-            submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, lines.first().copied()))?;
+        let next = lines.first().map(|first| (plan.jobs.position_name(), *first));
+        let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
         batches.links.record_results(&mut answer.results);
         tally.record(context, &plan, lines, answer.results)?;
         progress.inc(lines.len() as u64);
@@ -77,16 +82,30 @@ pub async fn run(context: &CliContext, plan: BulkOptions) -> CliResult {
     if tally.refused == 0 {
         batches.groups.warn_stale_failures(context, &tally.ids).await;
     }
-    if plan.wait && !tally.ids.is_empty() {
-        let ended = wait::wait_for_jobs(context, &tally.ids).await?;
-        return Ok(if tally.refused > 0 { ExitKind::Failed } else { ended });
-    }
-    Ok(tally.exit())
+    let exit = match plan.waiting {
+        Waiting::ForOutcome if !tally.ids.is_empty() => wait::wait_for_jobs(context, &tally.ids).await?,
+        Waiting::WithOutput if !tally.ids.is_empty() => {
+            logs::follow_many(context, &tally.ids, &OutputFilter::default()).await?
+        }
+        _ => return Ok(tally.exit()),
+    };
+    Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
+}
+
+/// Validates the flags that all jobs share, so that an invalid flag is reported once instead of once per job.
+fn validate_flags(plan: &BulkOptions) -> Result<(), CliError> {
+    let mut sample = match &plan.jobs {
+        JobList::Specs { .. } => return Ok(()),
+        JobList::Commands { template, .. } => template.with_line("true".to_owned()),
+        JobList::Array { template, .. } => template.with_index(0),
+    };
+    plan.conflict.apply(&mut sample);
+    sample.check().map_err(|rejection| CliError::Rejected(rejection.into()))
 }
 
 /// Validates the entire file as the cluster would and returns the number of jobs. Reports all errors together.
 fn validate_file(context: &CliContext, plan: &BulkOptions) -> Result<u64, CliError> {
-    let mut jobs = JobReader::open(&plan.input, &plan.form)?;
+    let mut jobs = JobReader::open(&plan.jobs)?;
     let (mut count, mut faults) = (0, Vec::new());
     let mut links = DependencyResolver::default();
     while let Some(job) = jobs.next().map_err(|failed| note_nothing_submitted(syntax_failure(&failed)))? {
@@ -152,10 +171,10 @@ async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> 
 
 /// Splits the jobs of a file into requests, each as large as possible.
 struct BatchReader<'p> {
+    plan: &'p BulkOptions,
     jobs: JobReader<'p>,
     atomic: bool,
     once: bool,
-    most: usize,
     links: DependencyResolver,
     named: References,
     groups: SubmittedGroups,
@@ -167,14 +186,14 @@ struct BatchReader<'p> {
 
 impl<'p> BatchReader<'p> {
     fn open(plan: &'p BulkOptions) -> Result<Self, CliError> {
-        let jobs = JobReader::open(&plan.input, &plan.form)?;
-        let (atomic, once, most) = (plan.atomic, plan.once, plan.batch);
+        let jobs = JobReader::open(&plan.jobs)?;
+        let (atomic, once) = (plan.atomic, plan.conflict.once);
         let named = plan.named.clone();
         Ok(Self {
+            plan,
             jobs,
             atomic,
             once,
-            most,
             links: DependencyResolver::default(),
             named,
             groups: SubmittedGroups::default(),
@@ -186,7 +205,7 @@ impl<'p> BatchReader<'p> {
     fn next(&mut self) -> Result<Option<Batch>, CliError> {
         if let Some(failed) = &self.failed {
             let message = format!(
-                "line {}: {}; the lines before it were submitted, so fix it and submit the rest",
+                "line {}: {}; the earlier lines were submitted, so fix this line and submit the rest",
                 failed.line, failed.what
             );
             return Err(CliError::usage(message));
@@ -203,13 +222,14 @@ impl<'p> BatchReader<'p> {
                         self.groups.add(spec);
                     }
                     let mut linked = self.links.resolve(spec, lines.len());
-                    if self.once && spec.unique.is_none() {
+                    self.plan.conflict.apply(&mut linked);
+                    if (self.once || self.plan.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
                     }
                     serialize_spec(&linked)
                 }
             };
-            let is_full = lines.len() >= self.most || list.len() + text.len() > BATCH_BYTES_MAX;
+            let is_full = lines.len() >= self.plan.batch || list.len() + text.len() > BATCH_BYTES_MAX;
             if !lines.is_empty() && !self.atomic && is_full {
                 self.held = Some(job);
                 break;
@@ -226,8 +246,8 @@ impl<'p> BatchReader<'p> {
         if lines.is_empty() {
             return Ok(None);
         }
-        let environment =
-            self.jobs.environment().map(|environment| format!(r#""environment":{},"#, json!(environment)));
+        let environment = self.plan.jobs.template().and_then(|template| template.environment.as_ref());
+        let environment = environment.map(|environment| format!(r#""environment":{},"#, json!(environment)));
         let environment = environment.unwrap_or_default();
         // Older nodes do not support `once`.
         let once = if self.once { r#""once":true,"# } else { "" };
@@ -251,6 +271,12 @@ impl<'p> BatchReader<'p> {
     }
 }
 
+/// Returns the group of an array's jobs, whose name may have been generated.
+fn array_group(plan: &BulkOptions) -> Option<&str> {
+    let JobList::Array { template, .. } = &plan.jobs else { return None };
+    template.spec.groups.first().map(|group| &**group)
+}
+
 fn serialize_spec(spec: &Spec) -> String {
     serde_json::to_string(spec).expect("specs encode")
 }
@@ -264,7 +290,7 @@ impl SubmitProgress {
         lines: &[u64],
         results: Vec<SubmitResult>,
     ) -> Result<(), CliError> {
-        let print_ids = !plan.wait && !context.output.is_terminal();
+        let print_ids = plan.waiting == Waiting::No && !context.output.is_terminal();
         for (line, result) in lines.iter().zip(results) {
             if let Some(id) = result.id {
                 self.ids.push(id.0);
@@ -274,11 +300,14 @@ impl SubmitProgress {
             if let Some(error) = &result.error {
                 self.refused += 1;
                 self.code = Some(error.code.to_string());
-                context.output.report_rejection("line", *line, error);
+                context.output.report_rejection(plan.jobs.position_name(), *line, error);
             }
             if context.output.is_json() {
                 let mut value = json!(result);
-                value["line"] = Value::from(*line);
+                value[plan.jobs.position_name()] = Value::from(*line);
+                if let Some(group) = array_group(plan) {
+                    value["group"] = group.into();
+                }
                 context.output.json(&value)?;
             } else if print_ids && let Some(id) = result.id {
                 context.output.line(&id.to_string())?;
@@ -289,16 +318,16 @@ impl SubmitProgress {
 
     /// Prints a summary on a terminal. In a pipe, the IDs were already printed.
     fn report(&self, context: &CliContext, plan: &BulkOptions) -> Result<(), CliError> {
-        if self.ids.is_empty() && self.refused == 0 {
-            context.output.note(&format!("there are no jobs in {}", plan.input.name()));
+        if let Some(input) = plan.jobs.input().filter(|_| self.ids.is_empty() && self.refused == 0) {
+            context.output.note(&format!("there are no jobs in {}", input.name()));
         }
         if self.refused > 0 && !self.ids.is_empty() {
-            let advice = if plan.once {
-                "give the whole list again once that is mended"
+            let advice = if plan.conflict.once {
+                "fix the errors and submit the whole list again"
             } else {
-                "submit only the refused ones again"
+                "resubmit only the rejected jobs"
             };
-            context.output.note(&format!("the other lines were submitted; {advice}"));
+            context.output.note(&format!("the other jobs were submitted; {advice}"));
         }
         self.kept.warnings().for_each(|remark| context.output.note(&remark));
         if !context.output.is_terminal() {
@@ -310,9 +339,10 @@ impl SubmitProgress {
             _ => String::new(),
         };
         let new = self.ids.len() as u64 - self.existed;
-        let others = [(self.existed, "existed"), (self.refused, "refused")].into_iter().filter(|(many, _)| *many > 0);
+        let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|(many, _)| *many > 0);
         let others: String = others.map(|(many, what)| format!("; {many} {what}")).collect();
-        context.output.line(&format!("{} submitted{range}{others}", pluralize(new, "job")))?;
+        let group = array_group(plan).map(|group| format!(", in group {group}")).unwrap_or_default();
+        context.output.line(&format!("{} submitted{range}{group}{others}", pluralize(new, "job")))?;
         Ok(())
     }
 
@@ -325,13 +355,13 @@ impl SubmitProgress {
     }
 
     /// Adds to a failure which jobs were submitted, and with which line to continue.
-    fn add_progress(&self, failure: CliError, next: Option<u64>) -> CliError {
+    fn add_progress(&self, failure: CliError, next: Option<(&str, u64)>) -> CliError {
         let Some(last) = self.ids.last() else { return failure };
-        let done = format!("{} jobs were submitted before this, the last is {last}", self.ids.len());
+        let done = format!("{} jobs were already submitted, ending with job {last}", self.ids.len());
         // If the outcome of a request is unknown, its jobs may or may not have been submitted.
         let is_unknown = matches!(failure, CliError::Client(ClientError::OutcomeUnknown { .. }));
         match next.filter(|_| !is_unknown) {
-            Some(line) => failure.with_progress(format!("{done}; continue with line {line}")),
+            Some((name, position)) => failure.with_progress(format!("{done}; continue with {name} {position}")),
             None => failure.with_progress(done),
         }
     }

@@ -19,7 +19,8 @@ pub struct WorkingDir {
 /// Resolves `given`, or the current directory by default.
 pub fn resolve_working_dir(given: Option<&str>) -> Result<WorkingDir, CliError> {
     let given = given.unwrap_or(".");
-    let unreadable = |error| CliError::usage(format!("the current directory cannot be read ({error}); give --cwd"));
+    let unreadable =
+        |error| CliError::usage(format!("cannot read the current directory: {error}; specify a directory with --cwd"));
     let resolved = std::path::absolute(given).map_err(unreadable)?;
     let path = match shell_directory() {
         Some(current) => std::path::absolute(current.join(given)).map_err(unreadable)?,
@@ -30,7 +31,10 @@ pub fn resolve_working_dir(given: Option<&str>) -> Result<WorkingDir, CliError> 
 
 fn path_to_string(path: PathBuf) -> Result<String, CliError> {
     path.into_os_string().into_string().map_err(|path| {
-        CliError::usage(format!("the name of the directory {} is not UTF-8; choose another with --cwd", path.display()))
+        CliError::usage(format!(
+            "cannot use the directory {}: its name is not UTF-8; choose another with --cwd",
+            path.display()
+        ))
     })
 }
 

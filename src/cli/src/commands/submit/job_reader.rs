@@ -1,14 +1,15 @@
-//! Reads jobs from a file, either as specs or as shell commands that share the submission's flags.
+//! Produces the jobs of a list one at a time: specs or shell commands from a file, or the jobs of an array.
 
 use std::{
-    collections::BTreeMap,
-    io::{BufRead, Read},
+    io::{self, BufRead},
+    slice,
 };
 
 use raftq_api::{ErrorBody, Spec, decode};
 use raftq_common::encoding;
 
 use super::{
+    array::ArrayIndexes,
     json_splitter::{JsonSplitter, RawSpec, SyntaxError},
     spec_args::SpecTemplate,
 };
@@ -17,7 +18,7 @@ use crate::{
     parse::input::{InputFile, SPEC_BYTES_MAX},
 };
 
-/// A job, and the line on which it begins.
+/// A job, and the line on which it begins or its index in an array.
 pub struct InputJob {
     pub line: u64,
     pub what: ParsedJob,
@@ -29,70 +30,85 @@ pub enum ParsedJob {
     Invalid(Box<str>, ErrorBody),
 }
 
-/// How a file describes its jobs.
-pub enum InputFormat {
+/// The jobs to submit.
+pub enum JobList {
     /// Each job is a spec. `directory` is the default working directory.
-    Specs { directory: Option<String> },
+    Specs {
+        input: InputFile,
+        directory: Option<String>,
+    },
     /// Each line is a command line for the shell.
-    Commands(Box<SpecTemplate>),
+    Commands {
+        input: InputFile,
+        template: Box<SpecTemplate>,
+    },
+    Array {
+        indexes: ArrayIndexes,
+        template: Box<SpecTemplate>,
+    },
 }
 
-pub struct JobReader<'f> {
-    form: &'f InputFormat,
-    source: JobSource,
+impl JobList {
+    pub fn input(&self) -> Option<&InputFile> {
+        match self {
+            Self::Specs { input, .. } | Self::Commands { input, .. } => Some(input),
+            Self::Array { .. } => None,
+        }
+    }
+
+    pub fn template(&self) -> Option<&SpecTemplate> {
+        match self {
+            Self::Commands { template, .. } | Self::Array { template, .. } => Some(template),
+            Self::Specs { .. } => None,
+        }
+    }
+
+    /// Returns what [`InputJob::line`] counts, for messages and JSON results.
+    pub fn position_name(&self) -> &'static str {
+        if matches!(self, Self::Array { .. }) { "index" } else { "line" }
+    }
 }
 
-enum JobSource {
-    Specs(Box<JsonSplitter>),
-    Lines(CommandLineReader),
+pub enum JobReader<'l> {
+    Specs(Box<JsonSplitter>, Option<&'l str>),
+    Commands(CommandLineReader, &'l SpecTemplate),
+    Array(slice::Iter<'l, u64>, &'l SpecTemplate),
 }
 
-impl<'f> JobReader<'f> {
-    /// Reads from the beginning of `input`.
-    pub fn open(input: &InputFile, form: &'f InputFormat) -> Result<Self, CliError> {
-        let text =
-            input.text().map_err(|error| CliError::usage(format!("{} cannot be read: {error}", input.name())))?;
-        let source = match form {
-            InputFormat::Specs { .. } => {
-                JobSource::Specs(Box::new(JsonSplitter::new(text, input.document_bytes_max())))
-            }
-            InputFormat::Commands(_) => JobSource::Lines(CommandLineReader { source: text, line: 0 }),
+impl<'l> JobReader<'l> {
+    /// Reads from the beginning of `list`.
+    pub fn open(list: &'l JobList) -> Result<Self, CliError> {
+        let text = |input: &InputFile| {
+            input.text().map_err(|error| CliError::usage(format!("cannot read {}: {error}", input.name())))
         };
-        Ok(Self { form, source })
+        Ok(match list {
+            JobList::Specs { input, directory } => {
+                Self::Specs(Box::new(JsonSplitter::new(text(input)?, input.document_bytes_max())), directory.as_deref())
+            }
+            JobList::Commands { input, template } => Self::Commands(CommandLineReader::new(text(input)?), template),
+            JobList::Array { indexes, template } => Self::Array(indexes.0.iter(), template),
+        })
     }
 
     pub fn next(&mut self) -> Result<Option<InputJob>, SyntaxError> {
-        match (&mut self.source, self.form) {
-            (JobSource::Specs(specs), InputFormat::Specs { directory }) => {
-                Ok(specs.next()?.map(|found| parse_job(found, directory.as_deref())))
+        let job = |line: u64, spec: Spec| InputJob { line, what: ParsedJob::Spec(Box::new(spec)) };
+        Ok(match self {
+            Self::Specs(specs, directory) => specs.next()?.map(|found| parse_job(found, *directory)),
+            Self::Commands(lines, template) => {
+                lines.next()?.map(|(line, command)| job(line, template.with_line(command)))
             }
-            (JobSource::Lines(lines), InputFormat::Commands(template)) => {
-                let command = lines.next()?;
-                Ok(command.map(|(line, command)| InputJob {
-                    line,
-                    what: ParsedJob::Spec(Box::new(template.with_line(command))),
-                }))
-            }
-            _ => unreachable!("the source was chosen by the form"),
-        }
+            Self::Array(indexes, template) => indexes.next().map(|index| job(*index, template.with_index(*index))),
+        })
     }
 
     /// Returns whether the file itself requests an atomic submission.
     pub fn is_atomic(&self) -> bool {
-        matches!(&self.source, JobSource::Specs(specs) if specs.atomic)
+        matches!(self, Self::Specs(specs, _) if specs.atomic)
     }
 
     /// Returns whether the file itself requests skipping jobs whose unique key has succeeded.
     pub fn is_once(&self) -> bool {
-        matches!(&self.source, JobSource::Specs(specs) if specs.once)
-    }
-
-    /// The environment that all of its jobs inherit.
-    pub fn environment(&self) -> Option<&BTreeMap<String, String>> {
-        match self.form {
-            InputFormat::Commands(template) => template.environment.as_ref(),
-            InputFormat::Specs { .. } => None,
-        }
+        matches!(self, Self::Specs(specs, _) if specs.once)
     }
 }
 
@@ -103,6 +119,7 @@ fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
                 spec.submitted_in(directory);
             }
             spec.environment = spec.environment.take().or_else(|| found.environment.as_deref().cloned());
+            spec.on_conflict = spec.on_conflict.or(found.on_conflict);
             ParsedJob::Spec(Box::new(spec))
         }
         Err(refusal) => ParsedJob::Invalid(found.text.into(), refusal.into()),
@@ -111,12 +128,18 @@ fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
 }
 
 /// Reads command lines as a shell does: blank lines and comments are skipped, and a trailing `\` continues a line.
-struct CommandLineReader {
+pub struct CommandLineReader {
     source: Box<dyn BufRead>,
     line: u64,
+    /// Whether the previous line ended with `\r`. Looking ahead for a `\n` instead would block on a stream.
+    after_carriage_return: bool,
 }
 
 impl CommandLineReader {
+    fn new(source: Box<dyn BufRead>) -> Self {
+        Self { source, line: 0, after_carriage_return: false }
+    }
+
     fn next(&mut self) -> Result<Option<(u64, String)>, SyntaxError> {
         while let Some(mut command) = self.read(SPEC_BYTES_MAX)? {
             let first = self.line;
@@ -133,14 +156,11 @@ impl CommandLineReader {
         Ok(None)
     }
 
-    /// Reads a line without its `\n` or `\r\n`. Fails as soon as it exceeds `limit` bytes.
+    /// Reads a line without its `\n`, `\r\n` or `\r`. Fails as soon as it exceeds `limit` bytes.
     fn read(&mut self, limit: u64) -> Result<Option<String>, SyntaxError> {
-        let mut line = Vec::new();
-        let failed = |what: String| SyntaxError { line: self.line + 1, what };
-        let read = (&mut self.source).take(limit + 1).read_until(b'\n', &mut line);
-        if read.map_err(|error| failed(error.to_string()))? == 0 {
-            return Ok(None);
-        }
+        let number = self.line + 1;
+        let failed = |what: String| SyntaxError { line: number, what };
+        let Some(line) = self.read_bytes(limit).map_err(|error| failed(error.to_string()))? else { return Ok(None) };
         if line.len() as u64 > limit {
             return Err(failed("the command is longer than 1 MiB, the limit of a job; put it in a script".to_owned()));
         }
@@ -149,7 +169,31 @@ impl CommandLineReader {
         }
         self.line += 1;
         let line = String::from_utf8_lossy(&line);
-        Ok(Some(line.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r']).to_owned()))
+        Ok(Some(line.trim_start_matches('\u{feff}').to_owned()))
+    }
+
+    /// Stops early once the line exceeds `limit` bytes. Returns `None` at the end of the input.
+    fn read_bytes(&mut self, limit: u64) -> io::Result<Option<Vec<u8>>> {
+        let mut line = Vec::new();
+        while line.len() as u64 <= limit {
+            let buffer = match self.source.fill_buf() {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                buffer => buffer?,
+            };
+            if buffer.is_empty() {
+                return Ok((!line.is_empty()).then_some(line));
+            }
+            let start = usize::from(std::mem::take(&mut self.after_carriage_return) && buffer[0] == b'\n');
+            let end = buffer[start..].iter().position(|byte| matches!(byte, b'\n' | b'\r')).map(|at| start + at);
+            line.extend_from_slice(&buffer[start..end.unwrap_or(buffer.len())]);
+            self.after_carriage_return = end.is_some_and(|end| buffer[end] == b'\r');
+            let consumed = end.map_or(buffer.len(), |end| end + 1);
+            self.source.consume(consumed);
+            if end.is_some() {
+                break;
+            }
+        }
+        Ok(Some(line))
     }
 }
 
@@ -161,7 +205,7 @@ fn is_continued(line: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, BufReader, Cursor};
+    use std::io::{BufReader, Cursor};
 
     use super::*;
 
@@ -171,21 +215,31 @@ mod tests {
         let sources: [Box<dyn BufRead>; 2] =
             [Box::new(BufReader::new(io::repeat(0))), Box::new(Cursor::new(continued))];
         for source in sources {
-            let mut lines = CommandLineReader { source, line: 0 };
+            let mut lines = CommandLineReader::new(source);
             assert!(lines.next().is_err_and(|failed| failed.what.contains("1 MiB")));
+        }
+    }
+
+    #[test]
+    fn read_commands_with_any_line_ending_splits_lines() {
+        for capacity in [1, 2, 64] {
+            let text = Cursor::new("# comment\recho a\r\necho \\\rb\r\recho c");
+            let mut lines = CommandLineReader::new(Box::new(BufReader::with_capacity(capacity, text)));
+            let read: Vec<_> = std::iter::from_fn(|| lines.next().expect("valid text")).collect();
+            assert_eq!(read, [(2, "echo a".to_owned()), (3, "echo b".to_owned()), (6, "echo c".to_owned())]);
         }
     }
 
     #[test]
     fn command_lines_are_parsed_with_shell_rules() {
         let text = "\u{feff}sort a\r\n\n# sort b\n  sort c | uniq \\\n  -c\n# no \\\necho '\\\\'\\\\\n";
-        let mut lines = CommandLineReader { source: Box::new(Cursor::new(text)), line: 0 };
+        let mut lines = CommandLineReader::new(Box::new(Cursor::new(text)));
         let mut read = Vec::new();
         while let Some((line, command)) = lines.next().expect("all is text") {
             read.push(format!("{line}:{command}"));
         }
         assert_eq!(read, ["1:sort a", "4:  sort c | uniq   -c", "7:echo '\\\\'\\\\"]);
-        let mut latin = CommandLineReader { source: Box::new(Cursor::new(b"ls\ncat caf\xe9\n")), line: 0 };
+        let mut latin = CommandLineReader::new(Box::new(Cursor::new(b"ls\ncat caf\xe9\n")));
         assert!(latin.next().is_ok());
         assert_eq!(latin.next().map_err(|failed| failed.line), Err(2));
     }

@@ -11,7 +11,7 @@ use std::{
     rc::Rc,
 };
 
-use raftq_api::{SubmitRequest, decode, explain_json};
+use raftq_api::{OnConflict, SubmitRequest, decode, explain_json};
 use raftq_common::encoding;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -30,6 +30,8 @@ pub struct RawSpec {
     pub text: String,
     /// The document's environment, which is the default for its jobs.
     pub environment: Option<Rc<Environment>>,
+    /// The document's conflict policy, which is also a default.
+    pub on_conflict: Option<OnConflict>,
 }
 
 type Environment = BTreeMap<String, String>;
@@ -71,6 +73,7 @@ struct RawBatch<'t> {
     #[serde(default)]
     once: bool,
     environment: Option<Environment>,
+    on_conflict: Option<OnConflict>,
 }
 
 impl JsonSplitter {
@@ -183,7 +186,7 @@ impl JsonSplitter {
         let line = at.line_of(text);
         if text.starts_with('[') {
             let list: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| SyntaxError::new(line, &error))?;
-            self.push_specs(list, at, None);
+            self.push_specs(list, at, None, None);
             return Ok(());
         }
         if !text.starts_with('{') {
@@ -191,7 +194,7 @@ impl JsonSplitter {
         }
         // `jobs` is not a spec field, so it identifies a batch.
         if !text.contains("\"jobs\"") || !has_jobs(text) {
-            self.ready.push_back(RawSpec { line, text: text.to_owned(), environment: None });
+            self.ready.push_back(RawSpec { line, text: text.to_owned(), environment: None, on_conflict: None });
             return Ok(());
         }
         let batch: RawBatch<'_> = serde_json::from_str(text).map_err(|error| {
@@ -200,7 +203,7 @@ impl JsonSplitter {
         })?;
         self.atomic |= batch.atomic;
         self.once |= batch.once;
-        self.push_specs(batch.jobs, at, batch.environment.map(Rc::new));
+        self.push_specs(batch.jobs, at, batch.environment.map(Rc::new), batch.on_conflict);
         Ok(())
     }
 
@@ -209,11 +212,13 @@ impl JsonSplitter {
         list: Vec<&'t RawValue>,
         at: &mut LineTracker<'t>,
         environment: Option<Rc<Environment>>,
+        on_conflict: Option<OnConflict>,
     ) {
         self.ready.extend(list.into_iter().map(|spec| RawSpec {
             line: at.line_of(spec.get()),
             text: spec.get().to_owned(),
             environment: environment.clone(),
+            on_conflict,
         }));
     }
 

@@ -1,12 +1,15 @@
-//! `raftq submit`: submits one job from flags, or many from a file.
+//! `raftq submit`: submits one job from flags, or many from a file or an array.
 
+mod array;
 mod batch_deps;
 mod bulk;
+mod conflict_args;
 mod cwd;
 mod job_reader;
 mod json_splitter;
 mod no_worker_warning;
 mod resolve_program;
+mod script;
 pub mod spec_args;
 mod spec_size;
 mod stale_failures;
@@ -14,11 +17,14 @@ mod warnings;
 
 use std::path::PathBuf;
 
-use raftq_api::{JobView, Spec, SubmitAnswer, SubmitRequest, SubmitResult};
+use raftq_api::{JobView, OnConflict, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult};
 use raftq_client::Method;
 use serde_json::json;
 
-use self::{cwd::resolve_working_dir, job_reader::InputFormat, warnings::UnchangedJobs};
+use self::{
+    array::ArrayIndexes, conflict_args::ConflictArgs, cwd::resolve_working_dir, job_reader::JobList,
+    warnings::IgnoredSettings,
+};
 use super::{
     wait::{self, ctrl_c::PendingJobs},
     watch,
@@ -27,10 +33,11 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::input::InputFile,
+    requests::legacy,
 };
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("many").args(["file", "commands"]))]
+#[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array"]))]
 pub struct SubmitArgs {
     #[command(flatten)]
     spec: spec_args::SpecArgs,
@@ -46,12 +53,20 @@ pub struct SubmitArgs {
         conflicts_with_all = ["file", "command", "shell", "sleep", "kind", "args", "body", "text", "unique"]
     )]
     commands: Option<PathBuf>,
-    /// Submit either all jobs in the file or none
+    /// Submit one job per index, with the index in RAFTQ_INDEX. Accepts up to a million indexes, such as `1-1000`,
+    /// `0-99:10` or `1,5,10-19`. Without --group, the jobs get a generated group [default: one job]
+    #[arg(
+        help_heading = "Multiple jobs",
+        long,
+        value_name = "INDEXES",
+        conflicts_with_all = ["kind", "args", "body", "text", "unique"]
+    )]
+    array: Option<ArrayIndexes>,
+    /// Submit either all jobs in the file or array, or none
     #[arg(help_heading = "Multiple jobs", long, requires = "many")]
     atomic: bool,
-    /// Skip jobs whose command or --unique key has already succeeded, and retry matching jobs that failed
-    #[arg(help_heading = "Deduplication", long)]
-    once: bool,
+    #[command(flatten)]
+    conflict: ConflictArgs,
     /// Number of jobs per request, up to 10000
     #[arg(
         help_heading = "Multiple jobs",
@@ -64,15 +79,16 @@ pub struct SubmitArgs {
     /// Wait for the job to finish, and exit with the command's exit code
     #[arg(help_heading = "Waiting for the result", long, short)]
     wait: bool,
-    /// Wait like --wait, and print the job's log and output
-    #[arg(help_heading = "Waiting for the result", long, conflicts_with_all = ["file", "commands"])]
+    /// Wait like --wait, and print the job's log and output. With several jobs, print each job's output when the job
+    /// finishes
+    #[arg(help_heading = "Waiting for the result", long)]
     follow: bool,
 }
 
 /// `raftq run`: submits a job and follows it, as if the command ran locally.
 pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliResult {
-    let is_one = args.file.is_none() && args.commands.is_none();
-    Box::pin(run(context, SubmitArgs { follow: is_one, wait: true, ..args })).await
+    let is_file = args.file.is_some() || args.commands.is_some();
+    Box::pin(run(context, SubmitArgs { follow: args.follow || !is_file, wait: true, ..args })).await
 }
 
 pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
@@ -80,42 +96,61 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     if !args.wait && !args.follow && context.wait_deadline().is_some() {
         context.output.note("--timeout limits how long this command waits; to limit the job, use --time-limit");
     }
-    let once = args.once;
-    let named = args.spec.references();
-    let queue = args.spec.queue();
-    if let Some(file) = args.file.as_ref().or(args.commands.as_ref()) {
-        let input = InputFile::open(file)?;
-        let form = match args.commands {
-            Some(_) => InputFormat::Commands(Box::new(args.spec.with_command_key(once).into_template()?)),
+    let SubmitArgs { conflict, atomic, wait, follow, .. } = args;
+    let (named, queue) = (args.spec.references(), args.spec.queue());
+    let spec_args = args.spec.with_command_key(conflict.needs_key());
+    let jobs = match (args.file, args.commands, args.array) {
+        (Some(file), ..) => {
             // If the current directory was deleted, or its name is not UTF-8, the jobs get no directory.
-            None => InputFormat::Specs { directory: resolve_working_dir(None).ok().map(|directory| directory.path) },
-        };
-        let (atomic, batch, wait) = (args.atomic, args.batch as usize, args.wait);
-        let plan = bulk::BulkOptions { input, form, atomic, once, batch, wait, named };
-        return bulk::run(context, plan).await;
+            let directory = resolve_working_dir(None).ok().map(|directory| directory.path);
+            JobList::Specs { input: InputFile::open(&file)?, directory }
+        }
+        (_, Some(file), _) => {
+            JobList::Commands { input: InputFile::open(&file)?, template: Box::new(spec_args.into_template()?) }
+        }
+        (.., Some(indexes)) => JobList::Array { indexes, template: Box::new(array::template(spec_args.into_spec()?)) },
+        (None, None, None) => {
+            let mut spec = spec_args.into_spec()?;
+            conflict.apply(&mut spec);
+            let (id, existed) = submit_job(context, spec, conflict.once).await.map_err(CliError::with_flag_names)?;
+            print_job_id(context, id, existed, follow)
+                .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
+            if !existed {
+                named.warn(context, id).await;
+                no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
+            }
+            return await_job(context, id, Waiting::from_flags(wait, follow)).await;
+        }
+    };
+    let waiting = Waiting::from_flags(wait, follow);
+    bulk::run(context, bulk::BulkOptions { jobs, atomic, conflict, batch: args.batch as usize, waiting, named }).await
+}
+
+/// What the command does after the submission.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Waiting {
+    No,
+    ForOutcome,
+    WithOutput,
+}
+
+impl Waiting {
+    fn from_flags(wait: bool, follow: bool) -> Self {
+        match (wait, follow) {
+            (_, true) => Self::WithOutput,
+            (true, false) => Self::ForOutcome,
+            (false, false) => Self::No,
+        }
     }
-    let spec = args.spec.with_command_key(once).into_spec()?;
-    let mut result = submit_one(context, &spec, once).await.map_err(CliError::with_flag_names)?;
-    if let (id, true) = into_accepted(&result).map_err(CliError::with_flag_names)? {
-        let remark = match once {
-            true => once_message(context, id).await,
-            false => unique_key_message(context, id, &spec, &mut result).await?,
-        };
-        let mut kept = UnchangedJobs::default();
-        kept.add(&result);
-        kept.warnings().chain([remark]).for_each(|remark| context.output.note(&remark));
-    }
-    let (id, existed) = into_accepted(&result).map_err(CliError::with_flag_names)?;
-    print_job_id(context, id, existed, args.follow)
-        .map_err(|failure| failure.with_progress(format!("job {id} is submitted")))?;
-    if !existed {
-        named.warn(context, id).await;
-        no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
-    }
-    match (args.wait, args.follow) {
-        (_, true) => PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(watch::follow(context, id))).await,
-        (true, false) => wait::wait_for_job(context, id).await,
-        (false, false) => Ok(ExitKind::Ok),
+}
+
+async fn await_job(context: &CliContext, id: u64, waiting: Waiting) -> CliResult {
+    match waiting {
+        Waiting::No => Ok(ExitKind::Ok),
+        Waiting::ForOutcome => wait::wait_for_job(context, id).await,
+        Waiting::WithOutput => {
+            PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(watch::follow(context, id))).await
+        }
     }
 }
 
@@ -131,58 +166,49 @@ fn print_job_id(context: &CliContext, id: u64, existed: bool, follow: bool) -> R
     Ok(())
 }
 
-async fn submit_one(context: &CliContext, spec: &Spec, once: bool) -> Result<SubmitResult, CliError> {
-    let request = SubmitRequest { jobs: vec![spec.clone()], once, ..SubmitRequest::default() };
-    let answer: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
-    Ok(answer.results.into_iter().next().unwrap_or_default())
+/// Submits one job and reports how an existing job was handled. Returns the ID and whether the job already existed.
+async fn submit_job(context: &CliContext, spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
+    let result = send(context, spec, once).await?;
+    let (id, existed) = into_accepted(&result)?;
+    let mut ignored = IgnoredSettings::default();
+    ignored.add(&result);
+    ignored.warnings().for_each(|warning| context.output.note(&warning));
+    if existed {
+        context.output.note(&describe_existing(context, id, result.outcome).await);
+    }
+    Ok((id, existed))
 }
 
-/// Describes how `--once` handled the existing job.
-async fn once_message(context: &CliContext, id: u64) -> String {
+async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<SubmitResult, CliError> {
+    // Without a retry, a failed job would keep its key and block every nightly submission until someone intervened.
+    if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
+        if !legacy::cluster_rules(context).await?.conflict_policies {
+            return legacy::unique_key::submit_or_retry(context, &spec).await;
+        }
+        spec.on_conflict = Some(OnConflict::RetryFailed);
+    }
+    let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
+    let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
+    Ok(response.results.into_iter().next().unwrap_or_default())
+}
+
+/// Describes what the submission did with the job that has its unique key.
+async fn describe_existing(context: &CliContext, id: u64, outcome: Option<SubmitOutcome>) -> String {
+    match outcome {
+        Some(SubmitOutcome::Retried) => return format!("job {id} has this unique key and had failed; it runs again"),
+        Some(SubmitOutcome::Replaced) => return format!("job {id} has this unique key and was updated"),
+        _ => {}
+    }
     // A submit-only token cannot read jobs.
     let job: JobView =
         context.read(&format!("/v1/jobs/{id}"), &[("fields", "status".to_owned())]).await.unwrap_or_default();
     match job.status.as_deref() {
-        Some("success") => format!("nothing new to run: job {id} is the same and has succeeded"),
-        Some("buried" | "error") => format!("job {id} is the same, and does not run for now: see `raftq why {id}`"),
-        _ => format!("job {id} is the same, so no other was submitted; if it had failed, it runs again"),
-    }
-}
-
-/// Handles the live job that holds the unique key. A failed job is retried or replaced according to this spec.
-/// Otherwise, that job would keep the key and block every nightly submission until an operator intervened. A job that
-/// must not run twice is left to the user.
-async fn unique_key_message(
-    context: &CliContext,
-    id: u64,
-    spec: &Spec,
-    result: &mut SubmitResult,
-) -> Result<String, CliError> {
-    let fields = [("fields", "status,rerun_on_loss".to_owned())];
-    // A submit-only token cannot read jobs.
-    let job = async || context.read::<JobView>(&format!("/v1/jobs/{id}"), &fields).await.unwrap_or_default();
-    let before = job().await;
-    if before.status.as_deref() != Some("buried") {
-        return Ok(format!("job {id} already has this unique key; no other was submitted"));
-    }
-    if before.rerun_on_loss != Some(false) {
-        *result = submit_one(context, spec, true).await?;
-    }
-    if result.id.is_some_and(|now| now.0 != id) {
-        // Submit without `once`, which would match a successful job from an earlier night.
-        if result.existed == Some(true) {
-            *result = submit_one(context, spec, false).await?;
+        Some("success") => format!("nothing new to run: job {id} has this unique key and has succeeded"),
+        Some("buried" | "error") => {
+            format!("job {id} has this unique key and has failed or is on hold, so nothing runs; see `raftq why {id}`")
         }
-        return Ok(format!(
-            "job {id} had this unique key and had failed; a new one takes its place, and waits as you say now"
-        ));
+        _ => format!("job {id} already has this unique key; no new job was submitted"),
     }
-    Ok(match job().await.status.as_deref() == Some("buried") {
-        true => format!(
-            "job {id} has this unique key and has failed or was set aside, so nothing runs: see `raftq why {id}`"
-        ),
-        false => format!("job {id} has this unique key and had failed; it runs again"),
-    })
 }
 
 /// Returns the ID and whether the job already existed, or the job's rejection.
@@ -190,7 +216,7 @@ fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
     match (result.id, &result.error) {
         (Some(id), _) => Ok((id.0, result.existed == Some(true))),
         (None, Some(error)) => Err(CliError::Rejected(error.clone())),
-        (None, None) => Err(anyhow::anyhow!("a submission was answered with neither an id nor an error").into()),
+        (None, None) => Err(anyhow::anyhow!("invalid response to the submission: expected an ID or an error").into()),
     }
 }
 

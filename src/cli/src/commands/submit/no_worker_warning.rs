@@ -1,14 +1,15 @@
 //! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
-use raftq_api::{JobView, PoolView, near};
+use raftq_api::{JobView, PoolView, WaitCause, near};
 
-use crate::context::CliContext;
+use crate::{context::CliContext, requests::legacy::sentences};
 
 /// Warns only on a terminal, because a program can legitimately submit jobs before its workers start.
 pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>) {
     let Some(queue) = queue.filter(|_| context.output.is_terminal()) else { return };
     // The job is already submitted, so ignore read errors.
-    let Ok(job) = context.read::<JobView>(&format!("/v1/jobs/{id}"), &[("fields", "held_by".to_owned())]).await else {
+    let Ok(job) = context.read::<JobView>(&format!("/v1/jobs/{id}"), &[("fields", "wait_reasons".to_owned())]).await
+    else {
         return;
     };
     let Ok(pool) = context.read::<PoolView>("/v1/pool", &[]).await else { return };
@@ -18,10 +19,14 @@ pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>
 }
 
 fn unserved_warning(queue: &str, job: &JobView, pool: &PoolView) -> Option<String> {
-    job.held_by.first().filter(|reason| reason.contains("no worker is known"))?;
+    let is_unserved = job.wait_reasons.iter().any(|reason| reason.cause == WaitCause::NoWorker)
+        || job.held_by.iter().any(|reason| sentences::is_no_worker(reason));
+    if !is_unserved {
+        return None;
+    }
     let served: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
     let then = match near(queue, &served) {
-        Some(meant) => format!("is {meant} meant?"),
+        Some(meant) => format!("did you mean {meant}?"),
         None => format!("start one with `raftq worker --queue {queue}`"),
     };
     Some(format!("no worker serves queue `{queue}`: {then}"))
@@ -34,11 +39,10 @@ mod tests {
     #[test]
     fn queue_without_workers_warns_with_suggestion() {
         let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
-        let reason = "the pool takes no jobs of its queue and kind, and no worker is known that may";
-        let unserved = JobView { held_by: vec![reason.to_owned()], ..JobView::default() };
+        let unserved = JobView { wait_reasons: vec![WaitCause::NoWorker.into()], ..JobView::default() };
         assert_eq!(
             unserved_warning("defualt", &unserved, &pool).as_deref(),
-            Some("no worker serves queue `defualt`: is `default` meant?")
+            Some("no worker serves queue `defualt`: did you mean `default`?")
         );
         let other = unserved_warning("warehouse", &unserved, &pool).expect("a remark");
         assert!(other.ends_with("`raftq worker --queue warehouse`"), "{other}");

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{JobView, Spec};
+use raftq_api::{JobView, Spec, Suspension};
 
 use super::{batch_deps::depends, warnings::dependency_group};
 use crate::{
@@ -31,7 +31,7 @@ impl SubmittedGroups {
         if self.0.is_empty() {
             return;
         }
-        let query = [("status", "buried"), ("order", "newest"), ("fields", "id,status,groups,held_by")];
+        let query = [("status", "buried"), ("order", "newest"), ("fields", "id,status,groups,suspended")];
         let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
         query.push(("limit", BURIED_SCANNED_MAX.to_string()));
         let Ok(page) = context.read::<JobPage<JobView>>("/v1/jobs", &query).await else { return };
@@ -41,19 +41,21 @@ impl SubmittedGroups {
     }
 
     fn stale_failure_warning(&self, buried: &[JobView], of_list: &BTreeSet<u64>) -> Option<String> {
-        let stale = buried.iter().filter(|job| job_json::display_status(job) == "failed" && !of_list.contains(&job.id));
+        let stale = buried
+            .iter()
+            .filter(|job| job_json::suspension(job) == Some(Suspension::Failed) && !of_list.contains(&job.id));
         let left: BTreeMap<u64, &String> =
             stale.filter_map(|job| Some((job.id, job.groups.iter().find_map(|name| self.0.get(name))?))).collect();
         let (first, group) = left.first_key_value()?;
         let ids = left.keys().take(BURIED_LISTED_MAX).map(u64::to_string).collect::<Vec<_>>().join(" ");
         Some(match left.len() - 1 {
             0 => format!(
-                "job {first} has failed and is not in this list, but holds up group `{group}`; if its line was mended, \
+                "job {first} has failed and is not in this list, but blocks group `{group}`; if you fixed its line, \
                  discard it: `raftq cancel {ids}`"
             ),
             more => format!(
-                "job {first} of group `{group}` and {more} more have failed and are not in this list, but hold up its \
-                 groups; if their lines were mended, discard them: `raftq cancel {ids}`{}",
+                "job {first} of group `{group}` and {more} more have failed and are not in this list, but block their \
+                 groups; if you fixed their lines, discard them: `raftq cancel {ids}`{}",
                 if more < BURIED_LISTED_MAX { "" } else { ", and so on" }
             ),
         })

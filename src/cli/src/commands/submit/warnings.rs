@@ -7,10 +7,11 @@ use std::{
 };
 
 use raftq_api::{
-    Depends, FinalStatuses, JobRef, LimitListResponse, SubmitResult, near,
+    Depends, FinalStatuses, JobRef, LimitDifference, LimitListResponse, SubmitResult, near,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };
 
+use super::script::Script;
 use crate::{
     context::CliContext,
     requests::{job_json::JobJson, pagination::JobPage},
@@ -27,7 +28,7 @@ pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
     let line = format_command_line([&*shell_command(command)]);
     if let Some(operator) = operator.filter(|_| !PROGRAMS_WITH_OPERATORS.contains(&program.as_str())) {
         return Some(format!(
-            "`{program}` gets `{operator}` as an argument; to run a shell command line, use --shell {line}"
+            "`{program}` receives `{operator}` as an argument; to run a shell command line, use --shell {line}"
         ));
     }
     if Path::new(cwd.unwrap_or(".")).join(program).exists() {
@@ -36,16 +37,16 @@ pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
     if is_shell_builtin(program) {
         let directory = if program == "cd" { "set the directory with --cwd, or " } else { "" };
         return Some(format!(
-            "`{program}` is part of the shell, not a program: {directory}run the line in a shell with --shell {line}"
+            "`{program}` is a shell builtin, not a program: {directory}run the line in a shell with --shell {line}"
         ));
     }
     if program.contains(char::is_whitespace) {
         return Some(format!(
-            "`{program}` is taken as the name of one program; to run a shell command line, use --shell {line}"
+            "`{program}` is treated as the name of one program; to run a shell command line, use --shell {line}"
         ));
     }
     let (name, _) = program.split_once('=')?;
-    Some(format!("`{program}` is taken as the name of a program; to set a variable, use -e {name}=... before `--`"))
+    Some(format!("`{program}` is treated as the name of a program; to set a variable, use -e {name}=... before `--`"))
 }
 
 /// Reconstructs the intended line by restoring the quotes that the shell removed.
@@ -64,6 +65,7 @@ pub struct References {
     pub depends: Vec<Depends>,
     /// The limit groups that the submission uses but does not create.
     pub limits: BTreeSet<Box<str>>,
+    pub script: Option<Script>,
 }
 
 impl References {
@@ -77,8 +79,9 @@ impl References {
         let mut remarks = Vec::new();
         let groups: Vec<&str> = self.depends.iter().filter_map(dependency_group).collect();
         if !groups.is_empty()
-            && let Ok(job) =
-                context.read::<JobJson>(&format!("/v1/jobs/{id}"), &[("fields", "status,held_by".to_owned())]).await
+            && let Ok(job) = context
+                .read::<JobJson>(&format!("/v1/jobs/{id}"), &[("fields", "status,wait_reasons".to_owned())])
+                .await
         {
             remarks.extend(group_warnings(&job, &groups));
         }
@@ -95,6 +98,9 @@ impl References {
             remarks.extend(limit_warnings(&self.limits, &known));
         }
         remarks.iter().for_each(|remark| context.output.note(remark));
+        if let Some(script) = &self.script {
+            script.warn_if_changed(context, id).await;
+        }
     }
 }
 
@@ -111,17 +117,22 @@ fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     let id = job.id();
     match job.status() {
         "buried" if accept.success || accept.is_empty() => {
-            Some(format!("this waits for job {id}, which has failed or was set aside: `raftq retry {id}` runs it"))
+            Some(format!("the new job waits for job {id}, which has failed or is on hold: `raftq retry {id}` runs it"))
         }
         "error" if accept.is_empty() => Some(format!(
-            "job {id} has failed, and this runs all the same: use -d {id}:success to run only after a success"
+            "job {id} has failed, but the new job runs anyway; use -d {id}:success to run only after a success"
         )),
         _ => None,
     }
 }
 
 fn limit_warnings(named: &BTreeSet<Box<str>>, known: &LimitListResponse) -> Vec<String> {
-    let known: Vec<&str> = known.limits.iter().filter(|limit| limit.max.is_some()).map(|limit| &*limit.name).collect();
+    let known: Vec<&str> = known
+        .limits
+        .iter()
+        .filter(|limit| limit.max.is_some() || limit.rate.is_some())
+        .map(|limit| &*limit.name)
+        .collect();
     let unknown = named.iter().filter(|name| !known.contains(&&***name));
     let remark = |name: &str| {
         let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?"));
@@ -138,33 +149,41 @@ fn group_warnings(job: &JobJson, groups: &[&str]) -> Vec<String> {
     if job.status() == "delayed" {
         return Vec::new();
     }
-    let reasons = job.wait_reason();
-    let is_awaited = |group: &str| reasons.iter().any(|reason| reason.ends_with(&format!("of group {group}")));
-    let empty = groups.iter().filter(|group| !is_awaited(group));
-    empty.map(|group| format!("group `{group}` has no active job, so this does not wait for it")).collect()
+    let awaited = job.awaited_groups();
+    let empty = groups.iter().filter(|group| !awaited.contains(group));
+    empty.map(|group| format!("group `{group}` has no unfinished job, so the new job does not wait for it")).collect()
 }
 
-/// Existing jobs that the submission did not update because they are running or on hold.
+/// The settings of a submission that had no effect.
 #[derive(Default)]
-pub struct UnchangedJobs(BTreeMap<Vec<Box<str>>, Vec<u64>>);
+pub struct IgnoredSettings {
+    /// The existing jobs that were not updated, by the fields that differ.
+    jobs: BTreeMap<Vec<Box<str>>, Vec<u64>>,
+    /// The warnings about limit groups that already have other limits.
+    limits: BTreeSet<String>,
+}
 
-impl UnchangedJobs {
+impl IgnoredSettings {
     pub fn add(&mut self, result: &SubmitResult) {
+        let warning =
+            |difference: &LimitDifference| format!("{difference}; to change it, use `raftq limit {}`", difference.name);
+        self.limits.extend(result.limit_differences.iter().map(warning));
         if let Some(id) = result.id.filter(|_| !result.differs.is_empty()) {
-            self.0.entry(result.differs.clone()).or_default().push(id.0);
+            self.jobs.entry(result.differs.clone()).or_default().push(id.0);
         }
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|(fields, ids)| {
+        let jobs = self.jobs.iter().map(|(fields, ids)| {
             let fields = fields.join(", ");
             match &ids[..] {
-                [id] => format!("job {id} existed already and keeps its own {fields}"),
+                [id] => format!("job {id} already exists and keeps its own {fields}"),
                 ids => {
-                    format!("job {} and {} more existed already and keep their own {fields}", ids[0], ids.len() - 1)
+                    format!("job {} and {} more already exist and keep their own {fields}", ids[0], ids.len() - 1)
                 }
             }
-        })
+        });
+        jobs.chain(self.limits.iter().cloned())
     }
 }
 
@@ -191,20 +210,20 @@ mod tests {
         };
         assert_eq!(
             group_warnings(&job("blocked"), &groups),
-            ["group `nihgt` has no active job, so this does not wait for it"]
+            ["group `nihgt` has no unfinished job, so the new job does not wait for it"]
         );
         assert!(group_warnings(&job("delayed"), &groups).is_empty());
     }
 
     #[test]
     fn unchanged_jobs_are_reported_together() {
-        let mut kept = UnchangedJobs::default();
+        let mut kept = IgnoredSettings::default();
         for (id, differs) in [(17, &["retries"][..]), (18, &["retries"]), (19, &[]), (20, &["cwd", "env"])] {
             kept.add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
         }
         let told = [
-            "job 20 existed already and keeps its own cwd, env",
-            "job 17 and 1 more existed already and keep their own retries",
+            "job 20 already exists and keeps its own cwd, env",
+            "job 17 and 1 more already exist and keep their own retries",
         ];
         assert_eq!(kept.warnings().collect::<Vec<_>>(), told);
     }
@@ -237,7 +256,10 @@ mod tests {
             (&["cd", "/tmp"], "--cwd, or run the line in a shell with --shell 'cd /tmp'"),
             (&["LANG=C", "sort"], "-e LANG=..."),
             (&["rm", "my file", "&&", "ls"], r#"use --shell 'rm '"'"'my file'"'"' && ls'"#),
-            (&["ls", "|", "wc"], "`ls` gets `|` as an argument; to run a shell command line, use --shell 'ls | wc'"),
+            (
+                &["ls", "|", "wc"],
+                "`ls` receives `|` as an argument; to run a shell command line, use --shell 'ls | wc'",
+            ),
         ] {
             let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
             let remark = program_hint(&command, Some("/")).unwrap_or_default();

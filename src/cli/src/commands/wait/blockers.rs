@@ -23,25 +23,25 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The reasons that were printed.
 #[derive(Default)]
 pub struct BlockerReporter {
-    told: BTreeSet<String>,
+    reported: BTreeSet<String>,
 }
 
 impl BlockerReporter {
     /// Prints each reason why queued jobs are waiting, once per reason. Examines one page of jobs across all queues.
     pub async fn report(&mut self, context: &CliContext) -> Result<(), CliError> {
-        let fields = "id,status,held_by".to_owned();
+        let fields = "id,status,wait_reasons".to_owned();
         let query = [("status", "queued".to_owned()), ("fields", fields), ("limit", PAGE_MAX.to_string())];
         let page: JobPage = context.read("/v1/jobs", &query).await?;
         self.report_for_jobs(context, &page.jobs).await;
         Ok(())
     }
 
-    /// Like `tell`, but for the given jobs. Also reports failed dependencies of blocked jobs.
+    /// Like `report`, but for the given jobs. Also reports failed dependencies of blocked jobs.
     pub async fn report_for_jobs(&mut self, context: &CliContext, jobs: &[JobJson]) {
         let failed = failed_blockers(context, jobs).await;
         let failed = failed.into_iter().map(|(blocker, id)| (blocker.to_string(), buried_blocker_message(id, blocker)));
         for (reason, sentence) in wait_reason_messages(jobs).into_iter().chain(failed) {
-            if self.told.insert(reason) {
+            if self.reported.insert(reason) {
                 context.output.note(&sentence);
             }
         }
@@ -53,8 +53,7 @@ async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64
     let (mut failed, mut groups) = (BTreeMap::new(), BTreeMap::new());
     for job in jobs.iter().filter(|job| job.status() == "blocked") {
         buried_blockers(&job.blocked_by).for_each(|blocker| _ = failed.entry(blocker).or_insert(job.id()));
-        let awaited = job.wait_reason().into_iter().filter(|reason| reason.contains(" of group "));
-        awaited.for_each(|reason| _ = groups.entry(reason).or_insert(job.id()));
+        job.awaited_groups().into_iter().for_each(|group| _ = groups.entry(group).or_insert(job.id()));
     }
     for id in groups.into_values() {
         // List results omit blockers within a group. Ignore errors, because the job may have been deleted.
@@ -65,18 +64,18 @@ async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64
 }
 
 pub fn buried_blocker_message(id: u64, blocker: u64) -> String {
-    format!("job {id} waits for job {blocker}, which has failed or was set aside: `raftq retry {blocker}` runs it")
+    format!("job {id} waits for job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it")
 }
 
 /// Maps each wait reason to a message that includes the ID of one affected job.
 fn wait_reason_messages(jobs: &[JobJson]) -> BTreeMap<String, String> {
     let mut by_reason: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    for job in jobs.iter().filter(|job| job.status() == "queued" && !job.wait_reason().is_empty()) {
-        by_reason.entry(job.wait_reason().join("; ")).or_insert((job.id(), 0)).1 += 1;
+    for job in jobs.iter().filter(|job| job.status() == "queued" && !job.wait_messages().is_empty()) {
+        by_reason.entry(job.wait_messages().join("; ")).or_insert((job.id(), 0)).1 += 1;
     }
     let sentence = |reason: &str, (first, count)| match count {
-        1 => format!("job {first} waits: {reason}"),
-        count => format!("job {first} and {} more wait: {reason}", count - 1),
+        1 => format!("job {first} is waiting: {reason}"),
+        count => format!("job {first} and {} more are waiting: {reason}", count - 1),
     };
     by_reason.into_iter().map(|(reason, jobs)| (reason.clone(), sentence(&reason, jobs))).collect()
 }
@@ -94,7 +93,7 @@ mod tests {
             sample(json!({ "id": id, "status": "queued", "held_by": reasons }))
         };
         let jobs = [held(3, &["no worker"]), held(4, &[]), held(5, &["paused", "full"]), held(6, &["no worker"])];
-        let told: Vec<String> = wait_reason_messages(&jobs).into_values().collect();
-        assert_eq!(told, ["job 3 and 1 more wait: no worker", "job 5 waits: paused; full"]);
+        let reported: Vec<String> = wait_reason_messages(&jobs).into_values().collect();
+        assert_eq!(reported, ["job 3 and 1 more are waiting: no worker", "job 5 is waiting: paused; full"]);
     }
 }

@@ -14,13 +14,13 @@ pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     let (kept, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|why| why["code"] == KEPT);
     let mut parts = Vec::new();
     if !submitted.is_empty() {
-        parts.push(format!("it submitted {}", format_job_list(&submitted)));
+        parts.push(format!("submitted {}", format_job_list(&submitted)));
     }
     if let [why, ..] = kept[..] {
         parts.push(format!("{} not submitted yet: {}", format_job_count(kept.len()), text(why)));
     }
     if let [why, ..] = refused[..] {
-        parts.push(format!("{} refused: {}", format_job_count(refused.len()), text(why)));
+        parts.push(format!("{} rejected: {}", format_job_count(refused.len()), text(why)));
     }
     (!parts.is_empty()).then(|| format!("job {}: {}", job.id(), parts.join("; ")))
 }
@@ -36,7 +36,7 @@ fn format_job_list(ids: &[String]) -> String {
 }
 
 fn format_job_count(jobs: usize) -> String {
-    if jobs == 1 { "1 job that it left is".to_owned() } else { format!("{jobs} jobs that it left are") }
+    if jobs == 1 { "1 child job was".to_owned() } else { format!("{jobs} child jobs were") }
 }
 
 fn text(why: &Value) -> &str {
@@ -54,11 +54,11 @@ mod tests {
     fn describe_child_jobs_covers_each_outcome() {
         let job = |jobs: Value| -> JobJson { sample(json!({ "id": 7, "ops": [{ "result": { "jobs": jobs } }] })) };
         assert_eq!(describe_child_jobs(&job(json!([]))), None);
-        assert_eq!(describe_child_jobs(&job(json!([[true, 8]]))).unwrap(), "job 7: it submitted job 8");
+        assert_eq!(describe_child_jobs(&job(json!([[true, 8]]))).unwrap(), "job 7: submitted job 8");
         let mixed = job(json!([[true, 8], [true, 9], [false, { "code": "queue_full", "message": "too many" }]]));
         assert_eq!(
             describe_child_jobs(&mixed).unwrap(),
-            "job 7: it submitted jobs 8, 9; 1 job that it left is refused: too many"
+            "job 7: submitted jobs 8, 9; 1 child job was rejected: too many"
         );
     }
 }

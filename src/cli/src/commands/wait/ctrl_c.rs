@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use raftq_worker::sys::inherited_signals;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::context::CliContext;
+use crate::{context::CliContext, parse::units::IdRange};
 
 /// The jobs that a command still waits for.
 pub struct PendingJobs(RefCell<BTreeSet<u64>>);
@@ -52,26 +52,13 @@ impl PendingJobs {
 const RANGES_MAX: usize = 5;
 
 fn interrupt_message(open: &BTreeSet<u64>) -> Option<String> {
-    let ranges = format_ranges(open);
+    let ranges: Vec<String> = IdRange::covering(open).iter().map(IdRange::to_string).collect();
     let named = if ranges.len() > RANGES_MAX { "ID...".to_owned() } else { ranges.join(" ") };
     match open.len() {
         0 => None,
         1 => Some(format!("job {named} is still active; to stop it: raftq cancel --kill {named}")),
         count => Some(format!("{count} jobs are still active; to stop them: raftq cancel --kill {named}")),
     }
-}
-
-/// Formats the IDs in command-line syntax: `17`, `20-29`.
-fn format_ranges(ids: &BTreeSet<u64>) -> Vec<String> {
-    let mut ranges: Vec<(u64, u64)> = Vec::new();
-    for id in ids {
-        match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == *id => *last = *id,
-            _ => ranges.push((*id, *id)),
-        }
-    }
-    let written = |(first, last)| if first == last { format!("{first}") } else { format!("{first}-{last}") };
-    ranges.into_iter().map(written).collect()
 }
 
 #[cfg(test)]

@@ -7,26 +7,32 @@
 pub mod blockers;
 mod child_jobs;
 pub mod ctrl_c;
+mod group;
+mod outcome;
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     time::Duration,
 };
 
+use futures::future::LocalBoxFuture;
+use indicatif::ProgressBar;
 use raftq_api::{LogDoc, WhyResponse};
 use raftq_client::{Call, path_with_query};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::wait::{
+pub use self::outcome::{command_exit, describe_outcome};
+use self::{
     blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message},
     ctrl_c::PendingJobs,
+    outcome::describe_failure,
 };
 use crate::{
     context::{CliContext, UNREACHABLE_MAX},
     error::{CliError, CliResult, ExitKind},
-    output::format,
+    output::format::pluralize,
     parse::{selector::SelectorArgs, units},
     requests::{
         decoded::Decoded,
@@ -49,7 +55,7 @@ pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between two such reads, because a job with heavy output changes constantly.
 const READ_MS_MIN: usize = 50;
-const LIVE_FIELDS: &str = "id,status,version,held_by,blocked_by";
+const LIVE_FIELDS: &str = "id,status,version,wait_reasons,blocked_by";
 /// The page size for finished jobs, which is small because ops can contain output.
 const FINISHED_JOBS_PER_REQUEST: usize = 100;
 /// The response to one poll.
@@ -69,26 +75,34 @@ pub struct LastSeen {
 }
 
 pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
-    let ids = match args.select.is_by_property() {
-        true => resolve_selector::resolve_ids(context, &args.select).await?,
-        false => args.select.ids.iter().flat_map(|ids| ids.iter()).collect(),
+    let selection = &args.select;
+    let ids = match &selection.group {
+        Some(name) if selection.ids.is_empty() && selection.status.is_none() => {
+            return group::wait_for_group(context, name, selection).await;
+        }
+        _ if selection.is_by_property() => resolve_selector::resolve_live_ids(context, selection).await?,
+        _ => selection.ids.iter().flat_map(|ids| ids.iter()).collect(),
     };
+    wait_for_selected(context, &ids).await
+}
+
+async fn wait_for_selected(context: &CliContext, ids: &[u64]) -> CliResult {
     if ids.is_empty() {
         context.output.note("no active job matches, so there is nothing to wait for");
         return Ok(ExitKind::Ok);
     }
-    if let [id] = ids[..] {
-        let job = PendingJobs::new(&ids).unless_interrupted(context, wait_until_settled(context, id)).await?;
+    if let [id] = *ids {
+        let job = PendingJobs::new(ids).unless_interrupted(context, Box::pin(wait_until_settled(context, id))).await?;
         report(context, &job)?;
         report_child_jobs(context, &job);
         return Ok(ExitKind::ok_if(job.succeeded()));
     }
-    wait_for_jobs(context, &ids).await
+    wait_for_jobs(context, ids).await
 }
 
 /// Waits for a job that was just submitted. Exits with the exit code of its command.
 pub async fn wait_for_job(context: &CliContext, id: u64) -> CliResult {
-    let job = PendingJobs::new(&[id]).unless_interrupted(context, wait_until_settled(context, id)).await?;
+    let job = PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(wait_until_settled(context, id))).await?;
     if context.output.is_json() {
         context.output.json(&job.raw)?;
     }
@@ -116,16 +130,51 @@ pub fn report_child_jobs(context: &CliContext, job: &JobJson) {
 
 /// Waits for many jobs with a progress bar and prints each job when it finishes.
 pub async fn wait_for_jobs(context: &CliContext, ids: &[u64]) -> CliResult {
+    let failed = await_all(context, ids, None).await?;
+    if context.output.is_terminal() {
+        context.output.line(&describe_totals(ids.len() as u64, failed))?;
+    }
+    Ok(ExitKind::ok_if(failed == 0))
+}
+
+/// Prints the output of a job that has finished.
+pub type OutputPrinter<'a> = &'a dyn Fn(u64) -> LocalBoxFuture<'a, Result<(), CliError>>;
+
+/// Waits for many jobs and prints each job's output when the job finishes, so that outputs do not interleave.
+pub async fn follow_jobs(context: &CliContext, ids: &[u64], print_output: OutputPrinter<'_>) -> CliResult {
+    let failed = await_all(context, ids, Some(print_output)).await?;
+    context.output.note(&describe_totals(ids.len() as u64, failed));
+    Ok(ExitKind::ok_if(failed == 0))
+}
+
+fn describe_totals(total: u64, failed: u64) -> String {
+    match failed {
+        0 => format!("{} succeeded", pluralize(total, "job")),
+        _ => format!("{} succeeded; {failed} failed, on hold or canceled", pluralize(total - failed, "job")),
+    }
+}
+
+/// Reports each job when it settles. Returns the number of jobs that did not succeed.
+async fn await_all(context: &CliContext, ids: &[u64], printer: Option<OutputPrinter<'_>>) -> Result<u64, CliError> {
     let awaited = PendingJobs::new(ids);
-    awaited.unless_interrupted(context, Box::pin(until_all_settled(context, ids, &awaited))).await
+    awaited.unless_interrupted(context, Box::pin(until_all_settled(context, ids, &awaited, printer))).await
 }
 
 /// Reads up to a thousand jobs per request to keep the number of requests low. Between reads, long-polls one of the
 /// jobs, so that the completion of the last job is detected immediately.
-async fn until_all_settled(context: &CliContext, ids: &[u64], awaited: &PendingJobs) -> CliResult {
-    let progress = context.output.job_progress(ids.len() as u64, "ended");
+async fn until_all_settled(
+    context: &CliContext,
+    ids: &[u64],
+    awaited: &PendingJobs,
+    printer: Option<OutputPrinter<'_>>,
+) -> Result<u64, CliError> {
+    // A progress bar would overwrite the jobs' output.
+    let progress = match printer {
+        Some(_) => ProgressBar::hidden(),
+        None => context.output.job_progress(ids.len() as u64, "finished"),
+    };
     let (mut open, mut failed, mut holds) = (ids.to_vec(), 0, BlockerReporter::default());
-    let mut tell_at = Instant::now() + BATCH_POLL_INTERVAL;
+    let mut report_at = Instant::now() + BATCH_POLL_INTERVAL;
     while !open.is_empty() {
         let read_at = Instant::now();
         let rest = open.split_off(open.len().min(PAGE_MAX));
@@ -135,11 +184,11 @@ async fn until_all_settled(context: &CliContext, ids: &[u64], awaited: &PendingJ
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, over): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
         for some in over.chunks(FINISHED_JOBS_PER_REQUEST) {
-            let mut jobs = fetch_jobs(context, some, "id,status,ops").await?;
+            let mut jobs = fetch_jobs(context, some, "id,status,suspended,ops").await?;
             for id in some {
                 let settled = match jobs.remove(id) {
                     Some(job) if job.is_settled() => Ok(job),
-                    // The job was just kicked.
+                    // The job was just retried.
                     Some(_) => {
                         live_ids.push(*id);
                         continue;
@@ -148,13 +197,17 @@ async fn until_all_settled(context: &CliContext, ids: &[u64], awaited: &PendingJ
                     None => wait_until_settled(context, *id).await,
                 };
                 awaited.mark_settled(*id);
-                failed += u64::from(!progress.suspend(|| report_outcome(context, *id, settled))?);
+                let succeeded = match (printer, settled) {
+                    (Some(print_output), Ok(job)) => report_with_output(context, &job, print_output).await?,
+                    (_, settled) => progress.suspend(|| report_outcome(context, *id, settled))?,
+                };
+                failed += u64::from(!succeeded);
                 progress.inc(1);
             }
         }
-        if Instant::now() >= tell_at {
+        if Instant::now() >= report_at {
             holds.report_for_jobs(context, &live).await;
-            tell_at = Instant::now() + REPORT_INTERVAL;
+            report_at = Instant::now() + REPORT_INTERVAL;
         }
         if let Some(job) = live.first() {
             let known = LastSeen { version: Some(job.version()), log_serial: None };
@@ -170,10 +223,24 @@ async fn until_all_settled(context: &CliContext, ids: &[u64], awaited: &PendingJ
         open = [rest, live_ids].concat();
     }
     progress.finish_and_clear();
-    if context.output.is_terminal() {
-        context.output.line(&format!("{} ended, {failed} of them failed or were canceled", ids.len()))?;
+    Ok(failed)
+}
+
+/// Prints the job's output and then its outcome. Returns whether the job has succeeded.
+async fn report_with_output(
+    context: &CliContext,
+    job: &JobJson,
+    print_output: OutputPrinter<'_>,
+) -> Result<bool, CliError> {
+    if context.output.is_json() {
+        return report_outcome(context, job.id(), Ok(job.clone()));
     }
-    Ok(ExitKind::ok_if(failed == 0))
+    if job.last_attempt().is_some() {
+        print_output(job.id()).await?;
+    }
+    context.output.note(&describe_outcome(job));
+    report_child_jobs(context, job);
+    Ok(job.succeeded())
 }
 
 /// Reads the given jobs and omits missing jobs.
@@ -222,7 +289,7 @@ pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson
 pub struct BlockerLookup {
     status: String,
     /// The messages that were already printed.
-    told: BTreeSet<String>,
+    reported: BTreeSet<String>,
 }
 
 impl BlockerLookup {
@@ -252,24 +319,24 @@ impl BlockerLookup {
         let fields = [("fields", "status,ready_at".to_owned())];
         let job: JobJson = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await?;
         if let Some(at) = job.ready_at.filter(|_| job.status() == "delayed") {
-            self.print_once(context, format!("job {id} waits until {}", units::format_time(at)));
+            self.print_once(context, format!("job {id} is waiting until {}", units::format_time(at)));
         }
         Ok(())
     }
 
     fn print_once(&mut self, context: &CliContext, text: String) {
-        if !self.told.contains(&text) {
+        if !self.reported.contains(&text) {
             context.output.note(&text);
-            self.told.insert(text);
+            self.reported.insert(text);
         }
     }
 
     async fn warn_of_reasons(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
-        let fields = [("fields", "held_by".to_owned())];
+        let fields = [("fields", "wait_reasons".to_owned())];
         let job: JobJson = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await?;
-        let reasons = job.wait_reason().join("; ");
+        let reasons = job.wait_messages().join("; ");
         if !reasons.is_empty() {
-            self.print_once(context, format!("job {id} waits: {reasons}"));
+            self.print_once(context, format!("job {id} is waiting: {reasons}"));
         }
         Ok(())
     }
@@ -286,7 +353,7 @@ pub async fn poll_once(
     let now = Instant::now();
     let end = context.wait_deadline();
     if end.is_some_and(|end| end <= now) {
-        return Err(CliError::TimedOut(format!("job {id} has not ended yet; it is still active")));
+        return Err(CliError::TimedOut(format!("timed out waiting for job {id}, which is still active")));
     }
     let poll = end.map_or(poll, |end| poll.min(end - now));
     let mut query = vec![("timeout_ms", poll.as_millis().to_string())];
@@ -310,162 +377,4 @@ fn report(context: &CliContext, job: &JobJson) -> Result<(), CliError> {
     }
     let code = job.exit_code().map_or_else(|| "-".to_owned(), |code| code.to_string());
     Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status().to_owned(), code]])?)
-}
-
-/// Describes the job's outcome, including the cause if its command did not start.
-pub fn describe_outcome(job: &JobJson) -> String {
-    let id = job.id();
-    let reason =
-        failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
-    match (job.status(), error) {
-        ("buried", None) if reason.is_empty() => {
-            format!("job {id} was set aside: see `raftq show {id}`{}", next_step_hint(job))
-        }
-        ("buried", None) => format!("job {id} has failed{reason}: see `raftq show {id}`{}", next_step_hint(job)),
-        ("buried", Some(error)) => {
-            format!("job {id} has failed{reason}: {error}; see `raftq show {id}`{}", next_step_hint(job))
-        }
-        (status, None) => format!("job {id}: {status}{reason}"),
-        (status, Some(error)) => format!("job {id}: {status}{reason}: {error}"),
-    }
-}
-
-/// Suggests next steps for a buried job.
-fn next_step_hint(job: &JobJson) -> String {
-    let id = job.id();
-    if job.status() == "buried" { format!(", then `raftq retry {id}` or `raftq cancel {id}`") } else { String::new() }
-}
-
-/// The maximum length of the last output line that a message quotes.
-const LAST_LINE_MAX: usize = 200;
-/// The maximum length of a worker's error, which is longer because it contains paths and ends with a hint.
-const ERROR_MAX: usize = 600;
-
-/// Describes the failure, the command's last line on standard error, and where to find the full output.
-fn describe_failure(job: &JobJson) -> String {
-    if job.error().is_some() {
-        return describe_outcome(job);
-    }
-    let written = job.last_attempt().and_then(|attempt| attempt.stderr.as_deref()).unwrap_or_default();
-    let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
-        return describe_outcome(job);
-    };
-    let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (id, last) = (job.id(), format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX));
-    let ended = if job.status() == "canceled" { "was canceled" } else { "has failed" };
-    format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", next_step_hint(job))
-}
-
-/// `exit code 3`, `signal 9`, `time`.
-fn failure_reason(job: &JobJson) -> Option<String> {
-    let code = job.exit_code().filter(|code| *code != 0).map(|code| format!("exit code {code}"));
-    let code = code.or_else(|| job.signal().map(|signal| format!("signal {signal}")));
-    match (job.fail_reason()?, code) {
-        ("exit_nonzero" | "signal", Some(code)) => Some(code),
-        (reason, Some(code)) => Some(format!("{reason}, {code}")),
-        (reason, None) => Some(reason.to_owned()),
-    }
-}
-
-/// The exit code of `timeout` for a command that it had to stop.
-const TIMED_OUT: u8 = 124;
-/// Shells add this to the number of the signal by which a command died.
-const SIGNAL_EXIT_BASE: u8 = 128;
-
-/// The exit code for a job. If the job has a single command, it is that command's exit code, as a shell would give it.
-pub fn command_exit(job: &JobJson) -> ExitKind {
-    match job.ops.as_slice() {
-        _ if job.succeeded() => ExitKind::Ok,
-        [_] => command_exit_code(job).map_or(ExitKind::Failed, ExitKind::Command),
-        _ => ExitKind::Failed,
-    }
-}
-
-fn command_exit_code(job: &JobJson) -> Option<u8> {
-    if job.fail_reason() == Some("time") {
-        return Some(TIMED_OUT);
-    }
-    let code = job.exit_code().and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0);
-    code.or_else(|| job.signal()?.checked_add(SIGNAL_EXIT_BASE))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::Value;
-
-    use super::*;
-    use crate::requests::decoded::sample;
-
-    fn job(status: &str, attempts: Value) -> JobJson {
-        sample(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
-    }
-
-    #[test]
-    fn exit_code_matches_command() {
-        for (job, code) in [
-            (job("success", json!([{ "exit_code": 0 }])), 0),
-            (job("buried", json!([{ "exit_code": 1 }, { "exit_code": 77 }])), 77),
-            (job("error", json!([{ "exit_code": null, "fail_reason": "signal" }])), 1),
-            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }])), 137),
-            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 40 (real-time)" }])), 168),
-            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 200" }])), 1),
-            (job("canceled", json!([{ "fail_reason": "killed", "error": "ended by signal 15" }])), 143),
-            (job("buried", json!([{ "fail_reason": "ram", "error": "the machine ran short of memory" }])), 137),
-            (job("buried", json!([{ "fail_reason": "time", "error": "ended by signal 15" }])), 124),
-            (job("buried", json!([{ "fail_reason": "time", "exit_code": 0 }])), 124),
-            (job("buried", json!([{ "fail_reason": "lost_contact" }])), 1),
-            (job("canceled", json!([])), 1),
-        ] {
-            assert_eq!(command_exit(&job).code(), code, "{job:?}");
-        }
-    }
-
-    #[test]
-    fn outcome_reports_failed_op_instead_of_later_ops() {
-        let ops = json!([
-            { "history": [{ "exit_code": 0 }] },
-            { "history": [{ "exit_code": 3, "fail_reason": "exit_nonzero" }] },
-            { "history": [{ "exit_code": null, "fail_reason": "preceding_op" }] },
-        ]);
-        let job: JobJson = sample(json!({ "id": 17, "status": "error", "ops": ops }));
-        assert_eq!(describe_outcome(&job), "job 17: error (exit code 3)");
-    }
-
-    #[test]
-    fn failure_message_ends_with_last_output() {
-        let attempt = json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "one\n\u{1b}[31mno such table\u{1b}[0m\n\n" }]);
-        assert_eq!(
-            describe_failure(&job("buried", attempt)),
-            "job 17 has failed (exit code 3): no such table; see `raftq show 17 --output`, then `raftq retry 17` \
-             or `raftq cancel 17`"
-        );
-        let silent = job("error", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "" }]));
-        assert_eq!(describe_failure(&silent), "job 17: error (exit code 3)");
-    }
-
-    #[test]
-    fn outcome_messages_include_a_hint() {
-        let buried = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
-        assert_eq!(
-            describe_outcome(&buried),
-            "job 17 has failed (exit code 3): see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`"
-        );
-        let aside = "job 17 was set aside: see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
-        assert_eq!(describe_outcome(&job("buried", json!([]))), aside);
-        assert_eq!(describe_outcome(&job("success", json!([{ "exit_code": 0 }]))), "job 17: success");
-        let killed = job("error", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }]));
-        assert_eq!(describe_outcome(&killed), "job 17: error (signal 9)");
-    }
-
-    #[test]
-    fn start_failure_is_explained() {
-        let error = "./part: its interpreter /bin/sh\\r is not there; convert it with dos2unix";
-        let attempt = json!([{ "exit_code": 127, "fail_reason": "not_found", "error": error }]);
-        let told = "job 17 has failed (not_found, exit code 127): ./part: its interpreter /bin/sh\\r is not there; convert it \
-                    with dos2unix; see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
-        assert_eq!(describe_failure(&job("buried", attempt.clone())), told);
-        assert_eq!(describe_outcome(&job("buried", attempt.clone())), told);
-        assert!(describe_failure(&job("error", attempt)).ends_with("convert it with dos2unix"));
-    }
 }

@@ -1,22 +1,32 @@
 //! Builds a job's spec from flags.
 
+mod template;
+mod values;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, ValueEnum};
 use raftq_api::{
-    Backoff, Body, Cores, Depends, NeedsSpec, OnFailure, Priority, Spec, UniqueUntil, command_key, explain_json,
-    parse_priority,
+    Amount, Backoff, Body, Cores, Depends, NeedsSpec, OnFailure, Priority, ResourceAmounts, Spec, UniqueUntil,
+    command_key, parse_priority,
 };
-use serde_json::{Number, value::RawValue};
+use raftq_types::resources::GPU;
+use serde_json::value::RawValue;
 
+pub use self::template::SpecTemplate;
+use self::values::{
+    TimeEstimate, inherited_environment, milliseconds, parse_assignment, parse_backoff, parse_body, parse_depends,
+    parse_json, seconds,
+};
 use super::{
     cwd::resolve_working_dir,
     resolve_program,
+    script::Script,
     warnings::{self, References},
 };
 use crate::{
     error::CliError,
-    parse::{input, units},
+    parse::{resources, units},
 };
 
 // The aliases are the equivalent Slurm flags.
@@ -134,10 +144,15 @@ pub struct SpecArgs {
     /// [default: 0]
     #[arg(help_heading = "Scheduling", long, short, value_parser = parse_priority, allow_hyphen_values = true)]
     priority: Option<Priority>,
-    /// Add the job to a limit group. MAX sets the concurrency if the group is new. Repeatable [default: none]
-    #[arg(help_heading = "Scheduling", long, value_name = "NAME[:MAX]")]
+    /// Add the job to a limit group. If the group is new, MAX sets its concurrency, as in `db:3`, and RATE sets its
+    /// rate, as in `smtp:5/s`, `smtp:100/m` or `smtp:20/10s`. Repeatable [default: none]
+    #[arg(help_heading = "Scheduling", long, value_name = "NAME[:MAX|:RATE]")]
     limit: Vec<String>,
-    /// Skip the submission if an unfinished job already has this key [default: none]
+    /// Tenant on whose behalf the job runs. In a fair queue, tenants take turns [default: the submitting user]
+    #[arg(help_heading = "Scheduling", long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Skip the submission if an unfinished job already has this key, and retry that job if it has failed [default:
+    /// none]
     #[arg(help_heading = "Deduplication", long, value_name = "KEY", conflicts_with = "unique_command")]
     unique: Option<String>,
     /// Derive the unique key from the command and the working directory
@@ -176,12 +191,12 @@ pub struct SpecArgs {
     )]
     run_at: Option<u64>,
     /// Wait for a job or a group to finish. Add statuses (success, error, canceled) to require an outcome, as in
-    /// `17:success`. Repeatable [default: none]
+    /// `17:success` or `group:night:error`. Repeatable [default: none]
     #[arg(
         help_heading = "Scheduling",
         long,
         short,
-        value_name = "ID[:STATUS,...]|group:NAME",
+        value_name = "ID|group:NAME[:STATUS,...]",
         value_parser = parse_depends
     )]
     depends: Vec<Depends>,
@@ -203,6 +218,10 @@ pub struct SpecArgs {
     /// [default: the command from `raftq policy --on-failure`]
     #[arg(help_heading = "Failure handling", long, value_name = "COMMAND", allow_hyphen_values = true)]
     on_failure_run: Option<String>,
+    /// Put the waiting jobs in the group on hold once this many of its jobs have failed with no retries left. Requires
+    /// a group [default: unlimited]
+    #[arg(help_heading = "Failure handling", long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_fails: Option<u32>,
     /// Maximum number of times to requeue the job after losing its worker [default: 3]
     #[arg(help_heading = "Failure handling", long, value_name = "N")]
     lost_limit: Option<u32>,
@@ -225,6 +244,13 @@ pub struct SpecArgs {
         value_parser = units::parse_cores
     )]
     cores: Option<Cores>,
+    /// Number of GPUs to reserve, such as 2, or a share of one GPU, such as 0.5 [default: none]
+    #[arg(help_heading = "Resources", long, value_name = "N", allow_negative_numbers = true)]
+    gpus: Option<Amount>,
+    /// Reserve a named resource that workers provide with `raftq worker --resource`. Without an amount, requests 1, or
+    /// a worker with this label. Repeatable [default: none]
+    #[arg(help_heading = "Resources", long, value_name = "NAME[=AMOUNT]", value_parser = resources::parse_request)]
+    resource: Vec<(String, Amount)>,
     /// Memory to reserve. To enforce a maximum, use --ram-limit [default: 0]
     #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram: Option<u64>,
@@ -232,8 +258,8 @@ pub struct SpecArgs {
     #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     disk: Option<u64>,
     /// Estimated run time, used only for scheduling. To enforce a maximum, use --time-limit [default: none]
-    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
-    time: Option<Duration>,
+    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = TimeEstimate::parse)]
+    time: Option<TimeEstimate>,
     /// Learn memory and time requests from earlier jobs in this resource group [default: none]
     #[arg(help_heading = "Resources", long, value_name = "NAME")]
     resource_group: Option<String>,
@@ -265,26 +291,6 @@ impl From<OnFailureArg> for OnFailure {
     }
 }
 
-/// The settings that all command lines of a file share.
-#[derive(Debug)]
-pub struct SpecTemplate {
-    spec: Spec,
-    /// The environment is the same for all jobs, so a request contains it once.
-    pub environment: Option<BTreeMap<String, String>>,
-    /// If set, each job gets a unique key made from its line and this directory.
-    key_directory: Option<String>,
-}
-
-impl SpecTemplate {
-    pub fn with_line(&self, line: String) -> Spec {
-        let mut spec = Spec { shell: Some(line), ..self.spec.clone() };
-        if let Some(directory) = &self.key_directory {
-            spec.unique = Some(command_key(&spec, Some(directory)).into());
-        }
-        spec
-    }
-}
-
 impl SpecArgs {
     /// The spec of a job with one op. Commands run in the directory of the submission, unless `--cwd` names another.
     pub fn into_spec(mut self) -> Result<Spec, CliError> {
@@ -294,6 +300,7 @@ impl SpecArgs {
             false => self.unique.take().map(Into::into),
         };
         spec.needs = self.needs();
+        spec.resources = self.resources()?;
         spec.unique_until = self.until_start.then_some(UniqueUntil::Start);
         let spec = self.apply_run_policy(spec);
         Ok(self.apply_labels(spec))
@@ -312,21 +319,29 @@ impl SpecArgs {
             .transpose()?
             .map(|directory| directory.resolved);
         let any = Self { shell: Some(String::new()), unique_command: false, ..self };
-        let mut spec = any.into_spec()?;
-        Ok(SpecTemplate { environment: spec.environment.take(), key_directory, spec })
+        Ok(SpecTemplate::new(any.into_spec()?, key_directory))
     }
 
     /// Hints for the user, which are printed beside the job's id.
     pub fn warnings(&self) -> Vec<String> {
         let left_out = if self.env_inherit { inherited_environment().1 } else { Vec::new() };
-        let left_out = left_out.into_iter().map(|name| format!("the variable {name} is not UTF-8 and is left out"));
+        let left_out = left_out.into_iter().map(|name| format!("skipped the variable {name}, which is not UTF-8"));
         let program = warnings::program_hint(&self.command, self.cwd.as_deref());
-        program.into_iter().chain(warnings::body_hint(self.body.as_deref())).chain(left_out).collect()
+        let time = self.time.filter(|_| self.time_limit.is_none()).and_then(TimeEstimate::slurm_warning);
+        let script = self.script().map(|script| script.warnings()).unwrap_or_default();
+        let hints = [program, warnings::body_hint(self.body.as_deref()), time];
+        hints.into_iter().flatten().chain(script).chain(left_out).collect()
+    }
+
+    /// Returns the local script that the command runs.
+    fn script(&self) -> Option<Script> {
+        let directory = resolve_working_dir(self.cwd.as_deref()).ok()?.path;
+        Script::find(&resolve_program::resolve_program(self.command.clone(), &directory), &directory)
     }
 
     /// Returns the references to check after submission.
     pub fn references(&self) -> References {
-        let mut named = References { depends: self.depends.clone(), ..References::default() };
+        let mut named = References { depends: self.depends.clone(), script: self.script(), ..References::default() };
         named.add_limits(self.limit.iter().map(String::as_str));
         named
     }
@@ -349,7 +364,7 @@ impl SpecArgs {
         }
         if self.command.is_empty() && self.shell.is_none() {
             return Err(CliError::usage(
-                "nothing to run: name a command, as in `raftq submit ./extract --day 2026-11-20`, or see `raftq submit --help`",
+                "nothing to run: specify a command, as in `raftq submit ./extract --day 2026-11-20`, or see `raftq submit --help`",
             ));
         }
         let env: BTreeMap<String, String> = std::mem::take(&mut self.env).into_iter().collect();
@@ -383,6 +398,7 @@ impl SpecArgs {
             no_retry_after_ms: self.no_retry_after.map(milliseconds),
             on_failure: self.on_failure.map(Into::into),
             on_failure_run: self.on_failure_run.as_deref().map(Into::into),
+            max_fails: self.max_fails,
             lost_limit: self.lost_limit,
             rerun_on_loss: self.no_rerun_on_loss.then_some(false),
             lease_ms: self.lease.map(milliseconds),
@@ -399,6 +415,7 @@ impl SpecArgs {
             groups: self.group.into_iter().map(Into::into).collect(),
             priority: self.priority,
             limits: self.limit.into_iter().map(Into::into).collect(),
+            tenant: self.tenant.map(Into::into),
             meta: self.meta,
             comment: self.comment.map(Into::into),
             reason: self.reason.map(Into::into),
@@ -407,101 +424,26 @@ impl SpecArgs {
         }
     }
 
+    fn resources(&self) -> Result<ResourceAmounts, CliError> {
+        let mut amounts = ResourceAmounts::new();
+        let named = self.resource.iter().map(|(name, amount)| (name.as_str(), *amount));
+        for (name, amount) in self.gpus.map(|amount| (GPU, amount)).into_iter().chain(named) {
+            if amounts.insert(name.into(), amount).is_some_and(|earlier| earlier != amount) {
+                return Err(CliError::usage(format!("cannot request two amounts of '{name}': specify it only once")));
+            }
+        }
+        Ok(amounts)
+    }
+
     fn needs(&self) -> Option<NeedsSpec> {
         let named = self.cores.is_some() || self.ram.is_some() || self.disk.is_some() || self.time.is_some();
         named.then(|| NeedsSpec {
             cores: self.cores.unwrap_or_default(),
             ram_mb: self.ram.unwrap_or(0),
             disk_mb: self.disk.unwrap_or(0),
-            time_s: self.time.map_or(0, |time| time.as_secs_f64().ceil() as u64),
+            time_s: self.time.map_or(0, |time| time.duration.as_secs_f64().ceil() as u64),
         })
     }
-}
-
-/// The text, or the content of a file after `@`: as text if it is UTF-8, otherwise as bytes.
-fn parse_body(text: String) -> Result<Body, CliError> {
-    let Some(path) = text.strip_prefix('@') else { return Ok(Body::Text(text.into())) };
-    let file = input::open_value(path)
-        .map_err(|error| CliError::usage(format!("{error}; for a text that begins with `@`, use --text")))?;
-    let bytes = file.read_job_field(input::SPEC_BYTES_MAX).map_err(CliError::usage)?;
-    Ok(match String::from_utf8(bytes) {
-        Ok(text) => Body::Text(text.into()),
-        Err(error) => Body::Binary(error.into_bytes()),
-    })
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Writes whole seconds without a fraction.
-fn seconds(duration: Duration) -> Number {
-    let whole = duration.as_secs();
-    if duration.subsec_nanos() == 0 {
-        whole.into()
-    } else {
-        Number::from_f64(duration.as_secs_f64()).unwrap_or(whole.into())
-    }
-}
-
-/// JSON, or a file with JSON after `@`.
-fn parse_json(text: &str) -> Result<Box<RawValue>, String> {
-    let text = text.strip_prefix('@').map_or_else(|| Ok(text.to_owned()), input::read_text)?;
-    serde_json::from_str::<Box<RawValue>>(&text).map_err(|error| {
-        let mistake = explain_json(&text, &error);
-        let line = if text.trim_end().contains('\n') { format!("line {}: ", mistake.line) } else { String::new() };
-        format!("this is not JSON: {line}{}", mistake.what)
-    })
-}
-
-fn parse_assignment(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or_else(|| format!("`{text}` is not NAME=VALUE"))?;
-    Ok((name.into(), value.into()))
-}
-
-/// Turns `17` or `17:success,error` into the API's form `[17, ["success", "error"]]`. `group:night` is a group.
-fn parse_depends(text: &str) -> Result<Depends, String> {
-    if text.starts_with("group:") {
-        let last = text.rsplit(':').next().unwrap_or_default();
-        if last.split(',').all(|word| matches!(word, "success" | "error" | "canceled")) && text.matches(':').count() > 1
-        {
-            return Err(
-                "give a group without a status: it is done when all its jobs have ended, also those that failed"
-                    .to_owned(),
-            );
-        }
-        return serde_json::from_value(serde_json::json!([text])).map_err(|error| error.to_string());
-    }
-    let (id, statuses) = text.split_once(':').unwrap_or((text, ""));
-    let id: u64 = id.parse().map_err(|_| format!("`{text}` is not a job; write 17, 17:success or group:NAME"))?;
-    let statuses: Vec<&str> = statuses.split(',').filter(|status| !status.is_empty()).collect();
-    serde_json::from_value(serde_json::json!([id, statuses])).map_err(|error| error.to_string())
-}
-
-fn parse_backoff(text: &str) -> Result<Backoff, String> {
-    let (base, cap) = text.split_once("..").map_or((text, None), |(base, cap)| (base, Some(cap)));
-    let base_ms = Some(milliseconds(units::parse_duration(base)?));
-    let cap_ms = cap.map(units::parse_duration).transpose()?.map(milliseconds);
-    Ok(Backoff { base_ms, cap_ms })
-}
-
-/// Variables that describe this shell and mean nothing to another process.
-const SHELL_VARIABLES: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
-
-/// Returns this process's environment without raftq's own variables, and the names of variables that a job cannot carry
-/// because they are not UTF-8.
-#[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
-fn inherited_environment() -> (BTreeMap<String, String>, Vec<String>) {
-    let (mut kept, mut left_out) = (BTreeMap::new(), Vec::new());
-    for (name, value) in std::env::vars_os() {
-        match (name.into_string(), value.into_string()) {
-            (Ok(name), _) if name.starts_with("RAFTQ_") || SHELL_VARIABLES.contains(&&*name) => {}
-            (Ok(name), Ok(value)) => drop(kept.insert(name, value)),
-            (Ok(name), Err(_)) => left_out.push(name),
-            (Err(name), _) => left_out.push(format!("{name:?}")),
-        }
-    }
-    (kept, left_out)
 }
 
 #[cfg(test)]

@@ -96,11 +96,33 @@ fn conflicting_flags_are_rejected() {
         "--delay 1 --run-at 5 --sleep 1",
         "-d x --sleep 1",
         "-d 17:finished --sleep 1",
-        "-d group:night:success --sleep 1",
+        "-d group:night:success,bogus --sleep 1",
+        "--gpus -1 -- ls",
+        "--gpus 1 --resource gpu=2 -- ls",
+        "--max-fails 0 -- ls",
         "-p urgent --sleep 1",
         "-e NOVALUE -- ls",
         "-q etl",
     ] {
         assert!(parse(line).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn resource_and_batch_flags_reach_the_spec() {
+    let line =
+        "--gpus 0.5 --resource avx --resource io=2 --tenant acme --max-fails 3 -d group:a:b:failed,canceled -- ls";
+    let spec = serde_json::json!(parse(line).expect(line));
+    assert_eq!(spec["resources"], serde_json::json!({ "gpu": 0.5, "avx": 1, "io": 2 }));
+    assert_eq!((spec["tenant"].as_str(), spec["max_fails"].as_u64()), (Some("acme"), Some(3)));
+    assert_eq!(spec["depends"], serde_json::json!([["group:a:b", ["error", "canceled"]]]));
+}
+
+#[test]
+fn slurm_time_without_limit_warns() {
+    for (line, warns) in [("--time 1:00:00", true), ("--time 1h", false), ("--time 1:00:00 --time-limit 2h", false)] {
+        let words = ["submit", "--shell", "true"].into_iter().chain(line.split(' '));
+        let warnings = TestCli::parse_from(words).spec.warnings();
+        assert_eq!(warnings.iter().any(|warning| warning.contains("--time-limit")), warns, "{line}");
     }
 }

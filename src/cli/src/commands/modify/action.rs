@@ -1,0 +1,357 @@
+//! Applies an action to the selected jobs.
+//!
+//! Jobs specified by ID are changed in one request because they can depend on each other. The cluster validates them
+//! together and returns a result for each job. Jobs selected by properties (`--status failed`) are changed in chunks
+//! and counted.
+
+use std::{
+    collections::HashMap,
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use raftq_api::{BulkAnswer, BulkDo, BulkRequest, BulkResult, JobActionResponse, JobId, NamedAnswer};
+use raftq_client::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::report::{self, report_result};
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{confirm, error_messages},
+    parse::selector::SelectorArgs,
+    requests::legacy::bulk::{rejection_to_error, results_from_rejections},
+};
+
+/// The maximum number of concurrent requests.
+const CONCURRENT_CALLS_MAX: usize = 32;
+/// The maximum number of job IDs per request.
+const IDS_PER_CALL_MAX: usize = 1000;
+
+/// A selection that must not be empty: `raftq cancel` alone selects no jobs, not all of them.
+#[derive(Debug, clap::Args)]
+pub struct RequiredSelector {
+    #[command(flatten)]
+    pub selection: SelectorArgs,
+    /// Count the matching jobs without changing them
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
+    #[arg(long, short = 'y')]
+    pub yes: bool,
+}
+
+/// An operation that changes jobs, either by ID or in bulk.
+pub struct JobAction {
+    /// The action's name in the API.
+    pub name: &'static str,
+    /// The action in messages: `cancel` 230 jobs, `change the priority of` 230 jobs.
+    pub prompt: &'static str,
+    /// An example invocation with the most common selection.
+    example: &'static str,
+    method: Method,
+    /// The part of the URL after `/v1/jobs/{id}`, or `None` if only the bulk route has this action.
+    path: Option<&'static str>,
+    body: Value,
+    /// Describes a changed job, so that users notice if they specified the wrong job.
+    pub message: Option<String>,
+    /// Set if a job had already finished, in which case `message` does not apply to that job.
+    found_finished: AtomicBool,
+}
+
+impl JobAction {
+    pub fn new(name: &'static str, example: &'static str, path: &'static str, body: &impl Serialize) -> Self {
+        let body = serde_json::to_value(body).expect("requests are plain structures");
+        let found_finished = AtomicBool::new(false);
+        let path = Some(path);
+        Self { name, prompt: name, example, method: Method::POST, path, body, message: None, found_finished }
+    }
+
+    /// Creates an action that only the bulk route has.
+    pub fn bulk_only(name: &'static str, example: &'static str) -> Self {
+        Self { path: None, ..Self::new(name, example, "", &json!({})) }
+    }
+
+    pub fn with_method(self, method: Method) -> Self {
+        Self { method, ..self }
+    }
+
+    pub fn with_message(self, message: String) -> Self {
+        Self { message: Some(message), ..self }
+    }
+
+    pub fn with_prompt(self, prompt: &'static str) -> Self {
+        Self { prompt, ..self }
+    }
+
+    fn to_bulk_action(&self) -> BulkDo {
+        let mut act = self.body.as_object().cloned().unwrap_or_default();
+        act.insert("verb".to_owned(), self.name.into());
+        BulkDo::With(act)
+    }
+
+    /// Returns whether a job had already finished. The API reports no error in this case, so the command succeeds.
+    pub fn was_already_finished(&self) -> bool {
+        self.found_finished.load(Ordering::Relaxed)
+    }
+
+    /// Returns the job's status if the job had already finished, and records that `message` does not apply.
+    pub fn check_finished<'a>(&self, response: &'a JobActionResponse) -> Option<&'a str> {
+        let is_final = |status: &&str| matches!(*status, "success" | "error" | "canceled");
+        let status = response.status().filter(|_| self.message.is_some()).filter(is_final)?;
+        self.found_finished.store(true, Ordering::Relaxed);
+        Some(status)
+    }
+}
+
+impl RequiredSelector {
+    /// Rejects an empty selection.
+    pub fn check(&self, verb: &JobAction) -> Result<(), CliError> {
+        if self.selection.ids.is_empty() && !self.selection.is_by_property() {
+            return Err(CliError::usage(format!(
+                "cannot {} jobs: no jobs are selected; pass job IDs, or a selection as in `raftq {} --queue etl`",
+                verb.prompt, verb.example
+            )));
+        }
+        Ok(())
+    }
+
+    pub fn may_prompt(&self) -> bool {
+        !self.yes && !self.dry_run && confirm::is_interactive()
+    }
+
+    /// Prompts before changing this many jobs. Returns true without a prompt in scripts and for small selections.
+    pub fn confirm(&self, context: &CliContext, verb: &JobAction, jobs: u64) -> Result<bool, CliError> {
+        let unconfirmed_max = if self.selection.is_by_property() { 1 } else { confirm::UNCONFIRMED_IDS_MAX as u64 };
+        match self.may_prompt() && jobs > unconfirmed_max {
+            true => confirm::confirm_jobs(context, verb.prompt, jobs),
+            false => Ok(true),
+        }
+    }
+}
+
+pub async fn apply(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> CliResult {
+    if !target.dry_run {
+        target.check(verb)?;
+    }
+    if !confirm_action(context, target, verb).await? {
+        return Ok(ExitKind::Failed);
+    }
+    if target.selection.is_by_property() || target.dry_run {
+        return apply_in_bulk(context, target, verb).await;
+    }
+    match &*target.selection.ids() {
+        [id] if verb.path.is_some() => apply_individually(context, &[*id], verb).await,
+        ids => apply_in_batch(context, ids, verb).await,
+    }
+}
+
+async fn confirm_action(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> Result<bool, CliError> {
+    if !target.may_prompt() {
+        return Ok(true);
+    }
+    if !target.selection.is_by_property() {
+        return target.confirm(context, verb, target.selection.ids().len() as u64);
+    }
+    let counts = count_matching(context, target, verb).await?;
+    if counts.matched > 1 {
+        report::note_dependents_at_risk(context, &counts.dependents);
+    }
+    target.confirm(context, verb, counts.matched)
+}
+
+/// Counts the jobs that the command would change.
+pub async fn count_matching(
+    context: &CliContext,
+    target: &RequiredSelector,
+    verb: &JobAction,
+) -> Result<BulkAnswer, CliError> {
+    let request = BulkRequest { dry_run: true, ..bulk_request(target, verb) };
+    context.bulk(request).try_fold(BulkAnswer::default(), async |total, chunk| Ok(add_counts(total, chunk))).await
+}
+
+/// Sends one request per job.
+pub async fn apply_individually(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
+    let progress = context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), verb.name);
+    let mut answers = stream::iter(ids.iter().map(|id| async move { (*id, call(context, *id, verb).await) }))
+        .buffered(CONCURRENT_CALLS_MAX);
+    let (mut results, mut dependents) = (Vec::new(), Vec::new());
+    let mut failed = false;
+    while let Some((id, outcome)) = answers.next().await {
+        progress.inc(1);
+        match outcome {
+            Ok(response) => {
+                results.push(progress.suspend(|| report_result(context, id, verb, &response))?);
+                dependents.extend(Vec::<JobId>::deserialize(&response["dependents"]).unwrap_or_default());
+            }
+            Err(failure) => {
+                let Some(error) = failure.rejection().filter(|error| is_job_error(&error.code)) else {
+                    return Err(failure);
+                };
+                failed = true;
+                progress
+                    .suspend(|| context.output.report_rejection("job", id, &error_messages::with_field_flags(error)));
+                results.push(json!({ "id": id, "ok": false, "error": error }));
+            }
+        }
+    }
+    progress.finish_and_clear();
+    report::finish_results(context, &results, &dependents)?;
+    Ok(ExitKind::ok_if(!failed))
+}
+
+/// The responses to the requests for a list of IDs.
+#[derive(Default)]
+struct BatchOutcome {
+    results: HashMap<u64, BulkResult>,
+    /// The other jobs that a cancel affected.
+    dependents: Vec<JobId>,
+}
+
+/// Changes the jobs together, in as few requests as the limit on IDs allows.
+async fn apply_in_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
+    let mut outcome = BatchOutcome::default();
+    let stopped_by = call_in_chunks(context, ids, verb, &mut outcome).await.err();
+    let skipped: Vec<u64> = ids.iter().copied().filter(|id| !outcome.results.contains_key(id)).collect();
+    if verb.name == "unhold" && stopped_by.is_none() && !skipped.is_empty() {
+        let results = report::explain_not_on_hold(context, &skipped).await?;
+        outcome.results.extend(results.into_iter().map(|result| (result.id.0, result)));
+    }
+    report_batch(context, ids, verb, outcome, stopped_by)
+}
+
+/// Prints the results in the order of `ids`. `stopped_by` is the error that interrupted the requests, if any.
+fn report_batch(
+    context: &CliContext,
+    ids: &[u64],
+    verb: &JobAction,
+    BatchOutcome { mut results, dependents }: BatchOutcome,
+    mut stopped_by: Option<CliError>,
+) -> CliResult {
+    let mut reported = Vec::new();
+    let mut failed = false;
+    for result in ids.iter().filter_map(|id| results.remove(id)) {
+        let Some(error) = &result.error else {
+            reported.push(report_result(context, result.id.0, verb, &json!(result))?);
+            continue;
+        };
+        failed = true;
+        if !is_job_error(&error.code) {
+            stopped_by.get_or_insert_with(|| CliError::Rejected(error.clone()));
+            continue;
+        }
+        context.output.report_rejection("job", result.id.0, &error_messages::with_field_flags(error));
+        reported.push(json!(result));
+    }
+    if !reported.is_empty() {
+        report::finish_results(context, &reported, &dependents)?;
+    }
+    stopped_by.map_or(Ok(ExitKind::ok_if(!failed)), Err)
+}
+
+/// Adds each job's result to `results`, which therefore stays valid if a later call fails.
+async fn call_in_chunks(
+    context: &CliContext,
+    ids: &[u64],
+    verb: &JobAction,
+    BatchOutcome { results, dependents }: &mut BatchOutcome,
+) -> Result<(), CliError> {
+    let is_delete = verb.name == "delete";
+    let mut remaining = ids.to_vec();
+    remaining.sort_unstable();
+    remaining.dedup();
+    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), verb.name);
+    // A job cannot be deleted before its dependents. They usually have higher IDs, so start with those, and then retry
+    // the blocked jobs in alternating directions until two passes in a row delete nothing.
+    let mut idle_passes = 0;
+    let outcome = 'passes: loop {
+        if is_delete {
+            remaining.reverse();
+        }
+        for chunk in remaining.chunks(IDS_PER_CALL_MAX) {
+            match call_batch(context, chunk, verb).await {
+                Ok(response) => {
+                    results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
+                    dependents.extend(response.counts.dependents);
+                }
+                Err(failure) => break 'passes Err(failure),
+            }
+            progress.inc(chunk.len() as u64);
+        }
+        let attempted = remaining.len();
+        // The error for a job that is still in use identifies the dependent in `by`.
+        remaining.retain(|id| {
+            results
+                .get(id)
+                .and_then(|result| result.error.as_ref())
+                .is_some_and(|error| error.details.contains_key("by"))
+        });
+        idle_passes = if remaining.len() == attempted { idle_passes + 1 } else { 0 };
+        if !is_delete || attempted <= IDS_PER_CALL_MAX || idle_passes == 2 {
+            break Ok(());
+        }
+        progress.set_position((ids.len() - remaining.len()) as u64);
+    };
+    progress.finish_and_clear();
+    outcome
+}
+
+async fn call_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> Result<NamedAnswer, CliError> {
+    let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
+    let request = BulkRequest { act: verb.to_bulk_action(), select, limit: None, after: None, dry_run: false };
+    let mut response: NamedAnswer = context.write(Method::POST, "/v1/jobs/bulk", &request).await?;
+    if response.results.is_empty() && response.counts.matched == ids.len() as u64 {
+        response.results = results_from_rejections(ids, &response.counts);
+    }
+    Ok(response)
+}
+
+async fn call(context: &CliContext, id: u64, verb: &JobAction) -> Result<Value, CliError> {
+    context.write(verb.method.clone(), &format!("/v1/jobs/{id}{}", verb.path.unwrap_or_default()), &verb.body).await
+}
+
+/// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an
+/// internal error, aborts the command.
+fn is_job_error(code: &str) -> bool {
+    crate::error::exit_for_code(code) == ExitKind::Failed
+}
+
+/// Changes the selected jobs in chunks and reports each rejection that the responses list.
+async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> CliResult {
+    let progress = context.output.progress(None, verb.name);
+    let mut chunks = pin!(context.bulk(bulk_request(target, verb)));
+    let mut total = BulkAnswer::default();
+    while let Some(chunk) = chunks.try_next().await? {
+        progress.inc(chunk.matched);
+        for refusal in &chunk.refusals {
+            progress.suspend(|| context.output.report_rejection("job", refusal.id.0, &rejection_to_error(refusal)));
+        }
+        total = add_counts(total, chunk);
+    }
+    progress.finish_and_clear();
+    report::print_counts(context, verb, target, &total)?;
+    if total.matched == 0 && matches!(verb.name, "kick" | "retry") {
+        report::note_archived_failures(context, &target.selection).await;
+    }
+    Ok(ExitKind::ok_if(total.refused == 0))
+}
+
+fn bulk_request(target: &RequiredSelector, verb: &JobAction) -> BulkRequest {
+    let select = target.selection.query().into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
+    BulkRequest { act: verb.to_bulk_action(), select, limit: None, after: None, dry_run: target.dry_run }
+}
+
+fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
+    total.matched += chunk.matched;
+    total.changed += chunk.changed;
+    total.unchanged += chunk.unchanged;
+    total.refused += chunk.refused;
+    if let Some(skipped) = chunk.skipped_on_hold {
+        *total.skipped_on_hold.get_or_insert(0) += skipped;
+    }
+    total.refusals.extend(chunk.refusals);
+    total.dependents.extend(chunk.dependents);
+    total
+}

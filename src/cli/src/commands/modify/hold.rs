@@ -1,0 +1,34 @@
+//! `raftq hold` and `raftq unhold`.
+
+use raftq_api::BuryRequest;
+
+use super::{
+    action::{JobAction, RequiredSelector, apply},
+    retry,
+};
+use crate::{context::CliContext, error::CliResult, parse::units, requests::legacy::bulk::KickScope};
+
+#[derive(Debug, clap::Args)]
+pub struct HoldArgs {
+    #[command(flatten)]
+    select: RequiredSelector,
+    /// Reason to record with each job [default: none]
+    #[arg(long, value_name = "TEXT", value_parser = units::parse_reason)]
+    reason: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct UnholdArgs {
+    #[command(flatten)]
+    select: RequiredSelector,
+}
+
+pub async fn hold(context: &CliContext, args: HoldArgs) -> CliResult {
+    let request = BuryRequest { reason: args.reason.map(Into::into) };
+    let action = JobAction::new("bury", "hold --status waiting", "/bury", &request).with_prompt("hold");
+    apply(context, &args.select, &action).await
+}
+
+pub async fn unhold(context: &CliContext, args: UnholdArgs) -> CliResult {
+    retry::apply_or_kick(context, &args.select, &JobAction::bulk_only("unhold", "unhold"), KickScope::OnHold).await
+}

@@ -1,0 +1,161 @@
+//! Prints the results of an action. A pipe gets API values, and a terminal gets the terms for people.
+
+use std::collections::BTreeSet;
+
+use raftq_api::{BulkAnswer, BulkResult, ErrorBody, JobActionResponse, JobId, JobView};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::action::{JobAction, RequiredSelector};
+use crate::{
+    context::CliContext,
+    error::CliError,
+    output::{format::pluralize, summary::bulk_summary, vocabulary::state_name},
+    parse::{selector::SelectorArgs, units::IdRange},
+    requests::resolve_selector,
+};
+
+/// Prints the new status of one job, and returns its result for `--json`.
+pub fn report_result(context: &CliContext, id: u64, verb: &JobAction, raw: &Value) -> Result<Value, CliError> {
+    let response = JobActionResponse::deserialize(raw).map_err(anyhow::Error::from)?;
+    let changed = response.changed.unwrap_or(true);
+    let finished_as = verb.check_finished(&response);
+    if let Some(status) = finished_as {
+        context
+            .output
+            .note(&format!("job {id} has already finished ({}) and was not changed", state_name(status, None)));
+    }
+    if verb.name == "kick" && response.status() == Some("success") {
+        context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
+    }
+    let status = if verb.name == "delete" { "deleted" } else { response.status().unwrap_or("changed") };
+    let unchanged = if changed { "" } else { " (unchanged)" };
+    if context.output.is_terminal() {
+        let message = verb.message.as_ref().filter(|_| finished_as.is_none());
+        let message = message.map(|message| format!(" {message}")).unwrap_or_default();
+        context.output.line(&format!("job {id}{message}: {}{unchanged}", state_after(verb, status)))?;
+    } else if !context.output.is_json() {
+        context.output.rows(&[], &[vec![id.to_string(), format!("{status}{unchanged}")]])?;
+    }
+    let mut result = Map::new();
+    result.insert("id".into(), id.into());
+    result.insert("ok".into(), true.into());
+    result.insert("changed".into(), changed.into());
+    result.extend(raw.get("job").map(|job| ("job".to_owned(), job.clone())));
+    Ok(result.into())
+}
+
+/// Returns the term for a job's status after an action. The response does not include why a job is suspended.
+fn state_after<'a>(verb: &JobAction, status: &'a str) -> &'a str {
+    match status {
+        "buried" if verb.name == "bury" => "on hold",
+        "buried" => "failed or on hold",
+        "canceling" => "canceling",
+        status => state_name(status, None),
+    }
+}
+
+/// Returns results for the jobs that an unhold skipped. A job whose hold was already lifted is not an error, so that
+/// the command is safe to repeat.
+pub async fn explain_not_on_hold(context: &CliContext, ids: &[u64]) -> Result<Vec<BulkResult>, CliError> {
+    let selection = SelectorArgs { ids: ids.iter().copied().map(IdRange::single).collect(), ..SelectorArgs::default() };
+    let jobs: Vec<JobView> = resolve_selector::read_jobs(context, &selection, "id,status,version").await?;
+    let results = jobs.iter().map(|JobView { id, status, version, .. }| match status.as_deref() {
+        None | Some("buried" | "error") => {
+            let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {id}`");
+            json!({ "id": id, "ok": false, "error": ErrorBody::new("conflict", message) })
+        }
+        Some(status) => {
+            json!({ "id": id, "ok": true, "changed": false, "job": { "id": id, "status": status, "version": version } })
+        }
+    });
+    Ok(serde_json::from_value(results.collect()).map_err(anyhow::Error::from)?)
+}
+
+/// Prints what follows the results of individual jobs: the document for `--json`, and the canceled dependents.
+pub fn finish_results(context: &CliContext, results: &[Value], dependents: &[JobId]) -> Result<(), CliError> {
+    if context.output.is_json() {
+        let mut document = json!({ "results": results });
+        if !dependents.is_empty() {
+            document["dependents"] = json!(dependents);
+        }
+        return Ok(context.output.json(&document)?);
+    }
+    note_canceled_dependents(context, dependents);
+    Ok(())
+}
+
+/// Prints the totals of an action on a selection.
+pub fn print_counts(
+    context: &CliContext,
+    verb: &JobAction,
+    target: &RequiredSelector,
+    total: &BulkAnswer,
+) -> Result<(), CliError> {
+    if context.output.is_json() {
+        return Ok(context.output.json(&json!(total))?);
+    }
+    if context.output.is_terminal() {
+        context.output.line(&bulk_summary(verb.prompt, total, target.dry_run))?;
+    } else {
+        let counts = [
+            ("matched", total.matched),
+            ("changed", total.changed),
+            ("unchanged", total.unchanged),
+            ("refused", total.refused),
+        ];
+        context.output.record(&counts.map(|(name, count)| (name, count.to_string())))?;
+    }
+    match target.dry_run {
+        true => note_dependents_at_risk(context, &total.dependents),
+        false => note_canceled_dependents(context, &total.dependents),
+    }
+    if let Some(skipped @ 1..) = total.skipped_on_hold {
+        let jobs = pluralize(skipped, "job");
+        context.output.note(&format!("skipped {jobs} on hold; to lift a hold, use `raftq unhold`"));
+    }
+    Ok(())
+}
+
+/// Lists the dependents that a cancel would affect.
+pub fn note_dependents_at_risk(context: &CliContext, dependents: &[JobId]) {
+    if let Some(jobs) = describe_dependents(dependents) {
+        context.output.note(&format!("this would also cancel {jobs}"));
+    }
+}
+
+fn note_canceled_dependents(context: &CliContext, dependents: &[JobId]) {
+    if let Some(jobs) = describe_dependents(dependents) {
+        context
+            .output
+            .note(&format!("this also cancels {jobs}; to undo the cancel, pass all the IDs to `raftq retry`"));
+    }
+}
+
+/// Lists every ID, because the user needs all of them to undo the cancel.
+fn describe_dependents(dependents: &[JobId]) -> Option<String> {
+    let ids: BTreeSet<u64> = dependents.iter().map(|id| id.0).collect();
+    let ranges: Vec<String> = IdRange::covering(&ids).iter().map(IdRange::to_string).collect();
+    (!ids.is_empty()).then(|| format!("{}: {}", pluralize(ids.len() as u64, "dependent job"), ranges.join(" ")))
+}
+
+/// Explains that a retry matched nothing because the group's failed jobs are archived.
+pub async fn note_archived_failures(context: &CliContext, selection: &SelectorArgs) {
+    if resolve_selector::has_archived_failure(context, selection).await {
+        context.output.note(
+            "archived jobs in this group have failed; find them with `raftq list --archived`, and retry them by ID",
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn describe_dependents_lists_each_id_once() {
+        let dependents = [9, 3, 4, 5, 4].map(JobId);
+        assert_eq!(describe_dependents(&dependents).as_deref(), Some("4 dependent jobs: 3-5 9"));
+        assert_eq!(describe_dependents(&[]), None);
+    }
+}

@@ -1,0 +1,134 @@
+//! `raftq retry` and `raftq kick`. Both lift the hold of a job that is specified by ID. Only `kick` can also lift holds
+//! by selection, which it does if no other job matches.
+
+use raftq_api::BulkAnswer;
+use serde_json::json;
+
+use super::{
+    action::{JobAction, RequiredSelector, apply},
+    report,
+};
+use crate::{
+    context::CliContext,
+    error::{CliResult, ExitKind},
+    output::format::pluralize,
+    parse::{
+        selector::SelectorArgs,
+        units::{self, IdRange},
+    },
+    requests::{
+        legacy::bulk::{self, KickScope},
+        resolve_selector,
+    },
+};
+
+#[derive(Debug, clap::Args)]
+pub struct KickArgs {
+    #[command(flatten)]
+    select: RequiredSelector,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RetryArgs {
+    #[command(flatten)]
+    select: RequiredSelector,
+    /// Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24
+    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
+    since: Option<u64>,
+    /// Select jobs that failed before this time, in the same forms as --since
+    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
+    until: Option<u64>,
+}
+
+impl RetryArgs {
+    /// Adds the time range to the selection. A time range selects failed jobs unless `--status` is specified.
+    fn into_selector(self) -> RequiredSelector {
+        let Self { select, since, until } = self;
+        if since.is_none() && until.is_none() {
+            return select;
+        }
+        let bounds =
+            [since.map(|since| format!("ended_at >= {since}")), until.map(|until| format!("ended_at < {until}"))];
+        let mut selection = select.selection.and_filter(bounds.into_iter().flatten());
+        selection.status.get_or_insert_with(|| "failed".to_owned());
+        RequiredSelector { selection, ..select }
+    }
+}
+
+pub async fn kick(context: &CliContext, args: KickArgs) -> CliResult {
+    let exit = apply(context, &args.select, &kick_action("retry")).await?;
+    note_finished_failures(context, &args.select.selection).await;
+    Ok(exit)
+}
+
+pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
+    let select = args.into_selector();
+    // For jobs that are specified by ID, a retry is a kick, which every release supports.
+    if !select.selection.ids.is_empty() && !select.selection.is_by_property() {
+        return kick(context, KickArgs { select }).await;
+    }
+    let action = JobAction::bulk_only("retry", "retry --status failed");
+    let exit = apply_or_kick(context, &select, &action, KickScope::NotOnHold).await?;
+    note_finished_failures(context, &select.selection).await;
+    Ok(exit)
+}
+
+/// Applies an action that released nodes lack. For such a node, kicks the selected jobs within `scope` by ID instead.
+pub async fn apply_or_kick(
+    context: &CliContext,
+    target: &RequiredSelector,
+    action: &JobAction,
+    scope: KickScope,
+) -> CliResult {
+    match apply(context, target, action).await {
+        Err(failure) if bulk::is_unknown_action(&failure) => {}
+        outcome => return outcome,
+    }
+    let ids: Vec<IdRange> = bulk::select_for_kick(context, &target.selection, scope).await?;
+    if ids.is_empty() {
+        report::print_counts(context, action, target, &BulkAnswer::default())?;
+        return Ok(ExitKind::Ok);
+    }
+    let selection = SelectorArgs { ids, ..target.selection.clone() };
+    apply(context, &RequiredSelector { selection, ..*target }, &kick_action(action.prompt)).await
+}
+
+fn kick_action(prompt: &'static str) -> JobAction {
+    JobAction::new("kick", "retry --status failed", "/kick", &json!({})).with_prompt(prompt)
+}
+
+/// Reports the retryable jobs that a selection without `--status` skipped because they had finished.
+async fn note_finished_failures(context: &CliContext, selection: &SelectorArgs) {
+    if !selection.is_by_property() || !selection.ids.is_empty() || selection.status.is_some() {
+        return;
+    }
+    let finished = SelectorArgs { status: Some("error,canceled".to_owned()), ..selection.clone() };
+    if let Ok((jobs @ 1.., is_complete)) = resolve_selector::count_first_page(context, &finished).await {
+        context.output.note(&format!(
+            "skipped {}{} that finished as failed or canceled; to retry them too, add --status failed,canceled",
+            if is_complete { "" } else { "at least " },
+            pluralize(jobs, "job")
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct TestCli {
+        #[command(flatten)]
+        args: RetryArgs,
+    }
+
+    #[test]
+    fn retry_since_restricts_the_whole_filter() {
+        let words = ["retry", "--since", "1795284000000", "--filter", "id = 1 or id = 2"];
+        let selection = TestCli::parse_from(words).args.into_selector().selection;
+        assert_eq!(selection.filter.as_deref(), Some("(id = 1 or id = 2) and ended_at >= 1795284000000"));
+        assert_eq!(selection.status.as_deref(), Some("failed"));
+    }
+}

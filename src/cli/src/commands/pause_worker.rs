@@ -1,0 +1,48 @@
+//! `raftq pause --worker` and `raftq resume --worker`: drain one worker without stopping its running jobs.
+
+use raftq_client::{Method, path_segment};
+use serde_json::{Value, json};
+
+use crate::{
+    context::{CliContext, POLL_INTERVAL},
+    error::{CliError, CliResult, ExitKind},
+    output::{format::pluralize, vocabulary},
+    parse::selector::SelectorArgs,
+    requests::resolve_selector,
+};
+
+/// Stops the worker from claiming jobs. With `wait`, returns once the worker has no jobs left.
+pub async fn pause(context: &CliContext, worker: &str, wait: bool) -> CliResult {
+    let response = send(context, worker, "pause").await?;
+    context.output.outcome(&format!("Paused worker {worker}. Its running jobs continue."), &response)?;
+    if wait { wait_until_idle(context, worker).await } else { Ok(ExitKind::Ok) }
+}
+
+pub async fn resume(context: &CliContext, worker: &str) -> CliResult {
+    let response = send(context, worker, "resume").await?;
+    context.output.outcome(&format!("Resumed worker {worker}."), &response)?;
+    Ok(ExitKind::Ok)
+}
+
+async fn send(context: &CliContext, worker: &str, action: &str) -> Result<Value, CliError> {
+    context.write(Method::POST, &format!("/v1/workers/{}/{action}", path_segment(worker)), &json!({})).await
+}
+
+async fn wait_until_idle(context: &CliContext, worker: &str) -> CliResult {
+    let status = Some(vocabulary::RUNNING.join(","));
+    let selection = SelectorArgs { worker: Some(worker.to_owned()), status, ..SelectorArgs::default() };
+    let mut reported = 0;
+    loop {
+        let running = resolve_selector::resolve_ids(context, &selection).await?.len() as u64;
+        if running == 0 {
+            return Ok(ExitKind::Ok);
+        }
+        let jobs = pluralize(running, "job");
+        if std::mem::replace(&mut reported, running) != running {
+            context.output.note(&format!("waiting for {jobs} on worker {worker}"));
+        }
+        if !context.pause_before_next(POLL_INTERVAL).await {
+            return Err(CliError::TimedOut(format!("timed out waiting for {jobs}; worker {worker} stays paused")));
+        }
+    }
+}

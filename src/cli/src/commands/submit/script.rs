@@ -1,0 +1,135 @@
+//! Warns about a local script that behaves differently here than under `sbatch`.
+//!
+//! raftq stores the path of a script instead of a copy, so that a user can fix the script and retry the job. A script
+//! that is rewritten for each submission therefore changes the jobs that are still waiting.
+
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+    time::UNIX_EPOCH,
+};
+
+use raftq_api::{JobView, OpView};
+use serde_json::json;
+
+use crate::{context::CliContext, requests::pagination::JobPage};
+
+/// The number of bytes to search for `#SBATCH` lines.
+const HEAD_BYTES: u64 = 64 << 10;
+/// Programs that take a script as an argument, without version suffixes.
+const INTERPRETERS: [&str; 12] =
+    ["sh", "bash", "dash", "zsh", "ksh", "env", "python", "perl", "ruby", "node", "julia", "Rscript"];
+
+#[derive(Clone, Debug)]
+pub struct Script {
+    /// The argument that refers to the script.
+    argument: String,
+    path: PathBuf,
+    head: String,
+    modified_at: u64,
+}
+
+impl Script {
+    /// Returns the script that `argv` runs in `directory`, either directly or through an interpreter.
+    pub fn find(argv: &[String], directory: &str) -> Option<Self> {
+        let (program, arguments) = argv.split_first()?;
+        let name = program.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+        if INTERPRETERS.contains(&name) {
+            // An option or the program that `env` runs can precede the script.
+            return arguments.iter().take(2).find_map(|argument| Self::read(argument, directory));
+        }
+        program.contains('/').then(|| Self::read(program, directory))?
+    }
+
+    fn read(argument: &str, directory: &str) -> Option<Self> {
+        let path = Path::new(directory).join(argument);
+        let metadata = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
+        let mut head = Vec::new();
+        File::open(&path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
+        let modified_at = u64::try_from(metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
+        let head = (!head.contains(&0)).then(|| String::from_utf8_lossy(&head).into_owned())?;
+        Some(Self { argument: argument.to_owned(), path, head, modified_at })
+    }
+
+    /// Returns the warnings about the script's content.
+    pub fn warnings(&self) -> Vec<String> {
+        let (name, options) = (&self.argument, sbatch_options(&self.head));
+        let mut warnings = Vec::new();
+        if !options.is_empty() {
+            let options = options.join(", ");
+            warnings.push(format!(
+                "raftq ignores the #SBATCH options in {name} ({options}); pass the equivalent flags to `raftq submit`"
+            ));
+        }
+        let is_shell_script = self.path.extension().is_none_or(|extension| extension == "sh");
+        if is_shell_script && self.head.contains("\r\n") {
+            warnings.push(format!("{name} has Windows line endings, which a shell misreads; convert it with dos2unix"));
+        }
+        warnings
+    }
+
+    /// Warns if a job older than `id` was submitted before the script's last change and is still waiting. Examines one
+    /// page of jobs, and ignores read errors.
+    pub async fn warn_if_changed(&self, context: &CliContext, id: u64) {
+        let argument = json!(self.argument);
+        let filter = format!("id < {id} and received_at <= {} and ops.args.argv = {argument}", self.modified_at);
+        let query = [("status", "queued,delayed,blocked,buried"), ("order", "newest"), ("limit", "20")];
+        let query = query.into_iter().chain([("fields", "id,status,started_at,ops"), ("filter", filter.as_str())]);
+        let query: Vec<_> = query.map(|(name, value)| (name, value.to_owned())).collect();
+        let Ok(page) = context.read::<JobPage<JobView>>("/v1/jobs", &query).await else { return };
+        // Fixing the script of a job that has failed is intentional.
+        let is_affected = |job: &&JobView| job.last_attempt().is_none() && job.ops.iter().any(|op| self.is_run_by(op));
+        if let Some(job) = page.jobs.iter().find(is_affected) {
+            context.output.note(&format!(
+                "{} has changed since job {} was submitted, and that job will run the new version because raftq does \
+                 not copy scripts; pass arguments or variables instead, or use one file per job",
+                self.argument, job.id
+            ));
+        }
+    }
+
+    fn is_run_by(&self, op: &OpView) -> bool {
+        op.args["cwd"].as_str().is_some_and(|directory| Path::new(directory).join(&self.argument) == self.path)
+    }
+}
+
+/// Returns the names of the options in `#SBATCH` lines, without duplicates.
+fn sbatch_options(script: &str) -> Vec<&str> {
+    let directives = script.lines().filter_map(|line| line.strip_prefix("#SBATCH"));
+    let words = directives.flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
+    let mut options = Vec::new();
+    for option in words.filter(|word| word.starts_with('-')).filter_map(|word| word.split('=').next()) {
+        if !options.contains(&option) {
+            options.push(option);
+        }
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_sbatch_lines_lists_each_option_once() {
+        let script =
+            "#!/bin/sh\n#SBATCH --array=1-3 -J x # not -this\n##SBATCH --off\n#SBATCH --gres=gpu:1 -J y\nls -l\n";
+        assert_eq!(sbatch_options(script), ["--array", "-J", "--gres"]);
+    }
+
+    #[test]
+    fn find_script_ignores_data_files() {
+        let directory = tempfile::tempdir().expect("a directory");
+        std::fs::write(directory.path().join("job.sh"), "true\r\n").expect("written");
+        let find = |line: &str| {
+            let argv: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            Script::find(&argv, directory.path().to_str().expect("UTF-8"))
+        };
+        for line in ["./job.sh", "/bin/bash -e ./job.sh", "/usr/bin/env bash job.sh", "python3.12 job.sh"] {
+            let warnings = find(line).expect(line).warnings();
+            assert!(matches!(&*warnings, [warning] if warning.contains("dos2unix")), "{line}: {warnings:?}");
+        }
+        assert!(find("cat job.sh").is_none() && find("sh missing.sh").is_none());
+    }
+}

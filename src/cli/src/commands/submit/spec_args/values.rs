@@ -1,0 +1,132 @@
+//! Parses the values of the flags that describe a job, and converts them to the API's units.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use raftq_api::{Backoff, Body, Depends, explain_json};
+use serde_json::{Number, json, value::RawValue};
+
+use crate::{
+    error::CliError,
+    parse::{input, units},
+};
+
+/// The value of `--time`.
+#[derive(Clone, Copy, Debug)]
+pub struct TimeEstimate {
+    pub duration: Duration,
+    /// Whether the user wrote `H:MM:SS`. In Slurm, this flag with this syntax sets a limit.
+    is_slurm_syntax: bool,
+}
+
+impl TimeEstimate {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self {
+            duration: units::parse_duration(text)?,
+            is_slurm_syntax: units::parse_clock_duration(text).is_some(),
+        })
+    }
+
+    pub fn slurm_warning(self) -> Option<String> {
+        let time = units::format_duration(self.duration);
+        self.is_slurm_syntax.then(|| {
+            format!("unlike in Slurm, --time is only an estimate and sets no limit; to stop the job after {time}, use --time-limit")
+        })
+    }
+}
+
+/// The text, or the content of a file after `@`: as text if it is UTF-8, otherwise as bytes.
+pub fn parse_body(text: String) -> Result<Body, CliError> {
+    let Some(path) = text.strip_prefix('@') else { return Ok(Body::Text(text.into())) };
+    let file = input::open_value(path)
+        .map_err(|error| CliError::usage(format!("{error}; for text that starts with `@`, use --text")))?;
+    let bytes = file.read_job_field(input::SPEC_BYTES_MAX).map_err(CliError::usage)?;
+    Ok(match String::from_utf8(bytes) {
+        Ok(text) => Body::Text(text.into()),
+        Err(error) => Body::Binary(error.into_bytes()),
+    })
+}
+
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Writes whole seconds without a fraction.
+pub fn seconds(duration: Duration) -> Number {
+    let whole = duration.as_secs();
+    if duration.subsec_nanos() == 0 {
+        whole.into()
+    } else {
+        Number::from_f64(duration.as_secs_f64()).unwrap_or(whole.into())
+    }
+}
+
+/// JSON, or a file with JSON after `@`.
+pub fn parse_json(text: &str) -> Result<Box<RawValue>, String> {
+    let text = text.strip_prefix('@').map_or_else(|| Ok(text.to_owned()), input::read_text)?;
+    serde_json::from_str::<Box<RawValue>>(&text).map_err(|error| {
+        let mistake = explain_json(&text, &error);
+        let line = if text.trim_end().contains('\n') { format!("line {}: ", mistake.line) } else { String::new() };
+        format!("invalid JSON: {line}{}", mistake.what)
+    })
+}
+
+pub fn parse_assignment(text: &str) -> Result<(String, String), String> {
+    let (name, value) =
+        text.split_once('=').ok_or_else(|| format!("invalid variable '{text}': expected NAME=VALUE"))?;
+    Ok((name.into(), value.into()))
+}
+
+/// Turns `17:success,error` into the API's form `[17, ["success", "error"]]`, and likewise `group:night:success`.
+pub fn parse_depends(text: &str) -> Result<Depends, String> {
+    let (target, statuses) = match text.strip_prefix("group:") {
+        // A group's name can contain colons, so the last part is a list of statuses only if it starts with a status.
+        Some(rest) => {
+            let is_status = |word: &str| matches!(word, "success" | "succeeded" | "error" | "failed" | "canceled");
+            let parts = rest.rsplit_once(':').filter(|(_, last)| last.split(',').next().is_some_and(is_status));
+            let (name, statuses) = parts.unwrap_or((rest, ""));
+            (json!(format!("group:{name}")), statuses)
+        }
+        None => {
+            let (id, statuses) = text.split_once(':').unwrap_or((text, ""));
+            let invalid = |_| format!("invalid dependency '{text}': expected 17, 17:success or group:NAME");
+            (json!(id.parse::<u64>().map_err(invalid)?), statuses)
+        }
+    };
+    let statuses: Vec<&str> = statuses.split(',').filter(|status| !status.is_empty()).map(api_status).collect();
+    serde_json::from_value(json!([target, statuses])).map_err(|error| error.to_string())
+}
+
+/// Accepts the terms that a terminal shows, as well as the API's statuses.
+fn api_status(word: &str) -> &str {
+    match word {
+        "succeeded" => "success",
+        "failed" => "error",
+        word => word,
+    }
+}
+
+pub fn parse_backoff(text: &str) -> Result<Backoff, String> {
+    let (base, cap) = text.split_once("..").map_or((text, None), |(base, cap)| (base, Some(cap)));
+    let base_ms = Some(milliseconds(units::parse_duration(base)?));
+    let cap_ms = cap.map(units::parse_duration).transpose()?.map(milliseconds);
+    Ok(Backoff { base_ms, cap_ms })
+}
+
+/// Variables that describe this shell and mean nothing to another process.
+const SHELL_VARIABLES: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
+
+/// Returns this process's environment without raftq's own variables, and the names of variables that a job cannot carry
+/// because they are not UTF-8.
+#[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
+pub fn inherited_environment() -> (BTreeMap<String, String>, Vec<String>) {
+    let (mut kept, mut left_out) = (BTreeMap::new(), Vec::new());
+    for (name, value) in std::env::vars_os() {
+        match (name.into_string(), value.into_string()) {
+            (Ok(name), _) if name.starts_with("RAFTQ_") || SHELL_VARIABLES.contains(&&*name) => {}
+            (Ok(name), Ok(value)) => drop(kept.insert(name, value)),
+            (Ok(name), Err(_)) => left_out.push(name),
+            (Err(name), _) => left_out.push(format!("{name:?}")),
+        }
+    }
+    (kept, left_out)
+}

@@ -1,0 +1,105 @@
+//! `raftq wait --group`. The cluster decides the group's outcome, so the exit code and the totals do not depend on when
+//! the wait starts. The members are read only to report them individually.
+
+use raftq_api::{GroupCountsView, GroupView, StatusName};
+use raftq_client::path_segment;
+use raftq_types::{job::Status, limits::GROUP_IDLE_MS};
+
+use super::{await_all, wait_for_selected};
+use crate::{
+    context::{CliContext, POLL_INTERVAL},
+    error::{CliError, CliResult, ExitKind},
+    output::{format::pluralize, vocabulary},
+    parse::selector::SelectorArgs,
+    requests::{legacy, resolve_selector},
+};
+
+/// Waits for the group `name`. `selection` has no IDs or statuses, but can select a part of the group.
+pub async fn wait_for_group(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
+    if !legacy::cluster_rules(context).await?.group_outcomes {
+        return wait_for_selected(context, &legacy::group::jobs_to_await(context, selection).await?).await;
+    }
+    let Some(group) = read_group(context, name).await? else { return wait_for_selected(context, &[]).await };
+    let is_whole_group = selection.properties().len() == 1;
+    let finished = if is_whole_group { "error" } else { "error,canceled" };
+    let mut ids = resolve_selector::resolve_live_ids(context, selection).await?;
+    ids.extend(finished_members(context, &group, selection, finished).await?);
+    ids.sort_unstable();
+    ids.dedup();
+    if !is_whole_group {
+        return wait_for_selected(context, &ids).await;
+    }
+    let Some(group) = until_settled(context, name, selection, ids).await? else {
+        context.output.note(&format!("all jobs in group {name} were deleted"));
+        return Ok(ExitKind::Failed);
+    };
+    match context.output.is_terminal() {
+        true => context.output.line(&describe_totals(&group))?,
+        false => context.output.note(&describe_totals(&group)),
+    }
+    Ok(ExitKind::ok_if(group.outcome == Some(StatusName(Status::Success))))
+}
+
+/// Waits for `ids`, and then for the members that were submitted or retried in the meantime.
+///
+/// `settled` alone would not be enough, because a group also settles while a member waits for a job outside the group.
+async fn until_settled(
+    context: &CliContext,
+    name: &str,
+    selection: &SelectorArgs,
+    mut ids: Vec<u64>,
+) -> Result<Option<GroupView>, CliError> {
+    let status = Some([vocabulary::WAITING, vocabulary::RUNNING].concat().join(","));
+    let active = SelectorArgs { status, ..selection.clone() };
+    loop {
+        await_all(context, &ids, None).await?;
+        let group = read_group(context, name).await?;
+        if group.as_ref().is_none_or(|group| group.settled && group.counts.waiting == 0) {
+            return Ok(group);
+        }
+        ids = resolve_selector::resolve_ids(context, &active).await?;
+        if ids.is_empty() {
+            // An unschedulable member can count as waiting. Read again, in case a member has finished just now.
+            let group = read_group(context, name).await?;
+            if group.as_ref().is_none_or(|group| group.settled) {
+                return Ok(group);
+            }
+            if !context.pause_before_next(POLL_INTERVAL).await {
+                return Err(CliError::TimedOut(format!("timed out waiting for group {name}, which is still active")));
+            }
+        }
+    }
+}
+
+/// Returns the members with these final statuses, except for members from before the group's counts restarted.
+async fn finished_members(
+    context: &CliContext,
+    group: &GroupView,
+    selection: &SelectorArgs,
+    statuses: &str,
+) -> Result<Vec<u64>, CliError> {
+    if group.counts.failed + group.counts.canceled == 0 {
+        return Ok(Vec::new());
+    }
+    // The previous run ended at least an idle period before this run, in which a job can be canceled before any starts.
+    let start = group.started_at.or(group.last_finished_at);
+    let recent = start.map(|start| format!("ended_at > {}", start.saturating_sub(GROUP_IDLE_MS)));
+    let finished = SelectorArgs { status: Some(statuses.to_owned()), ..selection.clone() }.and_filter(recent);
+    resolve_selector::resolve_ids(context, &finished).await
+}
+
+/// Returns `None` if the group has no jobs.
+async fn read_group(context: &CliContext, name: &str) -> Result<Option<GroupView>, CliError> {
+    match context.read_between_polls(&format!("/v1/groups/{}", path_segment(name)), &[]).await {
+        Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => Ok(None),
+        response => response.map(Some),
+    }
+}
+
+fn describe_totals(group: &GroupView) -> String {
+    let GroupCountsView { waiting, succeeded, failed, on_hold, canceled, .. } = group.counts;
+    let others = [(failed, "failed"), (on_hold, "on hold"), (canceled, "canceled"), (waiting, "waiting")];
+    let others = others.into_iter().filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}"));
+    let counts: Vec<String> = [format!("{succeeded} succeeded")].into_iter().chain(others).collect();
+    format!("group {} has {}: {}", group.name, pluralize(group.total, "job"), counts.join(", "))
+}

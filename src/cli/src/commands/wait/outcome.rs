@@ -1,0 +1,176 @@
+//! Describes how a job ended, and maps its outcome to an exit code.
+
+use std::io::{self, IsTerminal};
+
+use raftq_api::Suspension;
+
+use crate::{
+    error::ExitKind,
+    output::{format, vocabulary},
+    requests::job_json::{self, JobJson},
+};
+
+/// Describes the job's outcome, including the cause if its command did not start.
+pub fn describe_outcome(job: &JobJson) -> String {
+    // Logs keep the API's status, which scripts search for.
+    let is_for_people = io::stdout().is_terminal() || io::stderr().is_terminal();
+    describe_with_status(job, if is_for_people { vocabulary::state_name(job.status(), None) } else { job.status() })
+}
+
+fn describe_with_status(job: &JobJson, status: &str) -> String {
+    let id = job.id();
+    let reason =
+        failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
+    let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+    match job_json::suspension(job) {
+        Some(Suspension::OnHold) => format!("job {id} is on hold; see `raftq show {id}`, then `raftq unhold {id}`"),
+        Some(Suspension::Unschedulable) => format!("job {id} is too large for every worker; see `raftq why {id}`"),
+        Some(Suspension::Failed) => {
+            format!("job {id} has failed{reason}{error}; see `raftq show {id}`{}", next_step_hint(job))
+        }
+        None => format!("job {id}: {status}{reason}{error}"),
+    }
+}
+
+/// Suggests next steps for a buried job.
+fn next_step_hint(job: &JobJson) -> String {
+    let id = job.id();
+    if job.status() == "buried" { format!(", then `raftq retry {id}` or `raftq cancel {id}`") } else { String::new() }
+}
+
+/// The maximum length of the last output line that a message quotes.
+const LAST_LINE_MAX: usize = 200;
+/// The maximum length of a worker's error, which is longer because it contains paths and ends with a hint.
+const ERROR_MAX: usize = 600;
+
+/// Describes the failure, the command's last line on standard error, and where to find the full output.
+pub fn describe_failure(job: &JobJson) -> String {
+    if job.error().is_some() || job_json::suspension(job).is_some_and(|cause| cause != Suspension::Failed) {
+        return describe_outcome(job);
+    }
+    let written = job.last_attempt().and_then(|attempt| attempt.stderr.as_deref()).unwrap_or_default();
+    let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
+        return describe_outcome(job);
+    };
+    let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let (id, last) = (job.id(), format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX));
+    let ended = if job.status() == "canceled" { "was canceled" } else { "has failed" };
+    format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", next_step_hint(job))
+}
+
+/// `exit code 3`, `signal 9`, `time`.
+fn failure_reason(job: &JobJson) -> Option<String> {
+    let code = job.exit_code().filter(|code| *code != 0).map(|code| format!("exit code {code}"));
+    let code = code.or_else(|| job.signal().map(|signal| format!("signal {signal}")));
+    match (job.fail_reason()?, code) {
+        ("exit_nonzero" | "signal", Some(code)) => Some(code),
+        (reason, Some(code)) => Some(format!("{reason}, {code}")),
+        (reason, None) => Some(reason.to_owned()),
+    }
+}
+
+/// The exit code of `timeout` for a command that it had to stop.
+const TIMED_OUT: u8 = 124;
+/// Shells add this to the number of the signal by which a command died.
+const SIGNAL_EXIT_BASE: u8 = 128;
+
+/// The exit code for a job. If the job has a single command, it is that command's exit code, as a shell would give it.
+pub fn command_exit(job: &JobJson) -> ExitKind {
+    match job.ops.as_slice() {
+        _ if job.succeeded() => ExitKind::Ok,
+        [_] => command_exit_code(job).map_or(ExitKind::Failed, ExitKind::Command),
+        _ => ExitKind::Failed,
+    }
+}
+
+fn command_exit_code(job: &JobJson) -> Option<u8> {
+    if job.fail_reason() == Some("time") {
+        return Some(TIMED_OUT);
+    }
+    let code = job.exit_code().and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0);
+    code.or_else(|| job.signal()?.checked_add(SIGNAL_EXIT_BASE))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::requests::decoded::sample;
+
+    fn job(status: &str, attempts: Value) -> JobJson {
+        sample(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
+    }
+
+    #[test]
+    fn exit_code_matches_command() {
+        for (job, code) in [
+            (job("success", json!([{ "exit_code": 0 }])), 0),
+            (job("buried", json!([{ "exit_code": 1 }, { "exit_code": 77 }])), 77),
+            (job("error", json!([{ "exit_code": null, "fail_reason": "signal" }])), 1),
+            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }])), 137),
+            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 40 (real-time)" }])), 168),
+            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 200" }])), 1),
+            (job("canceled", json!([{ "fail_reason": "killed", "error": "ended by signal 15" }])), 143),
+            (job("buried", json!([{ "fail_reason": "ram", "error": "the machine ran short of memory" }])), 137),
+            (job("buried", json!([{ "fail_reason": "time", "error": "ended by signal 15" }])), 124),
+            (job("buried", json!([{ "fail_reason": "time", "exit_code": 0 }])), 124),
+            (job("buried", json!([{ "fail_reason": "lost_contact" }])), 1),
+            (job("canceled", json!([])), 1),
+        ] {
+            assert_eq!(command_exit(&job).code(), code, "{job:?}");
+        }
+    }
+
+    #[test]
+    fn outcome_reports_failed_op_instead_of_later_ops() {
+        let ops = json!([
+            { "history": [{ "exit_code": 0 }] },
+            { "history": [{ "exit_code": 3, "fail_reason": "exit_nonzero" }] },
+            { "history": [{ "exit_code": null, "fail_reason": "preceding_op" }] },
+        ]);
+        let job: JobJson = sample(json!({ "id": 17, "status": "error", "ops": ops }));
+        assert_eq!(describe_with_status(&job, "failed"), "job 17: failed (exit code 3)");
+    }
+
+    #[test]
+    fn failure_message_ends_with_last_output() {
+        let attempt = json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "one\n\u{1b}[31mno such table\u{1b}[0m\n\n" }]);
+        assert_eq!(
+            describe_failure(&job("buried", attempt)),
+            "job 17 has failed (exit code 3): no such table; see `raftq show 17 --output`, then `raftq retry 17` \
+             or `raftq cancel 17`"
+        );
+        let silent = job("error", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "" }]));
+        assert_eq!(describe_failure(&silent), describe_outcome(&silent));
+    }
+
+    #[test]
+    fn outcome_messages_include_a_hint() {
+        let buried = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
+        assert_eq!(
+            describe_outcome(&buried),
+            "job 17 has failed (exit code 3); see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`"
+        );
+        let held: JobJson = sample(json!({ "id": 17, "status": "buried", "suspended": "on_hold" }));
+        assert_eq!(describe_outcome(&held), "job 17 is on hold; see `raftq show 17`, then `raftq unhold 17`");
+        assert_eq!(
+            describe_with_status(&job("success", json!([{ "exit_code": 0 }])), "succeeded"),
+            "job 17: succeeded"
+        );
+        let killed = job("error", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }]));
+        assert_eq!(describe_with_status(&killed, "failed"), "job 17: failed (signal 9)");
+    }
+
+    #[test]
+    fn start_failure_is_explained() {
+        let error = "./part: its interpreter /bin/sh\\r is not there; convert it with dos2unix";
+        let attempt = json!([{ "exit_code": 127, "fail_reason": "not_found", "error": error }]);
+        let told = "job 17 has failed (not_found, exit code 127): ./part: its interpreter /bin/sh\\r is not there; convert it \
+                    with dos2unix; see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
+        assert_eq!(describe_failure(&job("buried", attempt.clone())), told);
+        assert_eq!(describe_outcome(&job("buried", attempt.clone())), told);
+        assert!(describe_failure(&job("error", attempt)).ends_with("convert it with dos2unix"));
+    }
+}

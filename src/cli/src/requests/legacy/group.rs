@@ -1,0 +1,84 @@
+//! Decides which jobs of a group to wait for, if the cluster does not track the outcomes of groups.
+
+use std::collections::HashMap;
+
+use serde::Deserialize;
+
+use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs, requests::resolve_selector};
+
+/// A job that failed this long before its group's newest job was submitted belongs to an earlier run, such as the
+/// previous night's run.
+const RUN_MS: u64 = 6 * 3_600_000;
+
+#[derive(Deserialize)]
+struct SelectedJob {
+    id: u64,
+    #[serde(default)]
+    status: String,
+    #[serde(default)]
+    unique: Option<String>,
+    #[serde(default)]
+    received_at: u64,
+    #[serde(default)]
+    ended_at: Option<u64>,
+}
+
+/// Returns the live jobs and the failures of the group's current run.
+pub async fn jobs_to_await(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
+    let jobs = resolve_selector::read_jobs(context, selection, "id,status,unique,received_at,ended_at").await?;
+    Ok(unsettled_jobs(&jobs))
+}
+
+/// Returns the live jobs and the failed jobs that were not retried. A later job with the same unique key is a retry.
+fn unsettled_jobs(jobs: &[SelectedJob]) -> Vec<u64> {
+    let newest: HashMap<&str, u64> = jobs.iter().filter_map(|job| Some((job.unique.as_deref()?, job.id))).collect();
+    let is_last = |job: &SelectedJob| job.unique.as_deref().is_none_or(|unique| newest[unique] == job.id);
+    let received = jobs.iter().map(|job| job.received_at).max().unwrap_or_default();
+    let is_of_this_run = |job: &SelectedJob| job.ended_at.is_none_or(|ended| ended + RUN_MS >= received);
+    let counts = |job: &&SelectedJob| match &*job.status {
+        "success" | "canceled" => false,
+        "error" => is_last(job) && is_of_this_run(job),
+        _ => true,
+    };
+    jobs.iter().filter(counts).map(|job| job.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_failures_count_until_retried() {
+        let job = |id, status: &str, unique: Option<&str>| SelectedJob {
+            id,
+            status: status.to_owned(),
+            unique: unique.map(str::to_owned),
+            received_at: 0,
+            ended_at: None,
+        };
+        let jobs = [
+            job(1, "success", None),
+            job(2, "error", None),
+            job(3, "error", Some("a")),
+            job(4, "error", Some("b")),
+            job(5, "canceled", None),
+            job(6, "success", Some("a")),
+            job(7, "buried", None),
+            job(8, "queued", None),
+        ];
+        assert_eq!(unsettled_jobs(&jobs), [2, 4, 7, 8]);
+    }
+
+    #[test]
+    fn failures_from_previous_run_are_ignored() {
+        const HOUR_MS: u64 = 3_600_000;
+        let job = |id, received_h: u64, ended_h: u64| SelectedJob {
+            id,
+            status: "error".to_owned(),
+            unique: None,
+            received_at: received_h * HOUR_MS,
+            ended_at: Some(ended_h * HOUR_MS),
+        };
+        assert_eq!(unsettled_jobs(&[job(1, 1, 2), job(2, 25, 26), job(3, 26, 27)]), [2, 3]);
+    }
+}

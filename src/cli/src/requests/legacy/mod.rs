@@ -1,0 +1,55 @@
+//! Fallbacks for clusters that run a release or have not reached the newest feature level, as in a rolling upgrade.
+//!
+//! These modules keep the request sequences that newer nodes perform atomically, and `sentences` holds all matching of
+//! released message texts. No other part of the CLI may decide anything from a message.
+
+pub mod bulk;
+pub mod evict_worker;
+pub mod group;
+pub mod rerun;
+pub mod sentences;
+pub mod unique_key;
+
+use raftq_api::ClusterStatus;
+use raftq_types::feature_level::{FeatureLevel, Rules};
+
+use crate::{context::CliContext, error::CliError};
+
+/// The job fields for which a released node has only the sentences in `held_by`.
+const TYPED_FIELDS: [&str; 2] = ["suspended", "wait_reasons"];
+
+/// Returns the features that the cluster supports now.
+///
+/// Sending the new request and falling back on an error would not work: the error is `busy`, which the client retries
+/// until the command's deadline.
+pub async fn cluster_rules(context: &CliContext) -> Result<&'static Rules, CliError> {
+    let status: ClusterStatus = context.read("/v1/cluster", &[]).await?;
+    Ok(status.feature_level.map_or(FeatureLevel::FIRST, FeatureLevel).rules())
+}
+
+/// Returns whether the node rejected this field, parameter or header.
+pub fn rejects_field(failure: &CliError, name: &str) -> bool {
+    let field = failure.rejection().and_then(|error| error.details.get("field"));
+    field.is_some_and(|field| field == name)
+}
+
+/// Rewrites a query for a released node, which rejects unknown job fields. Returns `None` if nothing would change.
+pub fn without_typed_fields<'q>(query: &[(&'q str, String)]) -> Option<Vec<(&'q str, String)>> {
+    let (_, fields) = query.iter().find(|(name, _)| *name == "fields")?;
+    fields.split(',').find(|field| TYPED_FIELDS.contains(field))?;
+    let known = fields.split(',').filter(|field| !TYPED_FIELDS.contains(field) && *field != "held_by");
+    let fields = known.chain(["held_by"]).collect::<Vec<_>>().join(",");
+    Some(query.iter().filter(|(name, _)| *name != "fields").cloned().chain([("fields", fields)]).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewrite_query_with_typed_fields_requests_held_by() {
+        let query = |fields: &str| vec![("limit", "5".to_owned()), ("fields", fields.to_owned())];
+        assert_eq!(without_typed_fields(&query("id,suspended,wait_reasons")), Some(query("id,held_by")));
+        assert_eq!(without_typed_fields(&query("id,bogus")), None);
+    }
+}
