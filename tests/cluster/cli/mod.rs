@@ -1,6 +1,7 @@
 //! The command line.
 
 mod bad_input;
+mod batches;
 mod beanstalkd;
 mod bench;
 mod command_line;
@@ -10,3 +11,5 @@ mod help;
 mod hold;
 mod input_forms;
 mod local_node;
+mod retry_and_cancel;
+mod submit_options;

@@ -1,0 +1,111 @@
+//! Tests of groups as batches: arrays, `--follow` for lists, `wait --group`, and selectors in `logs` and `edit`.
+
+use super::{
+    exit_codes::typed,
+    hold::{statuses, succeed},
+};
+use crate::{harness::Cluster, jobs::holders::await_newest_level};
+
+pub fn newest_cluster() -> Cluster {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    cluster
+}
+
+fn sorted_lines(text: &str) -> Vec<&str> {
+    let mut lines: Vec<&str> = text.lines().collect();
+    lines.sort_unstable();
+    lines
+}
+
+#[test]
+fn submit_array_with_follow_prints_output_of_each_index() {
+    let cluster = newest_cluster();
+    let output = succeed(&cluster, "raftq submit --array 0-4:2,7 --follow --shell 'echo index $RAFTQ_INDEX'");
+    assert_eq!(sorted_lines(&output), ["index 0", "index 2", "index 4", "index 7"]);
+
+    let groups = succeed(&cluster, "raftq list -o groups");
+    let first = groups.lines().next().expect("a job");
+    assert!(first.starts_with("array-") && groups.lines().all(|group| group == first), "{groups}");
+}
+
+#[test]
+fn submit_array_again_with_once_adds_only_new_indexes() {
+    let cluster = newest_cluster();
+    assert_eq!(succeed(&cluster, "raftq submit --once -q idle --array 1-2 -- true"), "1\n2\n");
+    assert_eq!(succeed(&cluster, "raftq submit --once -q idle --array 1-3 -- true"), "1\n2\n3\n");
+}
+
+#[test]
+fn submit_invalid_array_submits_nothing() {
+    let cluster = newest_cluster();
+    for flags in ["--array 1-99999999999", "--array 3-1", "--array 1-3 --gpus 1.5", "--array 1-3 --unique key"] {
+        assert_eq!(typed(&cluster, &format!("raftq submit {flags} -- true")).code, 2, "{flags}");
+    }
+    assert_eq!(statuses(&cluster), "");
+}
+
+#[test]
+fn submit_array_with_max_fails_holds_the_remaining_jobs() {
+    let cluster = newest_cluster();
+    let line = "raftq submit -g sweep --array 1-4 --limit serial:1 --max-fails 2 --wait -- false";
+    assert_eq!(typed(&cluster, line).code, 1);
+    let wait = typed(&cluster, "raftq wait -g sweep");
+    assert!(wait.code == 1 && wait.stderr.contains("4 jobs: 0 succeeded, 2 failed, 2 on hold"), "{}", wait.stderr);
+}
+
+#[test]
+fn follow_commands_with_carriage_returns_runs_each_line() {
+    let cluster = newest_cluster();
+    let line = r"printf '# list\recho a\recho b; false\r' > list; raftq submit --follow --commands list";
+    let output = typed(&cluster, line);
+    assert_eq!((output.code, sorted_lines(&output.stdout)), (1, vec!["a", "b"]), "{}", output.stderr);
+}
+
+#[test]
+fn wait_for_group_after_cancel_fails_and_reports_totals() {
+    let cluster = newest_cluster();
+    succeed(&cluster, "raftq submit -g night --delay 1d -- true");
+    succeed(&cluster, "raftq submit -g night --array 1-2 --wait -- true");
+    succeed(&cluster, "raftq cancel 1");
+
+    let wait = typed(&cluster, "raftq wait -g night");
+    assert!(wait.code == 1 && wait.stderr.contains("3 jobs: 2 succeeded, 1 canceled"), "{}", wait.stderr);
+
+    succeed(&cluster, "raftq delete 1");
+    succeed(&cluster, "raftq wait -g night");
+}
+
+#[test]
+fn wait_for_group_blocked_by_outside_job_keeps_waiting() {
+    let cluster = newest_cluster();
+    succeed(&cluster, "raftq submit -q idle -- true && raftq submit -g night -d 1:success -- true");
+    assert_eq!(typed(&cluster, "raftq wait -g night --timeout 2s").code, 6);
+}
+
+#[test]
+fn logs_with_selector_in_pipe_prints_every_byte_of_matching_jobs() {
+    let cluster = newest_cluster();
+    let command = r#"--shell 'echo $RAFTQ_INDEX; echo "::raftq progress 1"'"#;
+    succeed(&cluster, &format!("raftq submit -g night --name part --array 1-2 --wait {command}"));
+    succeed(&cluster, "raftq submit --wait -- echo other");
+
+    assert_eq!(succeed(&cluster, "raftq logs -g night"), "1\n::raftq progress 1\n2\n::raftq progress 1\n");
+    assert_eq!(succeed(&cluster, "raftq logs --name part -n 1"), "::raftq progress 1\n".repeat(2));
+    assert_eq!(typed(&cluster, "raftq logs").code, 2);
+    let on_terminal = succeed(&cluster, "script -qec 'raftq logs 1 -n 1' /dev/null");
+    assert_eq!(on_terminal.trim(), "1");
+}
+
+#[test]
+fn edit_with_selector_changes_only_unfinished_matching_jobs() {
+    let cluster = newest_cluster();
+    succeed(&cluster, "raftq submit -g night --tenant old --wait -- true");
+    succeed(&cluster, "raftq submit -g night --tenant old -q idle --array 1-2 -- true");
+    succeed(&cluster, "raftq submit --tenant old -q idle -- true");
+
+    assert!(succeed(&cluster, "raftq edit -g night --tenant new --dry-run").starts_with("matched\t2\nchanged\t0\n"));
+    succeed(&cluster, "raftq edit -g night --tenant new");
+    assert_eq!(succeed(&cluster, "raftq list -o tenant"), "old\nnew\nnew\nold\n");
+    assert_eq!(typed(&cluster, "raftq edit --tenant new").code, 2);
+}
