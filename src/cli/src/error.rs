@@ -63,7 +63,7 @@ pub enum CliError {
     #[error("{}", .0.message)]
     Rejected(ErrorBody),
     /// The command failed partway. The message starts with the work that was completed.
-    #[error("{done}; then: {failure}")]
+    #[error("{done}; then the command failed: {failure}")]
     Partial { done: String, failure: Box<CliError> },
     /// A node could not start, or had to stop.
     #[error("{0}")]
@@ -170,7 +170,7 @@ fn error_code(error: &ClientError) -> &'static str {
         ClientError::Timeout { .. } => "timeout",
         ClientError::Protocol { .. } => "protocol",
         ClientError::Usage(_) => USAGE,
-        ClientError::Refused(_) => unreachable!("refusals carry the cluster's own code"),
+        ClientError::Refused(_) => unreachable!("rejections carry the cluster's own code"),
     }
 }
 
@@ -202,31 +202,29 @@ pub fn exit_for_code(code: &str) -> ExitKind {
 fn add_hint(error: &ClientError) -> String {
     match error {
         ClientError::Unreachable { cause, .. } if cause.contains("not signed by any CA") => {
-            format!("{error}: name their CA with --ca or RAFTQ_CA")
+            format!("{error}: specify the CA of the nodes with --ca or RAFTQ_CA")
         }
         ClientError::Unreachable { cause, .. } if cause.contains("Permission denied") => {
-            format!("{error}: only the user of the node may use its socket (sudo -u raftq, after a package)")
+            format!("{error}: only the node's user can use its socket; for a packaged node, use `sudo -u raftq`")
         }
         ClientError::Unreachable { cause, .. } if cause.contains("certificate") || cause.contains("TLS") => {
             error.to_string()
         }
         ClientError::Unreachable { .. } => {
-            format!("{error}: start one with `raftq node`, or name one that runs with --server or RAFTQ_SERVER")
+            format!("{error}: start a node with `raftq node`, or specify a running node with --server or RAFTQ_SERVER")
         }
         ClientError::NoLeader { problem: None, .. } => format!("{error}; see `raftq cluster status --local`"),
         ClientError::Refused(refused) if refused.code == "internal" => {
-            format!("{error}; the node's log has the details")
+            format!("{error}; see the node's log for details")
         }
         ClientError::Refused(refused) if refused.code == "drained" => {
-            error.to_string().replace("wait for undrain", "`raftq drain off` opens them")
+            let detail = |name: &str| refused.details.get(name).and_then(|value| value.as_str());
+            let by = detail("by").map(|user| format!(" by {user}")).unwrap_or_default();
+            let reason = detail("reason").map(|reason| format!(": {reason}")).unwrap_or_default();
+            format!("submissions are closed (drained{by}{reason}); reopen them with `raftq drain off`")
         }
         ClientError::Refused(refused) if refused.code == "no_space" => {
             format!("{error} (docs/operations.md, `A disk is full`)")
-        }
-        ClientError::Refused(refused) if refused.message.contains("`command` is no field of a job") => {
-            "`command` is no field that a filter can compare: ops.args.argv has the words of a command, and ops.args.shell \
-             a line of the shell, as in --filter 'ops.args.shell =~ \"sort\"'"
-                .to_owned()
         }
         ClientError::Refused(refused) if refused.code == "gone" => {
             match refused.details.get("oldest").and_then(|oldest| oldest.as_str()) {

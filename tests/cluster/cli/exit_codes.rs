@@ -289,7 +289,7 @@ fn errors_are_printed_once_with_hint() {
     assert_eq!((said.code, said.stderr.lines().count()), (2, 1), "{}", said.stderr);
     typed(&cluster, "raftq drain on");
     let said = typed(&cluster, "raftq submit -- true");
-    assert!(said.code == 4 && said.stderr.ends_with("`raftq drain off` opens them\n"), "{}", said.stderr);
+    assert!(said.code == 4 && said.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", said.stderr);
 }
 
 #[test]

@@ -13,3 +13,4 @@ mod input_forms;
 mod local_node;
 mod retry_and_cancel;
 mod submit_options;
+mod terminal_views;

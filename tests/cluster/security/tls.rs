@@ -56,7 +56,7 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     let peer_ca = cluster.directory().join("ca/peer-ca.pem");
     for (flags, code, told) in [
         (vec!["--ca", ca.to_str().expect("text")], 4, "this cluster requires a token"),
-        (vec!["--ca", peer_ca.to_str().expect("text")], 3, "name their CA with --ca"),
+        (vec!["--ca", peer_ca.to_str().expect("text")], 3, "specify the CA of the nodes with --ca"),
         (vec![], 3, "this port requires TLS"),
     ] {
         let arguments = [&flags[..], &["--timeout", "2s", "submit", "-q", "build", "--", "true"]].concat();

@@ -44,8 +44,8 @@ impl CliError {
 }
 
 fn translate_error(error: ErrorBody) -> ErrorBody {
-    let told = error.details.get("field").and_then(|field| translate_message(field.as_str()?, &error.message));
-    match told {
+    let translated = error.details.get("field").and_then(|field| translate_message(field.as_str()?, &error.message));
+    match translated {
         Some(message) => ErrorBody { message, ..error },
         None => error,
     }
@@ -96,7 +96,9 @@ impl Unit {
 /// Replaces field names in an error message with the corresponding flags.
 pub fn with_field_flags(error: &ErrorBody) -> ErrorBody {
     let message = match &*error.code {
-        "not_cancelable" => error.message.replace("with kill, or after_op", "with --kill, or --after-op"),
+        "not_cancelable" => {
+            "the job is running; cancel it with --kill, or --after-op to let the current op finish".to_owned()
+        }
         _ => error.message.clone(),
     };
     ErrorBody { message, ..error.clone() }
@@ -108,7 +110,7 @@ mod tests {
 
     #[test]
     fn limits_are_displayed_in_flag_syntax() {
-        for (field, message, told) in [
+        for (field, message, translated) in [
             ("needs.cores", "must be from 0 to 4096", "--cores: must be from 0 to 4096"),
             ("needs.ram_mb", "must be from 0 to 67108864", "--ram: must be from 0 to 64T"),
             ("needs.time_s", "must be from 0 to 316224000", "--time: must be from 0 to 3660d"),
@@ -119,7 +121,7 @@ mod tests {
             ("every_ms", "must be at least a second", "--every: must be at least a second"),
             ("delay_ms", "give it as run_at_ms", "--delay: give it as --run-at"),
         ] {
-            assert_eq!(translate_message(field, &format!("{field}: {message}")).as_deref(), Some(told));
+            assert_eq!(translate_message(field, &format!("{field}: {message}")).as_deref(), Some(translated));
         }
         assert_eq!(translate_message("queue", "queue: may contain letters"), None);
     }

@@ -171,12 +171,12 @@ pub enum ColumnWidth {
     Content,
     /// As wide as its longest cell, up to a sixth of the terminal.
     Capped,
-    /// The width that the other columns leave.
+    /// An equal share of the width that the other columns leave.
     Fill,
 }
 
 const COLUMN_GAP: usize = 2;
-/// The minimum width of the flexible column, even on a narrow terminal.
+/// The minimum width of a flexible column, even on a narrow terminal.
 const FILL_WIDTH_MIN: usize = 8;
 
 /// Writes rows under their headings, one line each, within the width of the terminal.
@@ -193,9 +193,15 @@ pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], look
     }
     let others: usize =
         widths.iter().zip(headings).filter(|(_, (_, room))| *room != ColumnWidth::Fill).map(|(width, _)| width).sum();
-    let rest = look.width.saturating_sub(others + COLUMN_GAP * headings.len().saturating_sub(1)).max(FILL_WIDTH_MIN);
-    for (width, _) in widths.iter_mut().zip(headings).filter(|(_, (_, room))| *room == ColumnWidth::Fill) {
-        *width = (*width).min(rest);
+    let mut rest = look.width.saturating_sub(others + COLUMN_GAP * headings.len().saturating_sub(1));
+    let mut flexible: Vec<usize> =
+        (0..headings.len()).filter(|index| headings[*index].1 == ColumnWidth::Fill).collect();
+    // Narrow columns go first, so that the wider columns get the space that they leave.
+    flexible.sort_by_key(|index| widths[*index]);
+    for (position, index) in flexible.iter().enumerate() {
+        let share = rest / (flexible.len() - position);
+        widths[*index] = widths[*index].min(share.max(FILL_WIDTH_MIN));
+        rest = rest.saturating_sub(widths[*index]);
     }
     let head: Vec<Cell> = headings.iter().map(|(heading, _)| Cell::new(heading, Style::Dim)).collect();
     std::iter::once(&head).chain(rows).map(|row| render_row(row, &widths, look.color)).collect()

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::format_cell;
+use super::{
+    format::{pluralize, relative_time},
+    format_cell,
+};
 use crate::parse::units;
 
 /// The unit suffixes of field names. The formatted value includes the unit, so the label omits it.
@@ -64,13 +67,13 @@ pub fn megabytes(mb: u64) -> String {
 
 /// Formats a timestamp together with its distance from `now`: `2026-12-24 18:00:00 (in 5 h)`.
 pub fn timestamp(at: u64, now: u64) -> String {
-    format!("{} ({})", units::format_time(at), super::format::relative_time(at, now))
+    format!("{} ({})", units::format_time(at), relative_time(at, now))
 }
 
 /// Formats the named resources of a job or worker: `avx512, gpu 0.5, license 2`. A list holds one share per device.
 pub fn named_resources(resources: &Value) -> Vec<String> {
     let describe = |(name, amount): (&String, &Value)| match amount {
-        Value::Array(devices) => format!("{name} {}", devices.len()),
+        Value::Array(devices) => format!("{name} ({})", pluralize(devices.len() as u64, "device")),
         Value::Number(number) => format!("{name} {}", number.as_f64().unwrap_or_default()),
         _ => name.clone(),
     };
@@ -116,7 +119,7 @@ mod tests {
     #[test]
     fn format_resources_with_devices_and_labels_lists_each() {
         let resources = json!({ "avx512": true, "gpu": [1, 0.5], "io": 4.0 });
-        assert_eq!(named_resources(&resources), ["avx512", "gpu 2", "io 4"]);
+        assert_eq!(named_resources(&resources), ["avx512", "gpu (2 devices)", "io 4"]);
         assert_eq!(capacity(&json!({ "cores": 1.5, "ram_mb": 512, "disk_mb": 0 })), ["1.5 cores", "512 MB RAM"]);
     }
 }

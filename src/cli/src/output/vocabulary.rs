@@ -2,7 +2,7 @@
 //!
 //! Piped output and `--json` keep the API values, because scripts match them.
 
-use raftq_api::QueueView;
+use raftq_api::{QueueView, Suspension};
 
 /// The API statuses of waiting jobs.
 pub const WAITING: [&str; 3] = ["queued", "delayed", "blocked"];
@@ -11,9 +11,9 @@ pub const RUNNING: [&str; 3] = ["reserved", "running", "canceling"];
 
 /// Returns the term for an API status. `suspended` distinguishes a failed job from a job on hold, because both have the
 /// status `buried`. An unknown status is returned unchanged.
-pub fn state_name<'a>(status: &'a str, suspended: Option<&str>) -> &'a str {
+pub fn state_name(status: &str, suspended: Option<Suspension>) -> &str {
     match (status, suspended) {
-        ("buried", Some("on_hold" | "unschedulable")) => "on hold",
+        ("buried", Some(Suspension::OnHold | Suspension::Unschedulable)) => "on hold",
         ("buried" | "error", _) => "failed",
         ("success", _) => "succeeded",
         _ if WAITING.contains(&status) => "waiting",
@@ -67,9 +67,9 @@ mod tests {
             ("canceling", None, "running"),
             ("success", None, "succeeded"),
             ("error", None, "failed"),
-            ("buried", Some("failed"), "failed"),
-            ("buried", Some("on_hold"), "on hold"),
-            ("buried", Some("unschedulable"), "on hold"),
+            ("buried", Some(Suspension::Failed), "failed"),
+            ("buried", Some(Suspension::OnHold), "on hold"),
+            ("buried", Some(Suspension::Unschedulable), "on hold"),
             ("canceled", None, "canceled"),
             ("added_later", None, "added_later"),
         ] {

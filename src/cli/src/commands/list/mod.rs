@@ -18,7 +18,8 @@ use crate::{
     parse::{selector::SelectorArgs, units},
     requests::{
         job_json::JobJson,
-        pagination::{JobPage, PAGE_MAX},
+        legacy,
+        pagination::{JobPage, PAGE_MAX, Query},
     },
 };
 
@@ -86,7 +87,8 @@ pub struct ListArgs {
     /// Sort jobs in the order in which they will run instead of by ID
     #[arg(help_heading = "Output", long)]
     by_priority: bool,
-    /// Group jobs by status, exit code and failure reason, and show this many jobs per group [default: no grouping]
+    /// Group jobs by status, exit code and failure reason, and show this many jobs per group. To group failures by
+    /// their error messages, use `raftq failures` [default: no grouping]
     #[arg(help_heading = "Output", long, value_name = "N")]
     similar: Option<u32>,
     #[command(flatten)]
@@ -104,32 +106,24 @@ const SIMILAR: &str = "similar";
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
-    let for_people = context.output.is_terminal() && args.fields.is_none() && args.similar.is_none();
-    if for_people && args.has_default_order() {
-        let (jobs, more) = table::fetch_newest(context, args.query(), args.limit.jobs).await?;
-        printer::print_table(context, &jobs)?;
-        if more {
-            context.output.note(&format!("these are the newest {}; for more: --limit N", jobs.len()));
-        }
-        if jobs.is_empty() {
-            hint_archived_matches(context, &args).await;
-        }
-        return Ok(ExitKind::Ok);
-    }
-    let usual: &[&str] = match args.similar {
-        Some(_) => &SIMILAR_FIELDS,
-        None if for_people => &table::FIELDS,
-        None => &FIELDS,
-    };
+    let usual: &[&str] = if args.similar.is_some() { &SIMILAR_FIELDS } else { &FIELDS };
     let mut fields = chosen_fields(usual, args.fields.as_deref());
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
-        return Err(CliError::usage("the field `similar` needs --similar N, which groups similar jobs"));
+        return Err(CliError::usage("the field `similar` requires --similar N, which groups similar jobs"));
     }
+    let mut layout = table::Layout::new(args.fields.as_deref());
+    let is_terminal = context.output.is_terminal();
     let mut query = args.query();
-    query.push(("fields", api_fields(&fields).join(",")));
+    query.push(("fields", if is_terminal { layout.api_fields() } else { api_fields(&fields).join(",") }));
+    if is_terminal && layout.is_standard() && args.similar.is_none() && args.has_default_order() {
+        return print_newest(context, &args, query, &layout).await;
+    }
     // `similar` is the group size. The API adds this field automatically and rejects it in a field list.
-    fields.extend(args.similar.filter(|_| !fields.iter().any(|field| field == SIMILAR)).map(|_| SIMILAR.to_owned()));
-    let mut listing = printer::ListPrinter::new(context, fields, for_people);
+    if args.similar.is_some() && !layout.has_column(SIMILAR) {
+        fields.push(SIMILAR.to_owned());
+        layout.add_column(SIMILAR);
+    }
+    let mut listing = printer::ListPrinter::new(context, fields, layout);
     loop {
         let next = read_pages(context, &args, &query, &mut listing).await?;
         if !args.wait || !listing.is_empty() || args.limit.jobs == 0 {
@@ -141,9 +135,21 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
             return Ok(exit);
         }
         if context.wait_deadline().is_some_and(|end| Instant::now() >= end) {
-            return Err(CliError::TimedOut("no job matched in time".into()));
+            return Err(CliError::TimedOut("timed out waiting for a matching job".into()));
         }
     }
+}
+
+async fn print_newest(context: &CliContext, args: &ListArgs, query: Query, layout: &table::Layout) -> CliResult {
+    let (jobs, has_older) = table::fetch_newest(context, query, args.limit.jobs).await.map_err(with_cli_columns)?;
+    printer::print_table(context, &jobs, layout)?;
+    if has_older {
+        context.output.note(&format!("showing the newest {} jobs; use --limit N to show more", jobs.len()));
+    }
+    if jobs.is_empty() {
+        hint_archived_matches(context, args).await;
+    }
+    Ok(ExitKind::Ok)
 }
 
 /// Prints a hint on a terminal if the result is empty but archived jobs match.
@@ -202,8 +208,16 @@ async fn fetch_page(
     query.extend(after.map(|after| ("after", after.to_owned())));
     query.extend(waits.then(|| ("wait_ms", LONG_POLL_TIMEOUT.as_millis().to_string())));
     let wait = if waits { LONG_POLL_TIMEOUT } else { Duration::ZERO };
-    let call = Call::read(path_with_query("/v1/jobs", &query), context.deadline() + wait).waiting(wait);
-    context.send_json(context.apply_consistency(call)).await
+    let call = |query: &[(&str, String)]| {
+        let call = Call::read(path_with_query("/v1/jobs", query), context.deadline() + wait).waiting(wait);
+        context.apply_consistency(call)
+    };
+    match (context.send_json(call(&query)).await, legacy::without_typed_fields(&query)) {
+        (Err(failure), Some(query)) if legacy::rejects_field(&failure, "fields") => {
+            context.send_json(call(&query)).await
+        }
+        (outcome, _) => outcome,
+    }
 }
 
 /// Adds the CLI's own columns to an error that lists the valid job fields.

@@ -12,8 +12,9 @@ use crate::{
 
 pub struct ListPrinter<'a> {
     context: &'a CliContext,
+    /// The columns of piped output.
     fields: Vec<String>,
-    for_people: bool,
+    layout: table::Layout,
     /// The buffered jobs for terminal output.
     kept: Vec<JobJson>,
     count: usize,
@@ -22,8 +23,8 @@ pub struct ListPrinter<'a> {
 }
 
 impl<'a> ListPrinter<'a> {
-    pub fn new(context: &'a CliContext, fields: Vec<String>, for_people: bool) -> Self {
-        Self { context, fields, for_people, kept: Vec::new(), count: 0, missing: Vec::new() }
+    pub fn new(context: &'a CliContext, fields: Vec<String>, layout: table::Layout) -> Self {
+        Self { context, fields, layout, kept: Vec::new(), count: 0, missing: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -59,18 +60,11 @@ impl<'a> ListPrinter<'a> {
         if output.is_json() {
             let begin = if self.is_empty() { JSON_PREFIX } else { "" };
             output.line(&format!(r#"{begin}],"next":{}}}"#, json!(next)))?;
-        } else if self.for_people {
-            if !self.kept.is_empty() || self.missing.is_empty() {
-                print_table(self.context, &self.kept)?;
-            }
-        } else if output.is_terminal() {
-            if self.is_empty() {
-                output.line("no jobs")?;
-            }
-            self.print_rows(&self.kept)?;
+        } else if output.is_terminal() && (!self.kept.is_empty() || self.missing.is_empty()) {
+            print_table(self.context, &self.kept, &self.layout)?;
         }
         if let Some(next) = next.filter(|_| !output.is_json()) {
-            output.note(&format!("there are more: --limit N, or --after {next}"));
+            output.note(&format!("more jobs match; use --limit N, or continue with --after {next}"));
         }
         for id in &self.missing {
             output.report_rejection("job", *id, &ErrorBody::new("not_found", format!("there is no job {id}")));
@@ -88,9 +82,11 @@ impl<'a> ListPrinter<'a> {
 /// The start of the API response. `--json` prints all pages as one object.
 const JSON_PREFIX: &str = r#"{"jobs":["#;
 
-pub fn print_table(context: &CliContext, jobs: &[JobJson]) -> Result<(), CliError> {
+pub fn print_table(context: &CliContext, jobs: &[JobJson], layout: &table::Layout) -> Result<(), CliError> {
     match jobs {
         [] => Ok(context.output.line("no jobs")?),
-        jobs => Ok(context.output.raw(table::render_table(jobs, context.output.render_context()).as_bytes())?),
+        jobs => {
+            Ok(context.output.raw(table::render_table(jobs, layout, context.output.render_context()).as_bytes())?)
+        }
     }
 }

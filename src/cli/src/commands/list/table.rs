@@ -3,25 +3,32 @@
 use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
-use raftq_api::{JobView, OpView, StatsResponse, json::big_numbers};
+use raftq_api::{JobView, OpView, StatsResponse, json::big_numbers, last_line};
 use serde_json::Value;
 
+use super::{api_fields, column};
 use crate::{
     commands::show,
     context::CliContext,
     error::CliError,
-    output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+    output::{
+        control_lines::visible_text,
+        format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+        humanize::{self, megabytes},
+        vocabulary::state_name,
+    },
     parse::units::format_duration,
     requests::{
-        job_json::{JobJson, UNSERVED, display_status},
+        job_json::{self, JobJson},
         pagination::{PAGE_MAX, Query},
     },
 };
 
-/// The job fields that the view requires.
-pub const FIELDS: [&str; 11] = [
+/// The job fields that the standard columns require.
+const FIELDS: [&str; 13] = [
     "id",
     "status",
+    "suspended",
     "queue",
     "name",
     "received_at",
@@ -29,13 +36,63 @@ pub const FIELDS: [&str; 11] = [
     "ended_at",
     "changed_at",
     "ready_at",
-    "held_by",
+    "wait_reasons",
+    "progress",
     "ops",
 ];
+/// The fields that already have a standard column, and that `-o +FIELD` therefore does not repeat.
+const STANDARD_COLUMNS: [&str; 4] = ["id", "status", "command", "queue"];
+/// A requested column is truncated only if it is wider than this.
+const REQUESTED_WIDTH_MAX: usize = 30;
 /// The minimum terminal width for showing memory usage and limits.
 const WIDE_LAYOUT_WIDTH: usize = 100;
+/// The minimum terminal width for showing run times.
+const TIME_LAYOUT_WIDTH: usize = 60;
+/// The width to reserve for the details when choosing the other columns.
+const DETAILS_WIDTH: usize = 35;
 /// The page size, which is small because ops can contain output.
 const JOBS_PER_REQUEST: usize = 200;
+
+/// The columns of the table.
+pub struct Layout {
+    has_standard_columns: bool,
+    /// The fields that the user requested, in addition to any standard columns.
+    requested: Vec<String>,
+}
+
+impl Layout {
+    /// Interprets the value of `-o`: `+a,b` adds to the standard columns, and `a,b` replaces them.
+    pub fn new(typed: Option<&str>) -> Self {
+        let has_standard_columns = typed.is_none_or(|typed| typed.starts_with('+'));
+        let mut requested = super::chosen_fields(&[], typed);
+        requested.retain(|field| !(has_standard_columns && STANDARD_COLUMNS.contains(&field.as_str())));
+        Self { has_standard_columns, requested }
+    }
+
+    pub fn is_standard(&self) -> bool {
+        self.has_standard_columns
+    }
+
+    pub fn has_column(&self, field: &str) -> bool {
+        self.requested.iter().any(|requested| requested == field)
+    }
+
+    pub fn add_column(&mut self, field: &str) {
+        self.requested.push(field.to_owned());
+    }
+
+    /// Returns the value of the `fields` parameter.
+    pub fn api_fields(&self) -> String {
+        let mut fields = self.requested.clone();
+        if self.has_standard_columns {
+            fields.extend(FIELDS.map(str::to_owned));
+        } else {
+            fields.extend(self.has_column("status").then(|| "suspended".to_owned()));
+            fields.extend(self.has_column("held_by").then(|| "wait_reasons".to_owned()));
+        }
+        api_fields(&fields).join(",")
+    }
+}
 
 /// Returns the newest `limit` matching jobs, oldest first, and whether older jobs match.
 pub async fn fetch_newest(
@@ -45,7 +102,7 @@ pub async fn fetch_newest(
 ) -> Result<(Vec<JobJson>, bool), CliError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let at_once = limit.saturating_add(1).min(JOBS_PER_REQUEST);
-    query.extend([("fields", FIELDS.join(",")), ("limit", at_once.to_string())]);
+    query.push(("limit", at_once.to_string()));
     let by_age = [&query[..], &[("order", "newest".to_owned())]].concat();
     let mut pages = pin!(context.list_jobs(by_age));
     let mut jobs = Vec::new();
@@ -83,30 +140,98 @@ async fn fetch_newest_legacy(
     Ok((jobs, first > 0 || older > 0))
 }
 
-/// Renders the table. The name column appears only if a job has a name.
-pub fn render_table(jobs: &[JobJson], look: RenderContext) -> String {
-    let has_names = jobs.iter().any(|job| job.name.is_some());
-    let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
-    let has_memory = is_wide && jobs.iter().any(|job| memory(job).is_some());
-    let mut headings = vec![("ID", ColumnWidth::Content), ("STATE", ColumnWidth::Content)];
-    headings.extend(has_names.then_some(("NAME", ColumnWidth::Capped)));
-    headings.extend([("COMMAND", ColumnWidth::Fill), ("QUEUE", ColumnWidth::Capped), ("TIME", ColumnWidth::Content)]);
-    headings.extend(has_memory.then_some(("MEMORY", ColumnWidth::Content)));
-    headings.push(("WHEN", ColumnWidth::Content));
-    let row = |job: &JobJson| {
-        let mut row =
-            vec![job.id().to_string().into(), Cell::new(display_status(job), Style::for_status(job.status()))];
-        row.extend(has_names.then(|| job.name.as_deref().unwrap_or_default().into()));
-        row.extend([
-            command(&job.ops).into(),
-            job.queue.as_deref().unwrap_or_default().into(),
-            run_time(job, look.now, is_wide).unwrap_or_default().into(),
-        ]);
-        row.extend(has_memory.then(|| memory(job).unwrap_or_default().into()));
-        row.push(time_or_wait_reason(job, look.now));
-        row
+struct Column {
+    heading: String,
+    width: ColumnWidth,
+    cells: Vec<Cell>,
+}
+
+impl Column {
+    fn new(heading: &str, width: ColumnWidth, jobs: &[JobJson], cell: impl Fn(&JobJson) -> Cell) -> Self {
+        Self { heading: heading.to_owned(), width, cells: jobs.iter().map(cell).collect() }
+    }
+
+    fn if_nonempty(self) -> Option<Self> {
+        self.cells.iter().any(|cell| !cell.text.is_empty()).then_some(self)
+    }
+}
+
+pub fn render_table(jobs: &[JobJson], layout: &Layout, look: RenderContext) -> String {
+    let mut columns = if layout.has_standard_columns { standard_columns(jobs, look) } else { Vec::new() };
+    for field in &layout.requested {
+        if !(layout.has_standard_columns && field == "name" && jobs.iter().any(|job| job.name.is_some())) {
+            columns.push(requested_column(field, jobs));
+        }
+    }
+    let headings: Vec<_> = columns.iter().map(|column| (column.heading.as_str(), column.width)).collect();
+    let row = |index: usize| columns.iter().map(|column| column.cells[index].clone()).collect();
+    render_columns(&headings, &(0..jobs.len()).map(row).collect::<Vec<_>>(), look)
+}
+
+/// Returns the standard columns. The name, memory and details appear only if a job has them.
+fn standard_columns(jobs: &[JobJson], look: RenderContext) -> Vec<Column> {
+    let text = |text: Option<String>| Cell::from(text.unwrap_or_default());
+    let details = Column::new("DETAILS", ColumnWidth::Fill, jobs, |job| text(details(job))).if_nonempty();
+    // The details matter more than the measurements, which are omitted first on a narrow terminal.
+    let width = look.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
+    let (is_wide, has_time) = (width >= WIDE_LAYOUT_WIDTH, width >= TIME_LAYOUT_WIDTH);
+    let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, look.now)).unwrap_or_default();
+    let columns = [
+        Some(Column::new("ID", ColumnWidth::Content, jobs, |job| job.id().to_string().into())),
+        Some(Column::new("STATUS", ColumnWidth::Content, jobs, status_cell)),
+        Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(job.name.clone())).if_nonempty(),
+        Some(Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| command(&job.ops).into())),
+        Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| text(job.queue.clone()))),
+        has_time.then(|| Column::new("TIME", ColumnWidth::Content, jobs, |job| text(run_time(job, look.now, is_wide)))),
+        Column::new("MEMORY", ColumnWidth::Content, jobs, |job| text(memory(job))).if_nonempty().filter(|_| is_wide),
+        Some(Column::new("WHEN", ColumnWidth::Content, jobs, |job| Cell::new(when(job), Style::Dim))),
+        details,
+    ];
+    columns.into_iter().flatten().collect()
+}
+
+fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
+    let cell = |job: &JobJson| match field {
+        "status" => status_cell(job),
+        "held_by" | "wait_reasons" if !job.wait_reasons.is_empty() => job.wait_messages().join("; ").into(),
+        "resources" => humanize::named_resources(&job.raw[field]).join(", ").into(),
+        super::COMMAND | super::LAST_ATTEMPT_COLUMN => column(field, job).into(),
+        _ => humanize::value(field, &job.raw[field]).into(),
     };
-    render_columns(&headings, &jobs.iter().map(row).collect::<Vec<_>>(), look)
+    let mut column = Column::new(&humanize::label(field).to_uppercase(), ColumnWidth::Content, jobs, cell);
+    if column.cells.iter().any(|cell| cell.text.chars().count() > REQUESTED_WIDTH_MAX) {
+        column.width = ColumnWidth::Fill;
+    }
+    column
+}
+
+/// Returns the job's state in the vocabulary for people.
+pub fn state_of(job: &JobJson) -> &str {
+    state_name(job.status(), job_json::suspension(job))
+}
+
+fn status_cell(job: &JobJson) -> Cell {
+    Cell::new(state_of(job), Style::for_status(state_of(job)))
+}
+
+/// Returns why a job failed or waits, or where it runs.
+fn details(job: &JobJson) -> Option<String> {
+    match state_of(job) {
+        "failed" => {
+            let attempt = job.last_attempt()?;
+            let (cause, stderr) = (show::attempt_outcome(attempt), attempt.stderr.as_deref().map(visible_text));
+            let error = attempt.error.as_deref().filter(|_| attempt.terminating_signal().is_none());
+            let line = stderr.as_deref().and_then(last_line).or_else(|| last_line(error?));
+            Some(line.map_or_else(|| cause.clone(), |line| format!("{cause}: {line}")))
+        }
+        "running" => {
+            let percent = job.raw["progress"]["fraction"].as_f64().map(|part| format!("{:.0}%", part * 100.0));
+            let worker = job.ops.iter().find_map(|op| op.worker.as_ref()).map(|worker| format!("on {worker}"));
+            let canceling = (job.status() == "canceling").then(|| "being canceled".to_owned());
+            Some([canceling, percent, worker].into_iter().flatten().collect::<Vec<_>>().join(" "))
+        }
+        state => job.wait_messages().into_iter().find(|message| *message != state).map(str::to_owned),
+    }
 }
 
 /// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
@@ -142,34 +267,6 @@ fn is_running(job: &JobView) -> bool {
 fn limit<'j>(job: &'j JobView, name: &str) -> Option<&'j Value> {
     let first = &job.ops.first()?.args[name];
     job.ops.iter().all(|op| op.args[name] == *first).then_some(first)
-}
-
-fn megabytes(mb: u64) -> String {
-    if mb < 10_240 && !mb.is_multiple_of(1024) { format!("{mb} MB") } else { format!("{} GB", (mb + 512) / 1024) }
-}
-
-/// Returns the wait reason of a waiting job, or else the time of the last state change.
-fn time_or_wait_reason(job: &JobView, now: u64) -> Cell {
-    let waits = |reason: &&str| *reason == UNSERVED || matches!(display_status(job), "queued" | "blocked");
-    let reason = job.held_by.first().map(String::as_str).filter(waits);
-    match reason.map(short_wait_reason) {
-        Some(reason) => Cell::new(reason, Style::Held),
-        None => Cell::new(status_time(job).map(|at| relative_time(at, now)).unwrap_or_default(), Style::Dim),
-    }
-}
-
-/// Shortens the node's wait reason to fit a column: `job 17`, `paused`.
-fn short_wait_reason(reason: &str) -> &str {
-    match reason {
-        "its queue is paused" | "all queues are paused" => "paused",
-        "no known worker has what it needs" | UNSERVED => "too large",
-        _ if reason.contains("no worker is known") || reason.starts_with("the pool is inactive") => "no worker",
-        _ => {
-            let starts = ["waits for earlier jobs of ", "waits for "];
-            let about = starts.iter().find_map(|start| reason.strip_prefix(start)).unwrap_or(reason);
-            about.split(" is full").next().unwrap_or(about)
-        }
-    }
 }
 
 /// The command line of a job's first op, or its kind and the start of its body.
@@ -211,21 +308,21 @@ mod tests {
 
     fn jobs() -> Vec<JobJson> {
         let exec = |argv: &[&str]| json!([{ "kind": "exec", "args": { "argv": argv } }]);
-        let shell = |line: &str| json!([{ "kind": "exec", "args": { "shell": line } }]);
         let jobs = [
             json!({ "id": 998, "status": "success", "queue": "default", "name": "nightly", "ended_at": NOW - 7_200_000,
                     "ops": [{ "kind": "exec", "args": { "argv": ["./extract", "--day", "2026-11-20", "--into", "/srv/warehouse/incoming/2026-11-20"],
                                                      "timeout_s": 7200, "max_ram_mb": 2048 },
                               "history": [{ "wall_ms": 65_000, "peak_ram_mb": 1_340 }] }] }),
             json!({ "id": 999, "status": "buried", "queue": "a-queue-with-a-long-name", "changed_at": NOW - 190_000,
-                    "ops": shell("sort a |\n\tuniq > b") }),
+                    "ops": [{ "kind": "exec", "args": { "shell": "sort a |\n\tuniq > b" },
+                              "history": [{ "fail_reason": "exit_nonzero", "exit_code": 2, "stderr": "no a\n" }] }] }),
             json!({ "id": 1000, "status": "running", "queue": "default", "started_at": NOW - 12_000,
                     "ops": [exec(&["make"])[0], exec(&["make", "install"])[0]] }),
             json!({ "id": 1001, "status": "delayed", "queue": "mail", "name": "\u{1b}[2J\u{1b}[31mred",
                     "ready_at": NOW + 300_000, "ops": [{ "kind": "body", "body": "hello \u{7}\u{202e}you" }] }),
-            json!({ "id": 1002, "status": "queued", "queue": "mail", "received_at": NOW, "held_by": ["its queue is paused"],
+            json!({ "id": 1002, "status": "queued", "queue": "mail", "received_at": NOW, "wait_reasons": [{ "code": "queue_paused", "message": "paused" }],
                     "ops": [{ "kind": "resize", "args": { "width": 80 } }] }),
-            json!({ "id": 1003, "status": "blocked", "queue": "mail", "received_at": NOW - 86_400_000, "held_by": ["waits for job 999"],
+            json!({ "id": 1003, "status": "blocked", "queue": "mail", "received_at": NOW - 86_400_000, "wait_reasons": [{ "code": "dependency", "job": 999, "message": "waiting for job 999" }],
                     "ops": [{ "kind": "sleep", "args": { "seconds": 600 } }] }),
         ];
         jobs.into_iter().map(sample).collect()
@@ -233,29 +330,35 @@ mod tests {
 
     #[test]
     fn table_matches_expected_layout() {
-        for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
-            let drawn = render_table(&jobs(), RenderContext { width, color: false, now: NOW });
+        for (width, golden) in [
+            (80, include_str!("golden/80.txt")),
+            (120, include_str!("golden/120.txt")),
+            (160, include_str!("golden/160.txt")),
+        ] {
+            let drawn = render_table(&jobs(), &Layout::new(None), RenderContext { width, color: false, now: NOW });
             assert!(drawn == golden, "at {width} columns:\n{drawn}");
             assert!(drawn.lines().all(|line| line.chars().count() <= width), "{drawn}");
         }
     }
 
     #[test]
-    fn buried_job_shows_bury_cause() {
-        let told = |reason: &str| {
-            let job: JobJson = sample(json!({ "status": "buried", "changed_at": NOW, "held_by": [reason] }));
-            (display_status(&job).to_owned(), time_or_wait_reason(&job, NOW).text)
-        };
-        assert_eq!(told("buried; kick it to run it again"), ("failed".to_owned(), "now".to_owned()));
-        assert_eq!(told("put aside until it is kicked by its id"), ("aside".to_owned(), "now".to_owned()));
-        assert_eq!(told(UNSERVED), ("aside".to_owned(), "too large".to_owned()));
+    fn render_requested_fields_adds_or_replaces_columns() {
+        let job = json!({ "id": 7, "status": "buried", "suspended": "on_hold", "queue": "q", "run_ms": 2000 });
+        let look = RenderContext { width: 80, color: false, now: NOW };
+        let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), look);
+        assert_eq!(
+            render("+queue,run_ms"),
+            "ID  STATUS   COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q                  2s\n"
+        );
+        assert_eq!(render("status,id"), "STATUS   ID\non hold  7\n");
+        assert_eq!(Layout::new(Some("status,command")).api_fields(), "status,ops,suspended");
     }
 
     #[test]
     fn color_applies_to_states_but_not_users() {
         let look = RenderContext { width: 80, color: true, now: NOW };
-        let drawn = render_table(&jobs(), look);
-        assert!(drawn.contains("\x1b[31mfailed\x1b[0m") && drawn.contains("\x1b[32msuccess\x1b[0m"), "{drawn}");
+        let drawn = render_table(&jobs(), &Layout::new(None), look);
+        assert!(drawn.contains("\x1b[31mfailed\x1b[0m") && drawn.contains("\x1b[32msucceeded\x1b[0m"), "{drawn}");
         assert!(!drawn.contains("\x1b[31mred") && !drawn.contains("\x1b[2J"), "{drawn}");
     }
 }

@@ -28,26 +28,26 @@ enum Aggregation {
 
 pub fn draw(history: &HistoryResponse, range: HistoryRange, look: RenderContext) -> String {
     let Some(since) = history.since else {
-        return "The node has not seen anything yet: it has just started, or no node leads.\n".to_owned();
+        return "No history yet: the node has just started, or the cluster has no leader.\n".to_owned();
     };
     if history.at.is_empty() {
-        return "The node has just begun to look. Ask again in a few seconds.\n".to_owned();
+        return "The node has just started recording. Try again in a few seconds.\n".to_owned();
     }
     let width = look.width.clamp(50, 160) - NAME_WIDTH - FIGURES_WIDTH;
     let begin = start_time(history, range, width, look.now);
     let columns = |values: &[u64], joined| columns(history, values, begin, width, look.now, joined);
-    let total = |values: &[u64]| format!("{} in all", values.iter().sum::<u64>());
+    let total = |values: &[u64]| format!("{} total", values.iter().sum::<u64>());
     let last = |values: &[u64]| values.last().copied().unwrap_or_default();
     let age = |ms| format_duration(Duration::from_millis(ms));
     let (waiting, oldest) = (&history.waiting, &history.oldest_ms);
     let most = |values: &[u64]| values.iter().copied().max().unwrap_or_default();
     let counted = |name, values: &[u64], style| {
-        let figures = [format!("most {} a min", peak_per_minute(values, history.step_ms)), total(values)];
+        let figures = [format!("peak {}/min", peak_per_minute(values, history.step_ms)), total(values)];
         chart(name, &columns(values, Aggregation::Sum), figures, style, look)
     };
     let states = [
-        ("waiting", waiting, [format!("most {}", most(waiting)), format!("{} now", last(waiting))]),
-        ("oldest", oldest, [format!("most {}", age(most(oldest))), format!("{} now", age(last(oldest)))]),
+        ("waiting", waiting, [format!("peak {}", most(waiting)), format!("{} now", last(waiting))]),
+        ("oldest", oldest, [format!("peak {}", age(most(oldest))), format!("{} now", age(last(oldest)))]),
     ];
     let mut drawn = heading(since, range, look) + "\n";
     drawn += &counted("submitted", &history.submitted, Style::Busy);
@@ -62,7 +62,7 @@ pub fn draw(history: &HistoryResponse, range: HistoryRange, look: RenderContext)
 fn heading(since: u64, range: HistoryRange, look: RenderContext) -> String {
     let is_whole = since + range.milliseconds() <= look.now;
     let seen = match relative_time(since, look.now).strip_suffix(" ago") {
-        Some(time) if !is_whole => format!("; data of the last {time}"),
+        Some(time) if !is_whole => format!("; data covers the last {time}"),
         _ => String::new(),
     };
     format!("The last {}{seen}\n", range.name())

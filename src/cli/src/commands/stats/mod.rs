@@ -2,14 +2,21 @@
 
 mod chart;
 
-use raftq_api::HistoryResponse;
+use raftq_api::{HistoryResponse, RatesView, StatsResponse, TotalsView};
 use raftq_client::{Method, path_segment};
 use serde_json::{Value, json};
 
 use crate::{
     context::CliContext,
     error::{CliResult, ExitKind},
+    output::{
+        details::Details,
+        format::pluralize,
+        humanize,
+        vocabulary::{RUNNING, WAITING},
+    },
     parse::units,
+    requests::decoded::Decoded,
 };
 
 #[derive(Debug, clap::Args)]
@@ -54,25 +61,49 @@ pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
     if let Some(range) = args.history {
         return history(context, range).await;
     }
-    let answer: Value = match &args.forget {
-        Some(group) => {
-            let path = format!("/v1/stats/groups/{}", path_segment(group));
-            context.write(Method::DELETE, &path, &json!({})).await?
-        }
-        None => context.read("/v1/stats", &[]).await?,
-    };
-    context.output.document(&answer)?;
+    if let Some(group) = &args.forget {
+        let path = format!("/v1/stats/groups/{}", path_segment(group));
+        let response: Value = context.write(Method::DELETE, &path, &json!({})).await?;
+        context.output.outcome(&format!("Deleted the learned usage of resource group {group}."), &response)?;
+        return Ok(ExitKind::Ok);
+    }
+    let stats: Decoded<StatsResponse> = context.read("/v1/stats", &[]).await?;
+    match context.output.is_terminal() {
+        true => context.output.details(&describe(&stats))?,
+        false => context.output.document(&stats.raw)?,
+    }
     Ok(ExitKind::Ok)
 }
 
+fn describe(stats: &StatsResponse) -> Details {
+    let live = |statuses: &[&str]| statuses.iter().filter_map(|status| stats.live.get(*status)).sum::<u64>();
+    let (waiting, running, failed) = (live(&WAITING), live(&RUNNING), live(&["buried"]).saturating_sub(stats.aside));
+    let TotalsView { submitted, success, error, canceled, archived, .. } = stats.totals;
+    let RatesView { submitted_per_s, ended_per_s } = stats.rates;
+    let mut details = Details::default();
+    details.add("Jobs", format!("{waiting} waiting, {running} running, {failed} failed, {} on hold", stats.aside));
+    details.add("Submitted", submitted.to_string());
+    details.add("Finished", format!("{success} succeeded, {error} failed, {canceled} canceled ({archived} archived)"));
+    details.add("Throughput", format!("{submitted_per_s:.1} jobs/s submitted, {ended_per_s:.1} jobs/s finished"));
+    details.add_optional("Time left", stats.etc_ms.map(|ms| format!("about {}", humanize::duration(ms))));
+    details.add("Workers", stats.workers.to_string());
+    let learned = stats.learned.iter().map(|(group, usage)| {
+        let mut facts = humanize::capacity(&json!(usage));
+        facts.push(pluralize(usage.runs, "run"));
+        format!("{group}: {}", facts.join(", "))
+    });
+    details.add("Learned usage", learned.collect::<Vec<_>>().join("\n"));
+    details
+}
+
 async fn history(context: &CliContext, range: HistoryRange) -> CliResult {
-    let answer: Value = context.read("/v1/stats/history", &[("range", range.name().to_owned())]).await?;
+    let response: Value = context.read("/v1/stats/history", &[("range", range.name().to_owned())]).await?;
     let output = &context.output;
     if output.is_json() {
-        output.json(&answer)?;
+        output.json(&response)?;
         return Ok(ExitKind::Ok);
     }
-    let history: HistoryResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
+    let history: HistoryResponse = serde_json::from_value(response).map_err(anyhow::Error::from)?;
     match output.is_terminal() {
         true => output.raw(chart::draw(&history, range, output.render_context()).as_bytes())?,
         false => output.rows(&[], &rows(&history))?,

@@ -23,7 +23,7 @@ pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Resu
         Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
             Ok(legacy_health(cluster))
         }
-        answer => answer,
+        response => response,
     }
 }
 
@@ -33,7 +33,7 @@ async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Re
 
 /// Derives a report from the cluster status, because older nodes do not evaluate health.
 fn legacy_health(cluster: &ClusterStatus) -> Value {
-    let text = "Whether all is well is not known: the nodes run a version that does not say it.";
+    let text = "The health is unknown, because the nodes run a version that does not report it.";
     let known = [&cluster.problem, &cluster.clock_problem].into_iter().flatten();
     let known = known.map(|problem| HealthProblemView::warning("cluster", format!("{problem}.")));
     let unknown = HealthProblemView::warning("unknown", text.to_owned());
@@ -63,7 +63,7 @@ mod tests {
         let health: HealthResponse = serde_json::from_value(legacy_health(&cluster)).unwrap();
         assert_eq!(health.level, HealthLevel::Warning);
         let said =
-            "Whether all is well is not known: the nodes run a version that does not say it. node 2 is 9 s ahead.";
+            "The health is unknown, because the nodes run a version that does not report it. node 2 is 9 s ahead.";
         assert_eq!(health_messages(&health), said);
     }
 }

@@ -1,29 +1,28 @@
 //! `raftq status`: summarizes the cluster's health on one screen.
 //!
 //! The screen starts with the problems that the node reports, most severe first (`health`), followed by details
-//! (`view`). With `--watch`, the screen refreshes every two seconds.
+//! (`view` on a terminal, `piped` otherwise). With `--watch`, the screen refreshes every two seconds.
 
 mod health;
+mod piped;
+mod screen;
 mod view;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use raftq_api::{
-    ClusterStatus, DrainView, FailuresResponse, HealthLevel, HealthResponse, PoolView, QueueList, QueueView,
-    ScheduleDueView, ScheduleListResponse, StatsResponse, WhyResponse, WorkerListResponse,
+    ClusterStatus, DrainView, FailureGroupView, FailuresResponse, HealthLevel, HealthResponse, PoolView, QueueList,
+    QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause, WhyResponse, WorkerListResponse,
 };
 use serde_json::{Value, json};
 
-use super::cluster::status::collect_statuses;
+use super::{cluster::status::collect_statuses, failures};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    requests::{
-        decoded::Decoded,
-        job_json::JobJson,
-        pagination::{JobPage, Query},
-    },
+    output::{format::sanitize, vocabulary::count_jobs},
+    requests::{decoded::Decoded, job_json::JobJson, pagination::Query},
 };
 
 #[derive(Debug, clap::Args)]
@@ -60,6 +59,8 @@ struct StatusSnapshot {
     oldest: BTreeMap<String, JobJson>,
     /// One job per kind of failure, most frequent first. `similar` holds the count.
     failures: Vec<JobJson>,
+    /// The kinds of failure in the server's order, which starts with those that block the most jobs.
+    failure_groups: Vec<FailureGroupView>,
     schedules: Decoded<ScheduleListResponse<ScheduleDueView>>,
 }
 
@@ -74,7 +75,7 @@ pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
             Ok(facts) => print(context, &facts, true)?,
             // Keep watching, because an outage is exactly what the user wants to see.
             Err(failure) if context.output.is_terminal() => {
-                redraw(context, &format!("Not well: {failure}.\n"))?;
+                redraw(context, &format!("Cannot read the status: {}\n", sanitize(&failure.to_string())))?;
             }
             Err(failure) => context.output.note(&failure.to_string()),
         }
@@ -89,9 +90,8 @@ fn print(context: &CliContext, facts: &StatusSnapshot, again: bool) -> Result<()
     if context.output.is_json() {
         return Ok(context.output.json(&facts.json())?);
     }
-    // Scripts may depend on the term that the first release used.
-    let failed = if context.output.is_terminal() { "failed" } else { view::BURIED };
-    let drawn = view::render(facts, context.output.render_context(), failed);
+    let look = context.output.render_context();
+    let drawn = if context.output.is_terminal() { view::render(facts, look) } else { piped::render(facts, look) };
     match again && context.output.is_terminal() {
         true => redraw(context, &drawn),
         false => Ok(context.output.raw(drawn.as_bytes())?),
@@ -115,7 +115,7 @@ impl StatusSnapshot {
         if !facts.has_leader() {
             return Ok(facts);
         }
-        let (drain, pool, stats, workers, queues, schedules, failures) = try_join!(
+        let (drain, pool, stats, workers, queues, schedules, (failure_groups, failures)) = try_join!(
             context.read("/v1/drain", &[]),
             context.read("/v1/pool", &[]),
             context.read("/v1/stats", &[]),
@@ -125,7 +125,7 @@ impl StatusSnapshot {
             fetch_failures(context),
         )?;
         let oldest = fetch_oldest_jobs(context, &queues).await?;
-        Ok(Self { drain, pool, stats, workers, queues, oldest, failures, schedules, ..facts })
+        Ok(Self { drain, pool, stats, workers, queues, oldest, failures, failure_groups, schedules, ..facts })
     }
 
     fn has_leader(&self) -> bool {
@@ -151,73 +151,77 @@ impl StatusSnapshot {
     }
 }
 
-/// How many jobs of a queue have this status.
-fn count(queue: &QueueView, status: &str) -> u64 {
-    queue.counts.get(status).copied().unwrap_or(0)
-}
-
 /// Returns the queues with live jobs, largest backlog first.
 fn busy_queues(queues: &QueueList) -> Vec<&QueueView> {
     const LIVE: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
-    let is_busy = |queue: &&QueueView| LIVE.iter().any(|status| count(queue, status) > 0);
+    let is_busy = |queue: &&QueueView| count_jobs(queue, &LIVE) > 0;
     let mut queues: Vec<&QueueView> = queues.queues.iter().filter(is_busy).collect();
-    queues.sort_by_key(|queue| std::cmp::Reverse((count(queue, "queued"), count(queue, "buried"))));
+    queues.sort_by_key(|queue| std::cmp::Reverse((count_jobs(queue, &["queued"]), count_jobs(queue, &["buried"]))));
     queues
 }
 
 async fn fetch_oldest_jobs(context: &CliContext, queues: &QueueList) -> Result<BTreeMap<String, JobJson>, CliError> {
-    let waiting = busy_queues(queues).into_iter().filter(|queue| count(queue, "queued") > 0).take(QUEUES_MAX);
+    let waiting = busy_queues(queues).into_iter().filter(|queue| count_jobs(queue, &["queued"]) > 0).take(QUEUES_MAX);
     let names: Vec<String> = waiting.map(|queue| queue.name.to_string()).collect();
     let found = stream::iter(names).map(|name| async move {
         let query = vec![
             ("queue", name.clone()),
             ("status", "queued".to_owned()),
-            ("fields", "id,changed_at,received_at,held_by".to_owned()),
+            ("fields", "id,changed_at,received_at,held_by,wait_reasons".to_owned()),
             ("limit", "1".to_owned()),
         ];
         let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
         let Some(mut job) = jobs.into_iter().next() else { return Ok((name, JobJson::default())) };
-        if job.held_by.is_empty()
-            && let Some(reason) = busy_slots_message(context, job.id()).await
-        {
-            job.set_wait_reason(reason);
+        if job.held_by.is_empty() {
+            add_busy_slots_reason(context, &mut job).await;
         }
         Ok::<_, CliError>((name, job))
     });
     found.buffered(QUEUES_MAX).try_collect().await
 }
 
-/// Returns the "all slots are busy" reason if the job is waiting only for a slot. This reason reveals that all running
-/// jobs may be hanging. Returns `None` if the job has since been claimed.
-async fn busy_slots_message(context: &CliContext, id: u64) -> Option<String> {
-    let answer: WhyResponse = context.read(&format!("/v1/jobs/{id}/why"), &[]).await.ok()?;
-    answer.why.into_iter().find(|reason| reason.ends_with("busy"))
+/// Records that the job is waiting for a slot, which only `why` reports. This reason reveals that all running jobs may
+/// be hanging. Does nothing if the job has since been claimed.
+async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
+    let path = format!("/v1/jobs/{}/why", job.id());
+    let Ok(response) = context.read::<WhyResponse>(&path, &[]).await else { return };
+    // For a ready job, `why` has the released sentence for each wait reason, in the same order.
+    let mut reasons = response.wait_reasons.into_iter().zip(response.why);
+    if let Some((reason, sentence)) = reasons.find(|(reason, _)| matches!(reason.cause, WaitCause::SlotsBusy { .. })) {
+        job.set_wait_reason(sentence);
+        job.raw["wait_reasons"] = json!([reason]);
+        job.typed.wait_reasons = vec![reason];
+    }
 }
 
-const FAILURE_FIELDS: &str = "id,status,name,exit_code,fail_reason,ended_at,changed_at,ops";
-
-/// Returns one job per kind of failure, with the count in `similar`. The web UI uses the same grouping.
-async fn fetch_failures(context: &CliContext) -> Result<Vec<JobJson>, CliError> {
-    let answer: FailuresResponse = match context.read("/v1/failures", &[]).await {
-        Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
-            return fetch_failures_legacy(context).await;
+/// Returns the kinds of failure, and one job per kind with the count in `similar`.
+async fn fetch_failures(context: &CliContext) -> Result<(Vec<FailureGroupView>, Vec<JobJson>), CliError> {
+    let response: FailuresResponse = match context.read("/v1/failures", &[]).await {
+        Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => {
+            let jobs = fetch_failures_legacy(context).await?;
+            return Ok((jobs.iter().map(legacy_failure_group).collect(), jobs));
         }
-        answer => answer?,
+        response => response?,
     };
-    let counts: BTreeMap<u64, u64> = answer.groups.iter().map(|group| (group.example, group.count)).collect();
-    if counts.is_empty() {
-        return Ok(Vec::new());
-    }
-    let ids = counts.keys().map(u64::to_string).collect::<Vec<_>>().join(",");
-    let page: JobPage = context.read("/v1/jobs", &[("ids", ids), ("fields", FAILURE_FIELDS.to_owned())]).await?;
-    let mut jobs = page.jobs;
+    let mut jobs = failures::fetch_examples(context, &response.groups).await?;
     for job in &mut jobs {
-        let count = counts.get(&job.id()).copied();
+        let count = response.groups.iter().find(|group| group.example == job.id()).map(|group| group.count);
         job.set_similar(count);
     }
-    jobs.retain(|job| !job.missing);
     jobs.sort_by_key(|job| std::cmp::Reverse(job.similar));
-    Ok(jobs)
+    Ok((response.groups, jobs))
+}
+
+/// Describes the group that `job` represents, for older nodes that do not group failures.
+fn legacy_failure_group(job: &JobJson) -> FailureGroupView {
+    FailureGroupView {
+        count: job.similar.unwrap_or(1),
+        fail_reason: job.typed.fail_reason.clone().unwrap_or_else(|| "unknown cause".to_owned()),
+        exit_code: job.typed.exit_code.and_then(|code| code.try_into().ok()),
+        example: job.id(),
+        last_at: job.ended_at.or(job.changed_at).unwrap_or_default(),
+        ..FailureGroupView::default()
+    }
 }
 
 async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, CliError> {
@@ -225,7 +229,7 @@ async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, Cli
     let query = vec![
         ("status", "error,buried".to_owned()),
         ("similar", "1".to_owned()),
-        ("fields", FAILURE_FIELDS.to_owned()),
+        ("fields", failures::EXAMPLE_FIELDS.to_owned()),
         ("limit", "100".to_owned()),
     ];
     Ok(most_frequent(fetch_pages(context, query, FAILURE_PAGES_MAX, usize::MAX).await?))

@@ -1,238 +1,97 @@
-//! Draws the screen of `raftq status`. It fits on 24 lines.
+//! The terminal screen of `raftq status`.
 
-use raftq_api::{HealthLevel, JobView, QueueView, last_line};
+use raftq_api::{JobView, QueueView, WaitCause};
 
-use super::{QUEUES_MAX, StatusSnapshot, busy_queues, count, health};
+use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
-    commands::{cluster::security_warnings, list::table::command},
-    output::format::{
-        self, Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns, sanitize_line, truncate_to_width,
+    commands::{
+        cluster::security_warnings,
+        failures,
+        queues::table::{Backlog, render_backlogs},
     },
-    requests::job_json::JobJson,
+    output::{
+        format::{RenderContext, pluralize, relative_time},
+        vocabulary::{RUNNING, WAITING},
+    },
 };
 
-/// The word for failed jobs in a pipe.
-pub const BURIED: &str = "buried";
-/// The maximum number of rows in each of the lower tables.
-const ROWS_MAX: usize = 3;
-
-/// Renders the screen. `failed` is the label for jobs that are buried after a failure. In a pipe, the label is
-/// [`BURIED`] and also covers jobs on hold.
-pub fn render(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> String {
-    let style = match facts.health.level {
-        HealthLevel::Ok => Style::Good,
-        HealthLevel::Warning => Style::Held,
-        HealthLevel::Critical | HealthLevel::Unknown => Style::Bad,
-    };
-    let mut drawn = wrap_words(&sanitize_line(&health::health_messages(&facts.health)), look.width)
-        .iter()
-        .map(|line| style.paint(line, look.color) + "\n")
-        .collect::<String>();
-    drawn.push('\n');
-    for (name, told) in summary(facts, failed) {
-        let told = truncate_to_width(&sanitize_line(&told), look.width.saturating_sub(NAME_WIDTH));
-        drawn.push_str(&format!("{}{told}\n", Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), look.color)));
-    }
-    for table in [queue_table(facts, look, failed), failure_table(facts, look, failed), schedule_table(facts, look)]
-        .into_iter()
-        .flatten()
-    {
-        drawn.push('\n');
-        drawn.push_str(&table);
-    }
-    drawn
+pub fn render(facts: &StatusSnapshot, look: RenderContext) -> String {
+    screen::render(facts, &summary(facts), [queue_table(facts, look), failure_table(facts, look)], look)
 }
 
-const NAME_WIDTH: usize = 9;
-
-/// Breaks a sentence between words.
-fn wrap_words(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let line = lines.last_mut().expect("there is one");
-        match line.is_empty() {
-            true => line.push_str(word),
-            false if line.chars().count() + 1 + word.chars().count() <= width => line.push_str(&format!(" {word}")),
-            false => lines.push(word.to_owned()),
-        }
-    }
-    lines.iter().map(|line| truncate_to_width(line, width)).collect()
-}
-
-fn summary(facts: &StatusSnapshot, failed: &str) -> Vec<(&'static str, String)> {
-    let cluster = &facts.cluster;
-    let members = &cluster.members;
-    let up = members.iter().filter(|member| member.reachable != Some(false)).count();
-    let mut summary = Vec::new();
-    match &cluster.leader {
-        Some(leader) => {
-            let (id, api) = (leader.id, &leader.api);
-            summary.push(("leader", format!("node {id} at {api}; {up} of {} members answer", members.len())));
-        }
-        None => summary.push(("leader", "none".to_owned())),
-    }
+fn summary(facts: &StatusSnapshot) -> Vec<(&'static str, String)> {
+    let members = &facts.cluster.members;
+    let reachable = members.iter().filter(|member| member.reachable != Some(false)).count();
+    let leader = facts.cluster.leader.as_ref().map(|leader| {
+        format!("node {} at {}; {reachable} of {} members reachable", leader.id, leader.api, members.len())
+    });
+    let mut summary = vec![("Leader", leader.unwrap_or_else(|| "none".to_owned()))];
     summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
-    summary.extend(security_warnings::insecure_warning(cluster).map(|told| ("insecure", told)));
+    summary.extend(security_warnings::insecure_warning(&facts.cluster).map(|warning| ("Insecure", warning)));
     if !facts.has_leader() {
         return summary;
     }
     if facts.drain.drained {
-        let by = facts.drain.by.as_deref().unwrap_or("somebody");
+        let by = facts.drain.by.as_deref().unwrap_or("an unknown user");
         let since = facts.drain.since.map(|at| relative_time(at.0, facts.at)).unwrap_or_default();
-        summary.push(("closed", format!("{since} by {by}; `raftq drain off` opens it")));
+        summary.push(("Drained", format!("{since} by {by}; accept new jobs with `raftq drain off`")));
     }
-    summary.push(("pool", pool_summary(facts)));
-    summary.push(("jobs", job_summary(facts, failed)));
+    summary.push(("Pool", screen::pool_summary(facts)));
+    summary.push(("Jobs", job_summary(facts)));
     summary
 }
 
-/// `2 of 8 slots busy, for queues default; 3 other workers`
-fn pool_summary(facts: &StatusSnapshot) -> String {
-    let pool = &facts.pool;
-    let queues: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
-    let off = if pool.active { "" } else { "off; " };
-    let others = facts.workers.workers.iter().filter(|worker| worker.kind.as_deref() != Some("pool")).count();
-    let others = match others {
-        0 => String::new(),
-        others => format!("; {}", format::pluralize(others as u64, "other worker")),
-    };
-    // The token may have no access to any of the pool's queues.
-    let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };
-    format!("{off}{} of {} slots busy{queues}{others}", pool.running, pool.size)
+/// Summarizes the job counts: `12 waiting, 3 running, 5 failed; 1.5 jobs/s`. There is no ETA because it would include
+/// jobs that no worker can run. `raftq stats` shows an ETA.
+fn job_summary(facts: &StatusSnapshot) -> String {
+    let (waiting, running) = (screen::count_live(facts, &WAITING), screen::count_live(facts, &RUNNING));
+    let on_hold = facts.stats.aside;
+    let failed = screen::count_live(facts, &["buried"]).saturating_sub(on_hold);
+    let mut summary = format!("{waiting} waiting, {running} running");
+    // Failed jobs that have finished are not live, so "0 failed" would contradict the table of failures.
+    if failed > 0 || facts.failure_groups.is_empty() {
+        summary += &format!(", {failed} failed");
+    }
+    if on_hold > 0 {
+        summary += &format!(", {on_hold} on hold");
+    }
+    summary + &screen::throughput(facts).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
 }
 
-/// Summarizes the job counts: `12 waiting, 2 delayed or blocked, 3 running, 5 failed; 1.5 end per second`. There is no
-/// ETA because it would include jobs that no worker can run. `raftq stats` shows an ETA.
-fn job_summary(facts: &StatusSnapshot, failed: &str) -> String {
-    let stats = &facts.stats;
-    let sum = |names: &[&str]| names.iter().filter_map(|name| stats.live.get(*name)).sum::<u64>();
-    let aside = if failed == BURIED { 0 } else { stats.aside };
-    let failures = sum(&["buried"]).saturating_sub(aside);
-    // Jobs with the status `error` are no longer live and are listed below.
-    let is_told = failures > 0 || failed == BURIED || facts.failures.is_empty();
-    let parts = [
-        (true, sum(&["queued"]), "waiting"),
-        (false, sum(&["delayed", "blocked"]), "delayed or blocked"),
-        (true, sum(&["reserved", "running", "canceling"]), "running"),
-        (is_told, failures, failed),
-        (false, aside, "set aside"),
-    ];
-    let told = parts.iter().filter(|(always, many, _)| *always || *many > 0);
-    let told: Vec<String> = told.map(|(_, many, what)| format!("{many} {what}")).collect();
-    let rate = Some(stats.rates.ended_per_s).filter(|rate| *rate >= 0.1);
-    told.join(", ") + &rate.map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default()
-}
-
-fn queue_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Option<String> {
+fn queue_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
     let busy = busy_queues(&facts.queues);
-    let row = |queue: &&QueueView| {
-        let name = &*queue.name;
-        let oldest = facts.oldest.get(name);
-        let is_paused = queue.paused || facts.queues.paused;
-        let remark = match is_paused {
-            true => "paused".to_owned(),
-            false => oldest.and_then(|job| wait_reason(job, failed)).unwrap_or_default(),
-        };
-        let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, look.now));
-        let cell = |number: u64, style| match number {
-            0 => Cell::new("-", Style::Dim),
-            number => Cell::new(number.to_string(), style),
-        };
-        let number = |statuses: &[&str], style| cell(statuses.iter().map(|status| count(queue, status)).sum(), style);
-        let aside = if failed == BURIED { 0 } else { queue.aside };
-        vec![
-            Cell::from(name),
-            number(&["queued"], Style::Plain),
-            since.unwrap_or_else(|| "-".to_owned()).into(),
-            number(&["delayed", "blocked"], Style::Plain),
-            number(&["reserved", "running", "canceling"], Style::Busy),
-            cell(count(queue, "buried").saturating_sub(aside), Style::Bad),
-            Cell::new(remark, Style::Held),
-        ]
-    };
-    let rows: Vec<Vec<Cell>> = busy.iter().take(QUEUES_MAX).map(row).collect();
-    let failed = failed.to_uppercase();
-    let headings = [
-        ("QUEUE", ColumnWidth::Capped),
-        ("WAITING", ColumnWidth::Content),
-        ("OLDEST", ColumnWidth::Content),
-        ("LATER", ColumnWidth::Content),
-        ("RUNNING", ColumnWidth::Content),
-        (&*failed, ColumnWidth::Content),
-        ("", ColumnWidth::Fill),
-    ];
-    let more = match busy.len().saturating_sub(QUEUES_MAX) {
-        0 => String::new(),
-        more => format!("and {more} more: raftq queues\n"),
-    };
-    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look) + &more)
+    let backlogs: Vec<Backlog> = busy.iter().take(QUEUES_MAX).map(|queue| backlog(facts, queue)).collect();
+    let more = more_line(busy.len().saturating_sub(QUEUES_MAX), "more queue", "raftq queues");
+    (!busy.is_empty()).then(|| render_backlogs(&facts.queues, &backlogs, look) + &more)
 }
 
-/// Why a queue's oldest job waits.
-fn wait_reason(job: &JobView, failed: &str) -> Option<String> {
-    let reason = job.held_by.first()?.as_str();
-    Some(match reason {
+fn backlog<'a>(facts: &StatusSnapshot, queue: &'a QueueView) -> Backlog<'a> {
+    let oldest = facts.oldest.get(&*queue.name);
+    let waiting_since = oldest.and_then(|job| job.changed_at);
+    Backlog { queue, waiting_since, wait_reason: oldest.and_then(|job| wait_reason(job)) }
+}
+
+/// Returns why a queue's oldest ready job waits.
+fn wait_reason(job: &JobView) -> Option<String> {
+    let reason = job.wait_reasons.first()?;
+    Some(match reason.cause {
         // Mention the specific job, because other jobs in the queue may be able to run.
-        "no known worker has what it needs" if failed != BURIED => format!("job {} is too large", job.id),
-        // The node's message is too long for a column.
-        _ if reason.contains("no worker is known") => "no worker takes it".to_owned(),
-        _ => reason.to_owned(),
+        WaitCause::NoFittingWorker => format!("job {} is too large", job.id),
+        WaitCause::NoWorker => "no worker".to_owned(),
+        _ => reason.message.clone(),
     })
 }
 
-fn failure_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Option<String> {
-    let row = |job: &JobJson| {
-        let reason = match (job.exit_code, job.fail_reason.as_deref()) {
-            (Some(code), _) if code != 0 => format!("exit code {code}"),
-            (_, Some("signal")) => {
-                job.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
-            }
-            (_, Some(reason)) if failed == BURIED => reason.to_owned(),
-            (_, Some(reason)) => describe_failure_reason(reason),
-            (_, None) => job.status.clone().unwrap_or_default(),
-        };
-        let said = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
-        let command = command(&job.ops) + &said.map(|line| format!(": {line}")).unwrap_or_default();
-        let at = job.ended_at.or(job.changed_at);
-        vec![
-            Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
-            reason.into(),
-            job.id().to_string().into(),
-            command.into(),
-            Cell::new(at.map(|at| relative_time(at, look.now)).unwrap_or_default(), Style::Dim),
-        ]
-    };
-    let rows: Vec<Vec<Cell>> = facts.failures.iter().take(ROWS_MAX).map(row).collect();
-    let headings = [
-        ("FAILED", ColumnWidth::Content),
-        ("WITH", ColumnWidth::Capped),
-        ("SUCH AS", ColumnWidth::Content),
-        ("COMMAND", ColumnWidth::Fill),
-        ("WHEN", ColumnWidth::Content),
-    ];
-    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look))
+fn failure_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
+    let groups = &facts.failure_groups;
+    let shown = &groups[..groups.len().min(screen::ROWS_MAX)];
+    let more = more_line(groups.len() - shown.len(), "more cause", "raftq failures");
+    (!shown.is_empty()).then(|| failures::view::render_table(shown, &facts.failures, look) + &more)
 }
 
-/// Translates a failure reason into plain words.
-fn describe_failure_reason(reason: &str) -> String {
-    match reason {
-        "time" => "time limit".to_owned(),
-        "ram" => "out of memory".to_owned(),
-        "lost_contact" => "worker lost".to_owned(),
-        "not_found" => "program not found".to_owned(),
-        "resources_impossible" => "too large".to_owned(),
-        other => other.replace('_', " "),
-    }
-}
-
-fn schedule_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
-    let active = facts.schedules.schedules.iter().filter(|schedule| !schedule.paused);
-    let mut next: Vec<(u64, &str)> = active.filter_map(|schedule| Some((schedule.next_at?, &*schedule.name))).collect();
-    next.sort_unstable();
-    let row = |(at, name): &(u64, &str)| vec![Cell::from(name), relative_time(*at, look.now).into()];
-    let rows: Vec<Vec<Cell>> = next.iter().take(ROWS_MAX).map(row).collect();
-    (!rows.is_empty())
-        .then(|| render_columns(&[("SCHEDULE", ColumnWidth::Fill), ("DUE", ColumnWidth::Content)], &rows, look))
+/// Points to the command that shows the rows that a table omits.
+fn more_line(omitted: usize, noun: &str, command: &str) -> String {
+    if omitted == 0 { String::new() } else { format!("{}: {command}\n", pluralize(omitted as u64, noun)) }
 }
 
 #[cfg(test)]
@@ -242,7 +101,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::requests::decoded::sample;
+    use crate::{commands::status::piped, requests::decoded::sample};
 
     const NOW: u64 = 1_797_710_728_000;
 
@@ -273,7 +132,7 @@ mod tests {
     #[test]
     fn pool_summary_without_queues_in_scope_lists_none() {
         let pool = sample(json!({ "active": true, "timeout_ms": 0, "size": 2, "running": 0, "queues": [] }));
-        assert_eq!(super::pool_summary(&StatusSnapshot { pool, ..quiet() }), "0 of 2 slots busy");
+        assert_eq!(screen::pool_summary(&StatusSnapshot { pool, ..quiet() }), "0 of 2 slots busy");
     }
 
     fn troubled() -> StatusSnapshot {
@@ -291,7 +150,11 @@ mod tests {
             problem("Node 3 at 10.0.0.3:7401 does not answer."),
             problem("5 jobs failed. Run them again, or discard them."),
         ];
-        let unserved = "the pool takes no jobs of its queue and kind, and no worker is known that may";
+        let reasons = |code: &str, message: &str| json!([{ "code": code, "message": message }]);
+        let failure_groups = json!([
+            { "count": 1, "blocks": 5, "fail_reason": "time", "example": 9, "last_at": NOW - 7_300_000 },
+            { "count": 4, "fail_reason": "exit_nonzero", "exit_code": 3, "error_line": "no table", "example": 17, "last_at": NOW - 60_000 },
+        ]);
         StatusSnapshot {
             health: sample(json!({ "level": "critical", "problems": problems })),
             cluster,
@@ -311,13 +174,20 @@ mod tests {
             oldest: BTreeMap::from([
                 (
                     "default".to_owned(),
-                    sample(json!({ "id": 20, "changed_at": NOW - 150_000, "held_by": ["all 8 slots are busy"] })),
+                    sample(
+                        json!({ "id": 20, "changed_at": NOW - 150_000, "held_by": ["all 8 slots are busy"], "wait_reasons": reasons("added_later", "all 8 slots are busy") }),
+                    ),
                 ),
                 (
                     "etl".to_owned(),
                     sample(json!({ "id": 30, "changed_at": NOW - 7_500_000, "held_by": ["its queue is paused"] })),
                 ),
-                ("mail".to_owned(), sample(json!({ "id": 40, "changed_at": NOW - 300_000, "held_by": [unserved] }))),
+                (
+                    "mail".to_owned(),
+                    sample(
+                        json!({ "id": 40, "changed_at": NOW - 300_000, "wait_reasons": reasons("no_worker", "a long text") }),
+                    ),
+                ),
             ]),
             failures: vec![
                 sample(json!({ "id": 17, "status": "buried", "exit_code": 3, "similar": 4, "changed_at": NOW - 60_000,
@@ -326,6 +196,7 @@ mod tests {
                     json!({ "id": 9, "status": "error", "fail_reason": "time", "similar": 1, "ended_at": NOW - 7_300_000, "ops": op("./report") }),
                 ),
             ],
+            failure_groups: serde_json::from_value(failure_groups).expect("valid groups"),
             schedules: sample(json!({ "schedules": [
                 { "name": "nightly", "next_at": NOW + 20_000_000 }, { "name": "poll", "next_at": NOW + 240_000 },
                 { "name": "held", "next_at": NOW + 1, "paused": true } ] })),
@@ -335,9 +206,29 @@ mod tests {
 
     #[test]
     fn wait_reason_blames_oversized_job_instead_of_queue() {
-        let job: JobJson = sample(json!({ "id": 20, "held_by": ["no known worker has what it needs"] }));
-        assert_eq!(wait_reason(&job, "failed").as_deref(), Some("job 20 is too large"));
-        assert_eq!(wait_reason(&job, BURIED).as_deref(), Some("no known worker has what it needs"));
+        let job = sample::<JobView>(json!({ "id": 20, "wait_reasons": [{ "code": "no_fitting_worker" }] }));
+        assert_eq!(wait_reason(&job).as_deref(), Some("job 20 is too large"));
+    }
+
+    #[test]
+    fn render_many_failure_groups_reports_the_omitted_groups() {
+        let facts = StatusSnapshot { failure_groups: vec![raftq_api::FailureGroupView::default(); 5], ..quiet() };
+        let screen = render(&facts, RenderContext { width: 80, color: false, now: NOW });
+        assert!(screen.ends_with("\n2 more causes: raftq failures\n"), "{screen}");
+    }
+
+    #[test]
+    fn render_piped_screen_keeps_released_text() {
+        let screen = piped::render(&troubled(), RenderContext { width: 120, color: false, now: NOW });
+        for line in [
+            "leader   node 1 at 10.0.0.1:7401; 2 of 3 members answer",
+            "jobs     240 waiting, 8 running, 6 buried; 1.5 end per second",
+            "QUEUE    WAITING  OLDEST     LATER  RUNNING  BURIED",
+            "default  230      2 min ago  -      8        6       all 8 slots are busy",
+            "mail     3        5 min ago  -      -        -       no worker takes it",
+        ] {
+            assert!(screen.lines().any(|printed| printed == line), "{line}:\n{screen}");
+        }
     }
 
     #[test]
@@ -352,7 +243,7 @@ mod tests {
                 cluster: sample(json!({ "leader": null, "members": [] })),
                 ..StatusSnapshot::default()
             };
-            let screens = [quiet(), troubled(), leaderless].map(|facts| render(&facts, look, "failed"));
+            let screens = [quiet(), troubled(), leaderless].map(|facts| render(&facts, look));
             let drawn = screens.join("----\n");
             assert!(drawn == golden, "at {width} columns:\n{drawn}");
             assert!(drawn.lines().all(|line| line.chars().count() <= width), "{drawn}");

@@ -320,7 +320,7 @@ impl<'a> OutputFollower<'a> {
     fn report_omissions(&self, context: &CliContext) {
         for (flag, omitted) in ["stdout", "stderr"].into_iter().zip(self.omitted).filter(|(_, omitted)| *omitted > 0) {
             context.output.note(&format!(
-                "{omitted} bytes of the output are missing here; to keep all of it, submit the job with --{flag} FILE"
+                "{omitted} bytes of output are no longer available; to keep all output, submit the job with --{flag} FILE"
             ));
         }
     }

@@ -1,5 +1,7 @@
 //! `raftq schedule`: jobs that the cluster submits automatically.
 
+mod view;
+
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
@@ -143,15 +145,18 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
     match args.what.unwrap_or(ScheduleCommand::List) {
         ScheduleCommand::Add(add) => {
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
-            let path = path(&add.schedule, "");
-            let added = context.write(Method::PUT, &path, &add.into_request()?).await;
-            show(context, &added.map_err(|failure| add_replace_hint(failure.with_flag_names()))?)
+            let (name, replaces) = (add.schedule.clone(), add.replace);
+            match context.write(Method::PUT, &path(&name, ""), &add.into_request()?).await {
+                Ok(schedule) => show(context, &schedule),
+                Err(failure) if replaces => Err(failure.with_flag_names()),
+                Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
+            }
         }
         ScheduleCommand::List => list(context).await,
         ScheduleCommand::Show { name } => show(context, &context.read(&path(&name, ""), &[]).await?),
         ScheduleCommand::Remove { name } => {
-            let answer: Value = context.write(Method::DELETE, &path(&name, ""), &json!({})).await?;
-            context.output.document(&answer)?;
+            let response: Value = context.write(Method::DELETE, &path(&name, ""), &json!({})).await?;
+            context.output.outcome(&format!("Removed schedule {name}."), &response)?;
             Ok(ExitKind::Ok)
         }
         ScheduleCommand::Pause { name } => post(context, &name, "/pause").await,
@@ -161,10 +166,12 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
 }
 
 /// Adds `--replace` to the error about an existing schedule.
-fn add_replace_hint(failure: CliError) -> CliError {
+fn add_replace_hint(failure: CliError, name: &str) -> CliError {
     match failure {
-        CliError::Client(ClientError::Refused(error)) => {
-            let message = error.message.replace("already; replace it,", "already; replace it with --replace,");
+        CliError::Client(ClientError::Refused(error)) if error.code == "conflict" => {
+            let message = format!(
+                "cannot add schedule {name}: it already exists; replace it with --replace, or choose another name"
+            );
             CliError::Client(ClientError::Refused(ErrorBody { message, ..error }))
         }
         other => other,
@@ -180,27 +187,31 @@ async fn post(context: &CliContext, name: &str, verb: &str) -> CliResult {
 }
 
 async fn submit_now(context: &CliContext, name: &str) -> CliResult {
-    let answer: RunAnswer = context.write(Method::POST, &path(name, "/run"), &json!({})).await?;
+    let response: RunAnswer = context.write(Method::POST, &path(name, "/run"), &json!({})).await?;
     if context.output.is_json() {
-        context.output.json(&json!(answer))?;
+        context.output.json(&json!(response))?;
         return Ok(ExitKind::Ok);
     }
-    if answer.existed {
-        context.output.note(&format!("job {} already has this unique key; no other was submitted", answer.id));
+    if response.existed {
+        context.output.note(&format!("job {} already has this unique key; no new job was submitted", response.id));
     }
-    context.output.line(&answer.id.to_string())?;
+    context.output.line(&response.id.to_string())?;
     Ok(ExitKind::Ok)
 }
 
 const HEADINGS: [&str; 6] = ["name", "when", "paused", "next", "last", "outcome"];
 
 async fn list(context: &CliContext) -> CliResult {
-    let answer: Value = context.read("/v1/schedules", &[]).await?;
+    let response: Value = context.read("/v1/schedules", &[]).await?;
     if context.output.is_json() {
-        context.output.json(&answer)?;
+        context.output.json(&response)?;
         return Ok(ExitKind::Ok);
     }
-    let list: ScheduleListResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
+    let list: ScheduleListResponse = serde_json::from_value(response).map_err(anyhow::Error::from)?;
+    if context.output.is_terminal() {
+        context.output.raw(view::render_list(&list.schedules, context.output.render_context()).as_bytes())?;
+        return Ok(ExitKind::Ok);
+    }
     let row = |schedule: &ScheduleView| {
         let last = schedule.last.as_ref();
         vec![
@@ -219,6 +230,10 @@ async fn list(context: &CliContext) -> CliResult {
 fn show(context: &CliContext, schedule: &ScheduleView) -> CliResult {
     if context.output.is_json() {
         context.output.json(&json!(schedule))?;
+        return Ok(ExitKind::Ok);
+    }
+    if context.output.is_terminal() {
+        context.output.details(&view::describe(schedule, context.output.render_context().now))?;
         return Ok(ExitKind::Ok);
     }
     let next: Vec<String> = schedule.next.iter().flatten().copied().map(units::format_time).collect();
@@ -317,8 +332,8 @@ mod tests {
 
     #[test]
     fn duplicate_schedule_error_suggests_flag() {
-        let refused = ErrorBody::new("conflict", "there is a schedule s already; replace it, or take another name");
-        let told = add_replace_hint(ClientError::Refused(refused).into()).to_string();
-        assert!(told.ends_with("replace it with --replace, or take another name"), "{told}");
+        let refused = ErrorBody::new("conflict", "any text");
+        let message = add_replace_hint(ClientError::Refused(refused).into(), "s").to_string();
+        assert!(message.starts_with("cannot add schedule s: ") && message.contains("--replace"), "{message}");
     }
 }

@@ -1,0 +1,99 @@
+//! `raftq groups`: shows the progress of job groups.
+
+mod view;
+
+use raftq_api::{GroupCountsView, GroupListResponse, GroupView};
+use raftq_client::path_segment;
+use serde_json::{Value, json};
+
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::format_cell,
+    parse::units,
+    requests::{decoded::Decoded, pagination::PAGE_MAX},
+};
+
+/// The number of groups to show on a terminal. Piped output is complete, because a program cannot detect truncation.
+const TERMINAL_GROUPS_MAX: usize = 1000;
+
+#[derive(Debug, clap::Args)]
+pub struct GroupsArgs {
+    /// Group name [default: list all groups]
+    #[arg(value_parser = units::parse_name)]
+    name: Option<String>,
+    /// List only groups that have unfinished jobs
+    #[arg(long, conflicts_with = "name")]
+    active: bool,
+    /// List only groups whose names start with this text [default: all names]
+    #[arg(long, value_name = "TEXT", conflicts_with = "name")]
+    prefix: Option<String>,
+}
+
+pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
+    match &args.name {
+        Some(name) => show(context, name).await?,
+        None => list(context, &args).await?,
+    }
+    Ok(ExitKind::Ok)
+}
+
+async fn show(context: &CliContext, name: &str) -> Result<(), CliError> {
+    let group: Decoded<GroupView> = context.read(&format!("/v1/groups/{}", path_segment(name)), &[]).await?;
+    match context.output.is_terminal() {
+        true => context.output.details(&view::describe(&group, context.output.render_context().now))?,
+        false if context.output.is_json() => context.output.json(&group.raw)?,
+        false => context.output.rows(&[], &[piped_row(&group)])?,
+    }
+    Ok(())
+}
+
+async fn list(context: &CliContext, args: &GroupsArgs) -> Result<(), CliError> {
+    let output = &context.output;
+    let (mut groups, mut raw_groups, mut after) = (Vec::new(), Vec::<Value>::new(), None);
+    loop {
+        let mut page = fetch_page(context, args, after).await?;
+        after = page.typed.next.take();
+        if output.is_json() {
+            raw_groups.extend(page.raw["groups"].as_array().into_iter().flatten().cloned());
+        } else if output.is_terminal() {
+            groups.append(&mut page.typed.groups);
+        } else {
+            output.rows(&[], &page.groups.iter().map(piped_row).collect::<Vec<_>>())?;
+            output.check_stdout_open()?;
+        }
+        if after.is_none() || groups.len() >= TERMINAL_GROUPS_MAX {
+            break;
+        }
+    }
+    if output.is_json() {
+        output.json(&json!({ "groups": raw_groups, "next": null }))?;
+    } else if output.is_terminal() {
+        output.raw(view::render_list(&groups, output.render_context()).as_bytes())?;
+    }
+    if after.is_some() {
+        output.note(&format!("showing the first {} groups; narrow the list with --active or --prefix", groups.len()));
+    }
+    Ok(())
+}
+
+async fn fetch_page(
+    context: &CliContext,
+    args: &GroupsArgs,
+    after: Option<String>,
+) -> Result<Decoded<GroupListResponse>, CliError> {
+    let parameters =
+        [("active", args.active.then(|| "true".to_owned())), ("prefix", args.prefix.clone()), ("after", after)];
+    let mut query: Vec<_> = parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    query.push(("limit", PAGE_MAX.to_string()));
+    context.read("/v1/groups", &query).await
+}
+
+/// Returns the name, the total, the six counts, the progress from 0 to 1, and the remaining time in milliseconds.
+fn piped_row(group: &GroupView) -> Vec<String> {
+    let GroupCountsView { waiting, running, succeeded, failed, on_hold, canceled } = group.counts;
+    let mut row = vec![group.name.clone()];
+    row.extend([group.total, waiting, running, succeeded, failed, on_hold, canceled].map(|count| count.to_string()));
+    row.extend([format!("{:.3}", group.progress), format_cell("eta_ms", &json!(group.eta_ms))]);
+    row
+}

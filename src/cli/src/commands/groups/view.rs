@@ -1,0 +1,114 @@
+//! The terminal views of `raftq groups`.
+
+use raftq_api::{GroupCountsView, GroupView};
+
+use crate::output::{
+    details::Details,
+    format::{Cell, ColumnWidth, RenderContext, Style, progress_bar, render_columns},
+    humanize,
+    vocabulary::state_name,
+};
+
+/// The minimum terminal width for one column per status.
+const WIDE_LAYOUT_WIDTH: usize = 110;
+const LIST_BAR_WIDTH: usize = 10;
+const DETAIL_BAR_WIDTH: usize = 30;
+
+pub fn render_list(groups: &[GroupView], look: RenderContext) -> String {
+    if groups.is_empty() {
+        return "No groups. Add jobs to a group with `raftq submit --group NAME`.\n".to_owned();
+    }
+    let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
+    let mut headings = vec![("GROUP", ColumnWidth::Fill)];
+    headings.extend(["PROGRESS", "TIME LEFT", "TOTAL"].map(|name| (name, ColumnWidth::Content)));
+    if is_wide {
+        let names = ["WAITING", "RUNNING", "SUCCEEDED", "FAILED", "ON HOLD", "CANCELED"];
+        headings.extend(names.map(|name| (name, ColumnWidth::Content)));
+    } else {
+        headings.push(("JOBS", ColumnWidth::Fill));
+    }
+    let row = |group: &GroupView| {
+        let mut row = vec![
+            Cell::from(&group.name),
+            Cell::new(progress_bar(group.progress, LIST_BAR_WIDTH), progress_style(group)),
+            time_left(group).unwrap_or_else(|| "-".to_owned()).into(),
+            group.total.to_string().into(),
+        ];
+        if is_wide {
+            row.extend(by_state(&group.counts).map(|(state, count)| Cell::count(count, Style::for_status(state))));
+        } else {
+            row.push(summarize_counts(&group.counts).into());
+        }
+        row
+    };
+    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), look)
+}
+
+pub fn describe(group: &GroupView, now: u64) -> Details {
+    let mut details = Details::default();
+    details.add("Group", &group.name);
+    details.add_styled("Progress", progress_bar(group.progress, DETAIL_BAR_WIDTH), progress_style(group));
+    details.add("Total", group.total.to_string());
+    details.add("Jobs", summarize_counts(&group.counts));
+    details.add_optional("Time left", time_left(group).map(|time| format!("about {time}")));
+    if let Some(outcome) = &group.outcome {
+        let state = state_name(outcome.0.name(), None);
+        details.add_styled("Outcome", state, Style::for_status(state));
+    }
+    details.add_optional("Started", group.started_at.map(|at| humanize::timestamp(at, now)));
+    details.add_optional("Last finished", group.last_finished_at.map(|at| humanize::timestamp(at, now)));
+    if group.counts.failed > 0 {
+        details.add("Next step", format!("raftq list --group {} --status failed", group.name));
+    }
+    details
+}
+
+fn by_state(counts: &GroupCountsView) -> [(&'static str, u64); 6] {
+    [
+        ("waiting", counts.waiting),
+        ("running", counts.running),
+        ("succeeded", counts.succeeded),
+        ("failed", counts.failed),
+        ("on hold", counts.on_hold),
+        ("canceled", counts.canceled),
+    ]
+}
+
+/// Lists the nonzero counts. Failures come first, so that truncation cannot hide them.
+fn summarize_counts(counts: &GroupCountsView) -> String {
+    let mut counts = by_state(counts);
+    counts.sort_by_key(|(state, _)| *state != "failed");
+    let nonzero = counts.iter().filter(|(_, count)| *count > 0);
+    nonzero.map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
+}
+
+fn progress_style(group: &GroupView) -> Style {
+    match (group.counts.failed, group.settled) {
+        (1.., _) => Style::Bad,
+        (0, false) => Style::Busy,
+        (0, true) if group.counts.succeeded == group.total => Style::Good,
+        (0, true) => Style::Held,
+    }
+}
+
+/// Rounds the estimate up to whole seconds.
+fn time_left(group: &GroupView) -> Option<String> {
+    group.eta_ms.filter(|ms| *ms > 0).map(|ms| humanize::duration(ms.div_ceil(1000).saturating_mul(1000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn render_list_on_narrow_terminal_shows_progress_and_failures() {
+        let counts = GroupCountsView { waiting: 4, succeeded: 5, failed: 1, ..GroupCountsView::default() };
+        let (name, eta_ms) = ("render".to_owned(), Some(64_200));
+        let group = GroupView { name, total: 10, counts, progress: 0.6, eta_ms, ..GroupView::default() };
+        assert_eq!(
+            render_list(&[group], RenderContext { width: 80, color: false, now: 0 }),
+            "GROUP   PROGRESS         TIME LEFT  TOTAL  JOBS\n\
+             render  ██████░░░░  60%  1m05s      10     1 failed, 4 waiting, 5 succeeded\n"
+        );
+    }
+}

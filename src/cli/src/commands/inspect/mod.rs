@@ -1,0 +1,77 @@
+//! Read-only commands: `why`, `events` and `workers`.
+
+mod why;
+mod workers;
+
+use raftq_api::json::big_numbers;
+use serde_json::{Value, json};
+
+pub use self::{
+    why::{WhyArgs, why},
+    workers::{WorkersArgs, is_pool, workers},
+};
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{humanize, vocabulary::state_name},
+};
+
+#[derive(Debug, clap::Args)]
+pub struct EventsArgs {
+    /// Resume after the event with this ID. Use 0.0 for the oldest retained event [default: only new events]
+    #[arg(long, value_name = "ID")]
+    from: Option<String>,
+    /// Show only these kinds of events, such as posted, started, finished, removed or schedule_slot [default: all]
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    kind: Vec<String>,
+    /// Exit after this many events [default: unlimited]
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+}
+
+async fn with_timeout<T>(context: &CliContext, next_event: impl Future<Output = T>) -> Result<T, CliError> {
+    let Some(end) = context.wait_deadline() else { return Ok(next_event.await) };
+    tokio::time::timeout_at(end, next_event)
+        .await
+        .map_err(|_| CliError::TimedOut("timed out waiting for events".into()))
+}
+
+/// Prints each event's ID, kind and data as the event arrives.
+pub async fn events(context: &CliContext, args: EventsArgs) -> CliResult {
+    let mut events = context.client.events(args.from);
+    let mut left = args.count.unwrap_or(u64::MAX);
+    while left > 0 {
+        let event = with_timeout(context, events.next()).await??;
+        if !args.kind.is_empty() && !args.kind.contains(&event.kind) {
+            continue;
+        }
+        left -= 1;
+        if context.output.is_json() {
+            let data: Value =
+                serde_json::from_str(&big_numbers::escape_numbers(&event.data)).unwrap_or(Value::String(event.data));
+            context.output.json(&json!({ "id": event.id, "event": event.kind, "data": data }))?;
+        } else if context.output.is_terminal() {
+            context.output.line(&format!("{}  {}  {}", event.id, event.kind, describe_event(&event.data)))?;
+        } else {
+            context.output.rows(&[], &[vec![event.id, event.kind, event.data]])?;
+        }
+        context.output.check_stdout_open()?;
+    }
+    Ok(ExitKind::Ok)
+}
+
+/// Formats an event's data as `ID: 17, Status: succeeded`.
+fn describe_event(data: &str) -> String {
+    let Ok(Value::Object(fields)) = serde_json::from_str(&big_numbers::escape_numbers(data)) else {
+        return data.to_owned();
+    };
+    let describe = |(name, value): (&String, &Value)| {
+        let text = match (name.as_str(), value.as_str()) {
+            ("status", Some("buried")) => "failed or on hold".to_owned(),
+            ("status", Some(status)) => state_name(status, None).to_owned(),
+            _ => humanize::value(name, value),
+        };
+        format!("{}: {text}", humanize::label(name))
+    };
+    fields.iter().filter(|(_, value)| !value.is_null()).map(describe).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,149 @@
+//! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
+
+use raftq_api::WhyResponse;
+
+use crate::{
+    commands::{list::table::state_of, wait::blockers},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{
+        format::{RenderContext, Style, pluralize, sanitize_line},
+        humanize,
+        vocabulary::state_name,
+    },
+    parse::units::{self, IdRange},
+    requests::{
+        decoded::Decoded,
+        job_json::{self, JobJson},
+    },
+};
+
+/// The number of root causes to explain. Each explanation takes separate requests.
+const ROOT_CAUSES_MAX: usize = 5;
+
+#[derive(Debug, clap::Args)]
+pub struct WhyArgs {
+    /// Job IDs or ranges, such as `17 20-29`
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<IdRange>,
+}
+
+pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
+    let ids: Vec<u64> = args.ids.iter().flat_map(|ids| ids.iter()).collect();
+    if let [id] = ids[..] {
+        return explain(context, id, "").await.map(|()| ExitKind::Ok);
+    }
+    let mut exit = ExitKind::Ok;
+    for id in ids {
+        if let Err(failure) = explain(context, id, &format!("{id} ")).await {
+            context.output.error(failure.body());
+            exit = failure.exit();
+        }
+    }
+    Ok(exit)
+}
+
+async fn fetch(context: &CliContext, id: u64) -> Result<Decoded<WhyResponse>, CliError> {
+    context.read(&format!("/v1/jobs/{id}/why"), &[]).await
+}
+
+/// Prints the reasons for one job. Piped lines start with `prefix`.
+async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliError> {
+    let response = fetch(context, id).await?;
+    if context.output.is_json() {
+        return Ok(context.output.json(&response.raw)?);
+    }
+    if context.output.is_terminal() {
+        print_for_terminal(context, &response).await?;
+        if !response.root_causes.is_empty() {
+            return Ok(());
+        }
+    } else {
+        print_piped(context, &response, prefix)?;
+    }
+    // Use a note, because piped output must stay compatible with the first release.
+    for blocker in job_json::buried_blockers(&response.blocked_by) {
+        context.output.note(&blockers::buried_blocker_message(id, blocker));
+    }
+    Ok(())
+}
+
+fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Result<(), CliError> {
+    // The due time belongs to the first reason, which is what the job waits for.
+    let mut due = response.ready_at.map(|at| format!("; due {}", units::format_time(at)));
+    for reason in &response.why {
+        context.output.line(&format!("{prefix}{}: {reason}{}", response.status, due.take().unwrap_or_default()))?;
+    }
+    Ok(())
+}
+
+async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Result<(), CliError> {
+    let look = context.output.render_context();
+    let mut text = render("Job", response, &fetch_state(context, response).await, look);
+    let roots: Vec<u64> = response.root_causes.iter().map(|root| root.id).filter(|id| *id != response.id).collect();
+    for id in roots.iter().take(ROOT_CAUSES_MAX) {
+        let root = match fetch(context, *id).await {
+            // The job was deleted after the first response.
+            Err(failure) if failure.rejection().is_some() => continue,
+            root => root?,
+        };
+        text += &render("Root cause: job", &root, &fetch_state(context, &root).await, look);
+    }
+    if roots.len() > ROOT_CAUSES_MAX {
+        let more = pluralize((roots.len() - ROOT_CAUSES_MAX) as u64, "more root cause");
+        text += &format!("{more}: `raftq why {} --json`\n", response.id);
+    }
+    Ok(context.output.raw(text.as_bytes())?)
+}
+
+/// Returns the job's state. The status `buried` alone does not distinguish a failed job from a job on hold.
+async fn fetch_state(context: &CliContext, response: &WhyResponse) -> String {
+    let fields = [("fields", "status,suspended".to_owned())];
+    if response.status == "buried"
+        && let Ok(job) = context.read::<JobJson>(&format!("/v1/jobs/{}", response.id), &fields).await
+        && job.status() == response.status
+    {
+        return state_of(&job).to_owned();
+    }
+    state_name(&response.status, None).to_owned()
+}
+
+/// Renders a heading such as `Job 17 is waiting`, followed by one line per reason.
+fn render(subject: &str, response: &WhyResponse, state: &str, look: RenderContext) -> String {
+    let verb = match state {
+        "succeeded" | "failed" => "",
+        "canceled" => "was ",
+        _ => "is ",
+    };
+    let state = Style::for_status(state).paint(&sanitize_line(state), look.color);
+    // Older nodes send only `why`.
+    let reasons = if response.explanation.is_empty() { &response.why } else { &response.explanation };
+    let start = response.ready_at.map(|at| format!("starts at {}", humanize::timestamp(at, look.now)));
+    let lines: String = reasons.iter().chain(&start).map(|line| format!("  {}\n", sanitize_line(line))).collect();
+    format!("{subject} {} {verb}{state}\n{lines}", response.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOOK: RenderContext = RenderContext { width: 80, color: false, now: 1000 };
+
+    #[test]
+    fn render_failure_uses_explanation_and_escapes_user_text() {
+        let (why, explanation) = (vec!["released text".to_owned()], vec!["error: \x1b[2J".to_owned()]);
+        let response = WhyResponse { id: 17, why, explanation, ..WhyResponse::default() };
+        assert_eq!(render("Job", &response, "failed", LOOK), "Job 17 failed\n  error: \\x1b[2J\n");
+    }
+
+    #[test]
+    fn render_delayed_job_of_older_node_shows_its_reason_and_start_time() {
+        let response =
+            WhyResponse { id: 17, why: vec!["delayed".to_owned()], ready_at: Some(18_001_000), ..Default::default() };
+        let text = render("Job", &response, "waiting", LOOK);
+        assert!(
+            text.starts_with("Job 17 is waiting\n  delayed\n  starts at ") && text.ends_with("(in 5 h)\n"),
+            "{text}"
+        );
+    }
+}

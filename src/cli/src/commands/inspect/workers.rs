@@ -1,0 +1,160 @@
+//! `raftq workers`: lists the workers with their state, capacity and current jobs.
+
+use raftq_api::{PoolView, WorkerListResponse, WorkerType, WorkerView};
+
+use crate::{
+    commands::evict_worker,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{
+        format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+        humanize,
+        vocabulary::{RUNNING, describe_failure},
+    },
+    parse::units,
+    requests::{
+        decoded::Decoded,
+        job_json::JobJson,
+        pagination::{JobPage, PAGE_MAX},
+    },
+};
+
+const PIPED_FIELDS: [&str; 7] = ["id", "kind", "host", "version", "slots", "last_seen_at", "held"];
+/// The minimum terminal width for showing hosts, versions and heartbeats.
+const WIDE_LAYOUT_WIDTH: usize = 110;
+/// The number of job IDs to show for each worker.
+const JOB_IDS_MAX: usize = 3;
+
+type WorkerJson = Decoded<WorkerView>;
+
+#[derive(Debug, clap::Args)]
+pub struct WorkersArgs {
+    /// Remove a worker that is permanently gone, and requeue its jobs. A live worker registers again
+    #[arg(long, value_name = "ID", value_parser = units::parse_name)]
+    forget: Option<String>,
+    /// With --forget, requeue the jobs even if the worker was seen recently
+    #[arg(long, requires = "forget")]
+    force: bool,
+}
+
+/// What the table shows in addition to the registry entries.
+#[derive(Default)]
+struct WorkerActivity {
+    pool: Option<PoolView>,
+    running: Vec<JobJson>,
+}
+
+pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
+    if let Some(id) = &args.forget {
+        return evict_worker::evict_worker(context, id, args.force).await;
+    }
+    let response: Decoded<WorkerListResponse<WorkerJson>> = context.read("/v1/workers", &[]).await?;
+    if context.output.is_terminal() {
+        print_table(context, &response.workers).await?;
+    } else {
+        context.output.listing(&PIPED_FIELDS, &response.raw, "workers")?;
+    }
+    for worker in &response.workers {
+        if let Some(problem) = describe_problem(worker) {
+            context.output.note(&format!("worker {} is unhealthy: {problem}", worker.id));
+        }
+    }
+    Ok(ExitKind::Ok)
+}
+
+async fn print_table(context: &CliContext, workers: &[WorkerJson]) -> Result<(), CliError> {
+    if workers.is_empty() {
+        return Ok(context.output.line("No workers. Start a worker with `raftq worker --queue NAME`.")?);
+    }
+    let query = [("status", RUNNING.join(",")), ("fields", "id,worker".to_owned()), ("limit", PAGE_MAX.to_string())];
+    // The table is useful without these details, which an older node or a restricted token may not provide.
+    let running = context.read::<JobPage>("/v1/jobs", &query).await.map(|page| page.jobs).unwrap_or_default();
+    let activity = WorkerActivity { pool: context.read("/v1/pool", &[]).await.ok(), running };
+    Ok(context.output.raw(render(workers, &activity, context.output.render_context()).as_bytes())?)
+}
+
+fn describe_problem(worker: &WorkerView) -> Option<String> {
+    let Some(unhealthy) = &worker.unhealthy else { return worker.trouble.clone() };
+    let cause = unhealthy.error.clone().unwrap_or_else(|| describe_failure(Some(&unhealthy.reason), None, None));
+    Some(format!("job {} failed to start there but started elsewhere: {cause}", unhealthy.job))
+}
+
+fn render(workers: &[WorkerJson], activity: &WorkerActivity, look: RenderContext) -> String {
+    let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
+    let mut headings = ["WORKER", "STATUS", "SLOTS", "JOBS"].map(|name| (name, ColumnWidth::Content)).to_vec();
+    headings.extend([("QUEUES", ColumnWidth::Capped), ("RESOURCES", ColumnWidth::Fill)]);
+    if is_wide {
+        headings.extend([("HOST", ColumnWidth::Capped), ("VERSION", ColumnWidth::Capped)]);
+        headings.push(("LAST SEEN", ColumnWidth::Content));
+    }
+    let row = |worker: &WorkerJson| {
+        let pool = activity.pool.as_ref().filter(|_| is_pool(worker));
+        let slots = worker.slots.map_or_else(|| worker.held.to_string(), |slots| format!("{}/{slots}", worker.held));
+        let queues = match pool {
+            Some(pool) => pool.queues.join(", "),
+            None => humanize::value("", &worker.raw["metadata"]["queues"]),
+        };
+        let mut resources = humanize::named_resources(&worker.raw["named_resources"]);
+        resources.extend(humanize::capacity(&worker.raw["resources"]));
+        let mut row = vec![Cell::from(&worker.id), status(worker, pool), slots.into()];
+        row.extend([job_ids(&worker.id, &activity.running), queues, resources.join(", ")].map(Cell::from));
+        if is_wide {
+            row.extend(["host", "version"].map(|name| Cell::from(humanize::value(name, &worker.raw[name]))));
+            let seen = worker.raw["last_seen_at"].as_u64().map(|at| relative_time(at, look.now));
+            row.push(Cell::new(seen.unwrap_or_default(), Style::Dim));
+        }
+        row
+    };
+    render_columns(&headings, &workers.iter().map(row).collect::<Vec<_>>(), look)
+}
+
+/// Returns whether the worker is a node's pool. Older nodes do not send the type, and identify a pool by its kind.
+pub fn is_pool(worker: &WorkerView) -> bool {
+    worker.worker_type.map_or_else(|| worker.kind.as_deref() == Some("pool"), |found| found == WorkerType::Pool)
+}
+
+fn status(worker: &WorkerView, pool: Option<&PoolView>) -> Cell {
+    if worker.paused || pool.is_some_and(|pool| !pool.active) {
+        Cell::new("paused", Style::Held)
+    } else if worker.unhealthy.is_some() || worker.trouble.is_some() {
+        Cell::new("unhealthy", Style::Bad)
+    } else if worker.held > 0 {
+        Cell::new("busy", Style::Busy)
+    } else {
+        Cell::new("idle", Style::Good)
+    }
+}
+
+fn job_ids(worker: &str, running: &[JobJson]) -> String {
+    let jobs = running.iter().filter(|job| job.raw["worker"] == worker);
+    let mut ids: Vec<String> = jobs.take(JOB_IDS_MAX + 1).map(|job| job.id().to_string()).collect();
+    if let Some(overflow) = ids.get_mut(JOB_IDS_MAX) {
+        *overflow = "…".to_owned();
+    }
+    if ids.is_empty() { "-".to_owned() } else { ids.join(",") }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::requests::decoded::sample;
+
+    #[test]
+    fn render_workers_shows_state_jobs_and_devices() {
+        let workers = [
+            json!({ "id": "gpu-1", "slots": 4, "held": 1, "paused": true, "named_resources": { "gpu": [1, 1] },
+                    "resources": { "cores": 8 }, "metadata": { "queues": ["etl"] } }),
+            json!({ "id": "w\u{7}", "unhealthy": { "job": 9, "reason": "not_found" } }),
+        ];
+        let workers: [WorkerJson; 2] = workers.map(sample);
+        let activity = WorkerActivity { pool: None, running: vec![sample(json!({ "id": 17, "worker": "gpu-1" }))] };
+        let expected = "WORKER  STATUS     SLOTS  JOBS  QUEUES  RESOURCES\n\
+                        gpu-1   paused     1/4    17    etl     gpu (2 devices), 8 cores\n\
+                        w\\x07   unhealthy  0      -     -\n";
+        assert_eq!(render(&workers, &activity, RenderContext { width: 80, color: false, now: 0 }), expected);
+        let problem = describe_problem(&workers[1]);
+        assert_eq!(problem.as_deref(), Some("job 9 failed to start there but started elsewhere: program not found"));
+    }
+}

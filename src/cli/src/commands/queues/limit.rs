@@ -1,0 +1,108 @@
+//! `raftq limit`: shows and changes the concurrency, rate and delay of limit groups.
+
+use std::time::Duration;
+
+use raftq_api::{EditLimitRequest, LimitGroupView, LimitListResponse, Rate};
+use raftq_client::{Method, path_segment};
+
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+    parse::units,
+    requests::decoded::Decoded,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct LimitArgs {
+    /// Name of the limit group [default: list all limit groups]
+    #[arg(value_parser = units::parse_name)]
+    name: Option<String>,
+    /// Maximum number of concurrent jobs. With 0, the group's jobs cannot start [default: unchanged]
+    #[arg(value_name = "MAX", value_parser = parse_concurrency)]
+    max: Option<u32>,
+    /// Maximum rate at which jobs start across all workers, such as 5/s, 100/m or 5/10s. `none` removes the rate
+    /// [default: unchanged]
+    #[arg(long, value_name = "RATE", requires = "name", value_parser = parse_rate)]
+    rate: Option<RateArg>,
+    /// Start none of the group's jobs for this long, such as 30s. 0 ends a delay [default: unchanged]
+    #[arg(long, value_name = "TIME", requires = "name", value_parser = units::parse_duration)]
+    delay: Option<Duration>,
+    /// Remove the group's concurrency limit and its rate. With --rate, remove only the concurrency limit
+    #[arg(long, conflicts_with = "max", requires = "name")]
+    remove: bool,
+}
+
+/// A rate, or `none`.
+#[derive(Clone, Debug)]
+struct RateArg(Option<Rate>);
+
+fn parse_concurrency(text: &str) -> Result<u32, String> {
+    let hint = "specify the group's name first, as in `raftq limit db 4`, and set a rate with --rate";
+    text.parse().map_err(|_| format!("expected a number of jobs; {hint}"))
+}
+
+fn parse_rate(text: &str) -> Result<RateArg, String> {
+    if text == "none" {
+        return Ok(RateArg(None));
+    }
+    text.parse::<Rate>().map(|rate| RateArg(Some(rate))).map_err(|error| error.to_string())
+}
+
+pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
+    let Some(name) = &args.name else { return list(context).await };
+    let path = format!("/v1/limits/{}", path_segment(name));
+    let mut change = EditLimitRequest {
+        max: (args.remove || args.max.is_some()).then_some(args.max),
+        rate: args.rate.map(|RateArg(rate)| rate.map(|rate| rate.to_string())),
+        delay_ms: args.delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+    };
+    // Older nodes reject the field `rate`, so send it only if the group has a rate.
+    if args.remove && change.rate.is_none() && context.read::<LimitGroupView>(&path, &[]).await?.rate.is_some() {
+        change.rate = Some(None);
+    }
+    let mut group: Decoded<LimitGroupView> = match change == EditLimitRequest::default() {
+        true => context.read(&path, &[]).await?,
+        false => context.write(Method::PUT, &path, &change).await.map_err(CliError::with_flag_names)?,
+    };
+    if context.output.is_terminal() {
+        context.output.raw(render(&[group.typed], context.output.render_context()).as_bytes())?;
+        return Ok(ExitKind::Ok);
+    }
+    if let Some(until) = group.blocked_until.filter(|_| !context.output.is_json()) {
+        group.raw["blocked_until"] = units::format_time(until.0).into();
+    }
+    context.output.document(&group.raw)?;
+    Ok(ExitKind::Ok)
+}
+
+async fn list(context: &CliContext) -> CliResult {
+    let response: Decoded<LimitListResponse> = context.read("/v1/limits", &[]).await?;
+    if !context.output.is_terminal() {
+        context.output.listing(&["name", "max", "running"], &response.raw, "limits")?;
+    } else if response.limits.is_empty() {
+        context.output.line("No limit groups. Create a group with `raftq limit NAME MAX`.")?;
+    } else {
+        context.output.raw(render(&response.limits, context.output.render_context()).as_bytes())?;
+    }
+    Ok(ExitKind::Ok)
+}
+
+fn render(groups: &[LimitGroupView], look: RenderContext) -> String {
+    let row = |group: &LimitGroupView| {
+        let note = match group.blocked_until {
+            Some(until) => format!("next start {}", relative_time(until.0, look.now)),
+            None if group.max.is_some_and(|max| group.running >= max) => "full".to_owned(),
+            None => String::new(),
+        };
+        vec![
+            Cell::from(&*group.name),
+            Cell::count(group.running.into(), Style::Busy),
+            group.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string()).into(),
+            group.rate.as_deref().unwrap_or("unlimited").into(),
+            Cell::new(note, Style::Held),
+        ]
+    };
+    let headings = ["LIMIT GROUP", "RUNNING", "MAX", "RATE", ""].map(|name| (name, ColumnWidth::Content));
+    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), look)
+}

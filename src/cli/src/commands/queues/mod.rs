@@ -1,0 +1,100 @@
+//! Commands for queues and limits: `queues`, `queue set`, `pause`, `resume`, `limit` and `policy`.
+
+mod limit;
+mod pause;
+mod policy;
+pub mod table;
+
+use raftq_api::{PauseRequest, QueueList, QueueTotals, QueueView};
+use raftq_client::{Method, path_segment};
+use serde_json::{Value, json};
+
+pub use self::{
+    limit::{LimitArgs, limit},
+    pause::{PauseArgs, ResumeArgs, pause, resume},
+    policy::{PolicyArgs, policy},
+};
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::vocabulary::count_jobs,
+    parse::units,
+};
+
+/// The piped columns for live jobs, in lifecycle order.
+const LIVE_COLUMNS: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
+
+#[derive(Debug, clap::Args)]
+pub struct QueuesArgs {
+    /// Merge this queue's totals into the shared totals for other queues. raftq tracks separate totals for up to
+    /// 10,000 queues
+    #[arg(long, value_name = "QUEUE", value_parser = units::parse_name)]
+    forget: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("fairness").required(true).args(["fair", "no_fair"]))]
+pub struct QueueSetArgs {
+    /// Queue name
+    #[arg(value_parser = units::parse_name)]
+    queue: String,
+    /// Let the queue's tenants take turns within each priority
+    #[arg(long)]
+    fair: bool,
+    /// Start jobs of equal priority in submission order, which is the default for a queue
+    #[arg(long)]
+    no_fair: bool,
+}
+
+pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
+    if let Some(queue) = &args.forget {
+        let response: Value = context.write(Method::DELETE, &queue_path(queue), &json!({})).await?;
+        context.output.outcome(&format!("Reset the totals of queue {queue}."), &response)?;
+        return Ok(ExitKind::Ok);
+    }
+    let list: QueueList = context.read("/v1/queues", &[]).await?;
+    if context.output.is_json() {
+        context.output.json(&json!(list))?;
+        return Ok(ExitKind::Ok);
+    }
+    if !context.output.is_terminal() {
+        print_piped(context, &list)?;
+    } else if list.queues.is_empty() {
+        context.output.line("No queues. Submitting a job creates its queue.")?;
+    } else {
+        context.output.raw(table::render_all(&list, context.output.render_context()).as_bytes())?;
+    }
+    if let Some(QueueTotals { success, error, canceled }) = list.other_totals {
+        context.output.note(&format!("in other queues: {success} succeeded, {error} failed, {canceled} canceled"));
+    }
+    Ok(ExitKind::Ok)
+}
+
+/// `raftq queue set`.
+pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
+    let request = PauseRequest { fair: Some(!args.no_fair), ..PauseRequest::default() };
+    let response: Value = context.write(Method::PUT, &queue_path(&args.queue), &request).await?;
+    let effect =
+        if args.fair { "fair: its tenants take turns" } else { "not fair: its jobs start in submission order" };
+    context.output.outcome(&format!("Queue {} is {effect} within each priority.", args.queue), &response)?;
+    Ok(ExitKind::Ok)
+}
+
+fn queue_path(name: &str) -> String {
+    format!("/v1/queues/{}", path_segment(name))
+}
+
+fn print_piped(context: &CliContext, list: &QueueList) -> Result<(), CliError> {
+    let row = |queue: &QueueView| {
+        let named = [queue.name.to_string(), (queue.paused || list.paused).to_string()];
+        let live = LIVE_COLUMNS.iter().map(|status| count_jobs(queue, &[status]));
+        let totals = [queue.totals.success, queue.totals.error, queue.totals.canceled];
+        named.into_iter().chain(live.chain(totals).map(|count| count.to_string())).collect()
+    };
+    context.output.rows(&[], &list.queues.iter().map(row).collect::<Vec<_>>())?;
+    let ends = list.queues.iter().filter_map(|queue| Some((&*queue.name, queue.until?)));
+    for (name, end) in ends.chain(list.until.map(|end| ("all queues", end))) {
+        context.output.note(&format!("{name}: paused until {}", units::format_time(end.0)));
+    }
+    Ok(())
+}

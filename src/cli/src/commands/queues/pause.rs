@@ -1,0 +1,176 @@
+//! `raftq pause` and `raftq resume`, for queues and workers.
+
+use std::time::Duration;
+
+use raftq_api::{JobView, PauseRequest, PoolView, QueueList, QueueRequest, QueueTotals, QueueView};
+use raftq_client::Method;
+use serde_json::Value;
+
+use super::queue_path;
+use crate::{
+    commands::pause_worker,
+    context::{CliContext, POLL_INTERVAL},
+    error::{CliError, CliResult, ExitKind},
+    output::{
+        confirm,
+        format::pluralize,
+        humanize,
+        vocabulary::{RUNNING, count_jobs},
+    },
+    parse::units,
+    requests::pagination::JobPage,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct PauseArgs {
+    #[command(flatten)]
+    which: PauseTarget,
+    /// Resume automatically after this time, such as `10m` [default: stay paused until `raftq resume`]
+    #[arg(long = "for", value_name = "TIME", value_parser = units::parse_duration, conflicts_with = "worker")]
+    lasting: Option<Duration>,
+    /// Wait for the running jobs of the queue or worker to finish
+    #[arg(long, short)]
+    wait: bool,
+    /// Skip the confirmation prompt for --all. Scripts are never prompted
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ResumeArgs {
+    #[command(flatten)]
+    which: PauseTarget,
+}
+
+#[derive(Debug, clap::Args)]
+struct PauseTarget {
+    /// Queue name
+    #[arg(required_unless_present_any = ["all", "worker"], value_parser = units::parse_name)]
+    queue: Option<String>,
+    /// Apply to all queues
+    #[arg(long, conflicts_with = "queue")]
+    all: bool,
+    /// Apply to this worker instead of a queue. A paused worker finishes its jobs but starts no new jobs
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["queue", "all"], value_parser = units::parse_name)]
+    worker: Option<String>,
+}
+
+impl PauseTarget {
+    /// Returns the queue name for the API path, where `*` means all queues.
+    fn name(&self) -> &str {
+        self.queue.as_deref().unwrap_or("*")
+    }
+
+    fn describe(&self) -> String {
+        self.queue.as_ref().map_or_else(|| "all queues".to_owned(), |name| format!("queue {name}"))
+    }
+
+    fn matches(&self, queue: &QueueView) -> bool {
+        self.queue.as_deref().is_none_or(|name| name == &*queue.name)
+    }
+}
+
+pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
+    if let Some(worker) = &args.which.worker {
+        return pause_worker::pause(context, worker, args.wait).await;
+    }
+    if args.which.all && !args.yes && confirm::is_interactive() {
+        let queued = async {
+            let list: QueueList = context.read("/v1/queues", &[]).await?;
+            Ok::<u64, CliError>(list.queues.iter().map(|queue| count_jobs(queue, &["queued"])).sum())
+        };
+        if !confirm::confirm_jobs(context, "pause all queues, with", queued.await?)? {
+            return Ok(ExitKind::Failed);
+        }
+    }
+    match args.lasting {
+        Some(time) => pause_for(context, &args.which, time).await?,
+        None => set_paused(context, &args.which, true).await?,
+    }
+    if let Some(queue) = &args.which.queue
+        && is_unknown_queue(context, queue).await
+    {
+        context.output.note(&format!("queue `{queue}` has had no jobs yet; check the name with `raftq queues`"));
+    }
+    if args.wait { wait_until_idle(context, &args.which).await } else { Ok(ExitKind::Ok) }
+}
+
+/// Returns whether the name is probably a typo: the queue has never had a job, and the pool does not serve it. Returns
+/// false if this cannot be determined.
+async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
+    let Ok(list) = context.read::<QueueList>("/v1/queues", &[]).await else { return false };
+    let had_jobs =
+        |view: &QueueView| view.counts.values().any(|count| *count > 0) || view.totals != QueueTotals::default();
+    // Only a limited number of queues have individual totals.
+    let is_known = list.other_totals.is_some() || list.queues.iter().any(|view| &*view.name == queue && had_jobs(view));
+    if is_known {
+        return false;
+    }
+    context
+        .read::<PoolView>("/v1/pool", &[])
+        .await
+        .is_ok_and(|pool| pool.queues.iter().all(|served| &**served != queue))
+}
+
+pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
+    if let Some(worker) = &args.which.worker {
+        return pause_worker::resume(context, worker).await;
+    }
+    set_paused(context, &args.which, false).await?;
+    Ok(ExitKind::Ok)
+}
+
+async fn set_paused(context: &CliContext, which: &PauseTarget, paused: bool) -> Result<(), CliError> {
+    let path = queue_path(which.name());
+    let response: Value = context.write(Method::PUT, &path, &QueueRequest { paused }).await?;
+    let verb = if paused { "Paused" } else { "Resumed" };
+    Ok(context.output.outcome(&format!("{verb} {}.", which.describe()), &response)?)
+}
+
+async fn pause_for(context: &CliContext, which: &PauseTarget, time: Duration) -> Result<(), CliError> {
+    let path = queue_path(which.name());
+    let request = PauseRequest { paused: Some(true), for_ms: Some(time.as_millis() as u64), fair: None };
+    let response: Value = context.write(Method::PUT, &path, &request).await.map_err(CliError::with_flag_names)?;
+    let now = context.output.render_context().now;
+    let until = response["until"].as_u64().map(|at| format!(" until {}", humanize::timestamp(at, now)));
+    Ok(context.output.outcome(&format!("Paused {}{}.", which.describe(), until.unwrap_or_default()), &response)?)
+}
+
+/// Waits until the queue has no running jobs. Prints their number and, if they specify a run time, an ETA.
+async fn wait_until_idle(context: &CliContext, which: &PauseTarget) -> CliResult {
+    let mut reported = None;
+    loop {
+        let list: QueueList = context.read("/v1/queues", &[]).await?;
+        let queues = list.queues.iter().filter(|queue| which.matches(queue));
+        let running: u64 = queues.map(|queue| count_jobs(queue, &RUNNING)).sum();
+        if running == 0 {
+            return Ok(ExitKind::Ok);
+        }
+        if reported != Some(running) {
+            reported = Some(running);
+            let end = estimated_end(context, which).await?.map(units::format_time);
+            let end = end.map(|end| format!(", until about {end}")).unwrap_or_default();
+            context.output.note(&format!("{running} still running{end}"));
+        }
+        if !context.pause_before_next(POLL_INTERVAL).await {
+            let jobs = pluralize(running, "job");
+            return Err(CliError::TimedOut(format!("timed out with {jobs} still running; the queue stays paused")));
+        }
+    }
+}
+
+/// Estimates when the last running job will finish. Returns `None` if no expected run time is known.
+async fn estimated_end(context: &CliContext, which: &PauseTarget) -> Result<Option<u64>, CliError> {
+    let mut query = vec![
+        ("status", RUNNING.join(",")),
+        ("fields", "id,started_at,effective_needs".to_owned()),
+        ("limit", "1000".to_owned()),
+    ];
+    query.extend(which.queue.iter().map(|queue| ("queue", queue.clone())));
+    let page: JobPage<JobView> = context.read("/v1/jobs", &query).await?;
+    let end = |job: &JobView| {
+        let time_s = job.effective_needs?.time_s.filter(|time| *time > 0)?;
+        Some(job.started_at? + time_s * 1000)
+    };
+    Ok(page.jobs.iter().filter_map(end).max())
+}

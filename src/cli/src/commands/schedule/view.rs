@@ -1,0 +1,92 @@
+//! The terminal views of `raftq schedule`.
+
+use raftq_api::{Missed, OpView, Overlap, ScheduleView, TakenView};
+use serde_json::{Value, json};
+
+use crate::{
+    commands::{list::table::command, show},
+    output::{
+        details::Details,
+        format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
+        humanize,
+    },
+};
+
+pub fn render_list(schedules: &[ScheduleView], look: RenderContext) -> String {
+    if schedules.is_empty() {
+        return "No schedules. Create a schedule with `raftq schedule add`.\n".to_owned();
+    }
+    let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, look.now)));
+    let row = |schedule: &ScheduleView| {
+        vec![
+            Cell::from(&*schedule.name),
+            timing(schedule).into(),
+            if schedule.paused { Cell::new("paused", Style::Held) } else { time(schedule.next_at) },
+            time(schedule.last.as_ref().map(|last| last.slot_at)),
+            schedule.last.as_ref().map(outcome).unwrap_or_default().into(),
+        ]
+    };
+    let mut headings = ["SCHEDULE", "WHEN", "NEXT RUN", "LAST RUN"].map(|name| (name, ColumnWidth::Content)).to_vec();
+    headings.push(("RESULT", ColumnWidth::Fill));
+    render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), look)
+}
+
+pub fn describe(schedule: &ScheduleView, now: u64) -> Details {
+    let mut details = Details::default();
+    details.add("Schedule", &*schedule.name);
+    details.add("When", timing(schedule));
+    if schedule.paused {
+        details.add_styled("Status", "paused", Style::Held);
+    }
+    let next_runs: Vec<String> = schedule.next.iter().flatten().map(|at| humanize::timestamp(*at, now)).collect();
+    details.add("Next runs", next_runs.join("\n"));
+    if let Some(last) = &schedule.last {
+        details.add("Last run", format!("{}: {}", humanize::timestamp(last.slot_at, now), outcome(last)));
+    }
+    details.add_optional("Last job", schedule.last_job.map(|job| job.to_string()));
+    details.add("History", format!("{} submitted, {} skipped", pluralize(schedule.submitted, "job"), schedule.skipped));
+    details.add("Missed runs", if matches!(schedule.missed, Missed::Once) { "run once" } else { "skipped" });
+    details.add("Overlapping runs", if matches!(schedule.overlap, Overlap::Allow) { "allowed" } else { "skipped" });
+    details.add("Created", format!("{} by {}", humanize::timestamp(schedule.created_at, now), schedule.created_by));
+    for note in &schedule.notes {
+        details.add_styled("Note", note, Style::Held);
+    }
+    if let Some(spec) = &schedule.spec {
+        details.start_section();
+        describe_spec(&mut details, &json!(spec));
+    }
+    details
+}
+
+fn describe_spec(details: &mut Details, spec: &Value) {
+    for op in spec["ops"].as_array().into_iter().flatten() {
+        // A spec has the arguments of built-in kinds at the op's top level, whereas a job view nests them.
+        let kind = op["kind"].as_str().map(str::to_owned);
+        let args = match &op["args"] {
+            Value::Null if op["sleep"].is_number() => json!({ "seconds": op["sleep"] }),
+            Value::Null if op["argv"].is_array() || op["shell"].is_string() => op.clone(),
+            args => args.clone(),
+        };
+        details.add("Command", command(&[OpView { kind, args, body: op["body"].clone(), ..OpView::default() }]));
+        details.add_optional("Directory", op["cwd"].as_str());
+    }
+    show::add_settings(details, spec, &["ops"]);
+}
+
+fn timing(schedule: &ScheduleView) -> String {
+    match (&schedule.cron, schedule.every_ms) {
+        (Some(cron), _) => format!("{cron} ({})", schedule.time_zone.as_deref().unwrap_or("UTC")),
+        (None, Some(ms)) => format!("every {}", humanize::duration(ms)),
+        (None, None) => "-".to_owned(),
+    }
+}
+
+fn outcome(last: &TakenView) -> String {
+    match (&*last.outcome, last.job, &last.error) {
+        ("submitted", Some(job), _) => format!("submitted job {job}"),
+        ("existed", Some(job), _) => format!("skipped: job {job} has the same unique key"),
+        ("overlapped", Some(job), _) => format!("skipped: job {job} had not finished"),
+        (_, _, Some(error)) => format!("rejected: {}", error.message),
+        (other, ..) => other.to_owned(),
+    }
+}

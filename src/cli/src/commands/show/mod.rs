@@ -1,0 +1,140 @@
+//! `raftq show`: shows all fields of one or more jobs.
+
+mod piped;
+mod view;
+
+use raftq_api::{OpView, OutputView, spec::exec_args::format_command_line};
+use serde_json::{Value, json};
+
+pub use self::view::{add_settings, attempt_outcome};
+use super::wait;
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{self, control_lines::without_control_lines},
+    parse::units::IdRange,
+    requests::{decoded::Decoded, job_json::JobJson},
+};
+
+/// Which fields of a job to show.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DetailMode {
+    All,
+    /// Omits fields that have their default value.
+    Brief,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ShowArgs {
+    /// Job IDs or ranges, such as `17 20-29`
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<IdRange>,
+    /// Show every field, including fields that have their default value
+    #[arg(long, short)]
+    all: bool,
+    /// Print only the command's standard output and standard error
+    #[arg(long)]
+    output: bool,
+}
+
+impl ShowArgs {
+    /// Returns the jobs if only their output was requested.
+    pub fn output_only_jobs(&self) -> Option<&[IdRange]> {
+        self.output.then_some(&self.ids)
+    }
+
+    /// `show --output`.
+    pub fn for_output(ids: Vec<IdRange>) -> Self {
+        Self { ids, all: false, output: true }
+    }
+}
+
+pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
+    let mut missing = false;
+    let what = if args.output { "/output" } else { "" };
+    for (index, id) in args.ids.iter().flat_map(|ids| ids.iter()).enumerate() {
+        match context.read::<Value>(&format!("/v1/jobs/{id}{what}"), &[]).await {
+            Ok(output) if args.output => {
+                print_output(context, id, &Decoded::new(output).map_err(anyhow::Error::from)?).await?;
+            }
+            Ok(job) => print(context, &JobJson::new(job).map_err(anyhow::Error::from)?, index > 0, &args)?,
+            Err(failure) if failure.rejection().is_some() && args.ids.len() > 1 => {
+                context.output.report_rejection("job", id, &failure.body());
+                missing = true;
+            }
+            Err(failure) => return Err(failure),
+        }
+        context.output.check_stdout_open()?;
+    }
+    Ok(ExitKind::ok_if(!missing))
+}
+
+fn print(context: &CliContext, job: &JobJson, is_later_job: bool, args: &ShowArgs) -> Result<(), CliError> {
+    if context.output.is_json() {
+        return Ok(context.output.json(&job.raw)?);
+    }
+    if is_later_job {
+        context.output.line("")?;
+    }
+    let mode = if args.all { DetailMode::All } else { DetailMode::Brief };
+    match context.output.is_terminal() {
+        true => context.output.details(&view::describe(job, mode, context.output.render_context().now))?,
+        false => context.output.record(&piped::record(job, mode))?,
+    }
+    Ok(())
+}
+
+/// Prints the output of the running attempt so far, or of the last attempt.
+async fn print_output(context: &CliContext, id: u64, output: &Decoded<OutputView>) -> Result<(), CliError> {
+    if context.output.is_json() {
+        return Ok(context.output.json(&output.raw)?);
+    }
+    if output.attempt == Some(0) {
+        context.output.note(&format!("job {id} has not run yet"));
+    }
+    let stdout = output.stdout.as_deref().unwrap_or_default();
+    let stderr = output.stderr.as_deref().unwrap_or_default();
+    match context.output.is_terminal() {
+        true => context.output.command_stdout(without_control_lines(stdout).as_bytes())?,
+        false => context.output.command_stdout(stdout.as_bytes())?,
+    }
+    context.output.raw_stderr(stderr);
+    if stdout.is_empty() || stderr.is_empty() {
+        let job: JobJson = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
+        wait::report_output_files(context, &job);
+    }
+    Ok(())
+}
+
+/// Formats an op's work as a user would type it.
+pub fn describe_op(op: &OpView) -> String {
+    let args = &op.args;
+    if let Some(argv) = args["argv"].as_array() {
+        return format_command_line(argv.iter().filter_map(Value::as_str));
+    }
+    if let Some(shell) = args["shell"].as_str() {
+        return shell.to_owned();
+    }
+    match (&op.body, args) {
+        (Value::Null, Value::Null) => String::new(),
+        (Value::Null, args) => args.to_string(),
+        (body, _) => output::format_cell("body", body),
+    }
+}
+
+/// Returns whether a field has its default value and can be omitted.
+fn is_default(name: &str, value: &Value) -> bool {
+    let usual = match name {
+        "lease_ms" => json!(60_000),
+        "lost_limit" => json!(3),
+        "rerun_on_loss" => json!(true),
+        "backoff" => json!({ "base_ms": 30_000, "cap_ms": 1_800_000 }),
+        "effective_needs" => json!({ "cores": 0, "disk_mb": 0, "ram_mb": 0, "time_s": 0 }),
+        "resources" => json!({}),
+        "priority" | "attempts" => return false,
+        // These fields are derived from the ops or are intended for programs.
+        "kind" | "on_failure" | "changed_at" | "version" | "log_serial" => return true,
+        _ => return matches!(value, Value::Bool(false)) || *value == 0,
+    };
+    *value == usual
+}

@@ -1,0 +1,155 @@
+//! The piped output of `raftq show`: API names and values, in the format that scripts rely on.
+
+use std::time::Duration;
+
+use raftq_api::{AttemptView, OpView, spec::exec_args::output_files};
+use serde_json::Value;
+
+use super::{DetailMode, describe_op, is_default};
+use crate::{output, parse::units, requests::job_json::JobJson};
+
+/// These fields come first, in this order. The remaining fields follow in API order.
+const LEADING_FIELDS: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
+
+/// The first release's output already conveys these facts, so only `--all` adds them.
+const DERIVED_FIELDS: [&str; 7] =
+    ["wait_reasons", "suspended", "failed_at", "replaced_by", "lease_phase", "signal", "process_started"];
+
+pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
+    let Some(fields) = job.raw.as_object() else { return Vec::new() };
+    let is_shown = |name: &str, value: &Value| {
+        let is_set = !value.is_null() && *value != Value::Array(Vec::new());
+        let is_derived = DERIVED_FIELDS.contains(&name) || (name == "tenant" && *value == job.raw["submitted_by"]);
+        is_set && (mode == DetailMode::All || !(is_derived || is_default(name, value)))
+    };
+    let first = LEADING_FIELDS.iter().filter_map(|name| fields.get_key_value(*name));
+    let rest = fields.iter().filter(|(name, _)| !LEADING_FIELDS.contains(&name.as_str()) && *name != "ops");
+    let shown = first.chain(rest).filter(|(name, value)| is_shown(name, value));
+    let mut record: Vec<(&str, String)> =
+        shown.map(|(name, value)| (name.as_str(), output::format_cell(name, value))).collect();
+    for (index, op) in job.ops.iter().enumerate() {
+        record.push(("op", headline(index, op)));
+        record.extend(output_files(&op.args, job.id()));
+        record.extend(outcome_fields(op));
+        if let Some((last, earlier)) = op.history.split_last() {
+            record.extend(earlier.iter().map(|attempt| ("attempt", summarize_attempt(attempt))));
+            record.extend(attempt_fields(last));
+        }
+    }
+    record
+}
+
+/// `0: exec ./extract --day 2026-11-20, success`.
+fn headline(index: usize, op: &OpView) -> String {
+    let status = op.status.as_deref().unwrap_or("?");
+    let kind = op.kind.as_deref().unwrap_or("?");
+    format!("{index}: {kind} {}, {status}", describe_op(op))
+}
+
+/// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
+/// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`.
+fn summarize_attempt(attempt: &AttemptView) -> String {
+    let signal = attempt.terminating_signal().map(|signal| format!("ended by signal {signal}"));
+    let parts = [
+        attempt.started_at.or(attempt.ended_at).map(units::format_time),
+        attempt.host.as_ref().or(attempt.worker.as_ref()).map(|place| format!("on {place}")),
+        Some(attempt.fail_reason.as_deref().unwrap_or("success").to_owned()),
+        attempt.exit_code.map(|code| format!("exit code {code}")).or(signal),
+        attempt.wall_ms.map(|ms| format!("after {}", format_milliseconds(ms))),
+        attempt.peak_ram_mb.map(|megabytes| format!("{megabytes} MB")),
+    ];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    format!("{}: {}", attempt.attempt, parts.join(", "))
+}
+
+fn outcome_fields(op: &OpView) -> Vec<(&'static str, String)> {
+    let nonzero = |count: Option<u64>| count.filter(|count| *count > 0).map(|count| count.to_string());
+    let has_result = !op.result.is_null() && op.result != 0;
+    present_fields([
+        ("result", has_result.then(|| output::format_cell("result", &op.result))),
+        ("retries_left", nonzero(op.retries_left)),
+        ("lost", nonzero(op.lost)),
+    ])
+}
+
+/// Describes the last attempt's outcome, resource usage and output.
+fn attempt_fields(attempt: &AttemptView) -> Vec<(&'static str, String)> {
+    let written =
+        |text: Option<&str>| text.filter(|text| !text.is_empty()).map(|text| text.trim_end_matches('\n').to_owned());
+    present_fields([
+        ("exit_code", attempt.exit_code.map(|code| code.to_string())),
+        ("fail_reason", attempt.fail_reason.clone()),
+        ("error", attempt.error.clone()),
+        ("worker", attempt.worker.clone()),
+        ("host", attempt.host.clone()),
+        ("pid", attempt.pid.map(|pid| pid.to_string())),
+        ("wall_ms", attempt.wall_ms.map(format_milliseconds)),
+        ("cpu_ms", attempt.cpu_ms.map(format_milliseconds)),
+        ("peak_ram_mb", attempt.peak_ram_mb.map(|megabytes| megabytes.to_string())),
+        ("stdout", written(attempt.stdout.as_deref())),
+        ("stderr", written(attempt.stderr.as_deref())),
+    ])
+}
+
+fn present_fields(fields: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Vec<(&'static str, String)> {
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn format_milliseconds(ms: u64) -> String {
+    units::format_duration(Duration::from_millis(ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::requests::decoded::sample;
+
+    #[test]
+    fn show_prints_summary_first_and_ops_last() {
+        let job: JobJson = sample(json!({
+            "attempts": 1, "id": 17, "lease_ms": 60_000, "lost": 0, "queue": "default", "status": "buried", "name": "nightly", "groups": [], "blocked_by": null,
+            "suspended": "failed", "failed_at": 5, "resources": {}, "process_started": true,
+            "ops": [{ "index": 0, "kind": "exec", "args": { "argv": ["ls", "/my x"], "cwd": "/", "stdout_file": "o-%j" }, "status": "queued", "retries_left": 0,
+                      "history": [{ "exit_code": 2, "wall_ms": 1234, "stderr": "no such file\n", "stdout": "" }] }]
+        }));
+        let record: Vec<String> =
+            record(&job, DetailMode::Brief).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(
+            record,
+            [
+                "id=17",
+                "name=nightly",
+                "status=buried",
+                "queue=default",
+                "attempts=1",
+                "op=0: exec ls '/my x', queued",
+                "stdout_file=/o-17",
+                "exit_code=2",
+                "wall_ms=1.2s",
+                "stderr=no such file"
+            ]
+        );
+    }
+
+    #[test]
+    fn show_retried_op_summarizes_earlier_attempts() {
+        let attempt = |number: u64| {
+            json!({ "attempt": number, "started_at": 0, "host": "n1", "exit_code": number, "fail_reason": "exit_nonzero",
+                    "wall_ms": 1234, "peak_ram_mb": 20 })
+        };
+        let job: JobJson = sample(json!({
+            "id": 17, "status": "buried", "exit_code": 2, "fail_reason": "exit_nonzero",
+            "ops": [{ "kind": "exec", "args": { "shell": "make" }, "status": "queued", "history": [attempt(1), attempt(2)] },
+                    { "kind": "exec", "args": { "shell": "make install" }, "status": "queued", "history": [] }]
+        }));
+        let lines: Vec<String> =
+            record(&job, DetailMode::Brief).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let earlier =
+            format!("attempt=1: {}, on n1, exit_nonzero, exit code 1, after 1.2s, 20 MB", units::format_time(0));
+        let last = ["exit_code=2", "fail_reason=exit_nonzero", "host=n1", "wall_ms=1.2s", "peak_ram_mb=20"];
+        let ops = [&["op=0: exec make, queued", earlier.as_str()][..], &last, &["op=1: exec make install, queued"]];
+        assert_eq!(lines[4..], ops.concat());
+    }
+}

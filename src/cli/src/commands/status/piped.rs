@@ -1,0 +1,132 @@
+//! The piped screen of `raftq status`. Scripts may match its text, so it keeps the released wording and layout.
+
+use raftq_api::{JobView, QueueView, WaitCause, last_line};
+
+use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
+use crate::{
+    commands::{cluster::security_warnings, list::table::command},
+    output::{
+        format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+        vocabulary::{RUNNING, count_jobs},
+    },
+    requests::job_json::JobJson,
+};
+
+pub fn render(facts: &StatusSnapshot, look: RenderContext) -> String {
+    screen::render(facts, &summary(facts), [queue_table(facts, look), failure_table(facts, look)], look)
+}
+
+fn summary(facts: &StatusSnapshot) -> Vec<(&'static str, String)> {
+    let cluster = &facts.cluster;
+    let members = &cluster.members;
+    let up = members.iter().filter(|member| member.reachable != Some(false)).count();
+    let mut summary = Vec::new();
+    match &cluster.leader {
+        Some(leader) => {
+            let (id, api) = (leader.id, &leader.api);
+            summary.push(("leader", format!("node {id} at {api}; {up} of {} members answer", members.len())));
+        }
+        None => summary.push(("leader", "none".to_owned())),
+    }
+    summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
+    summary.extend(security_warnings::insecure_warning(cluster).map(|warning| ("insecure", warning)));
+    if !facts.has_leader() {
+        return summary;
+    }
+    if facts.drain.drained {
+        let by = facts.drain.by.as_deref().unwrap_or("somebody");
+        let since = facts.drain.since.map(|at| relative_time(at.0, facts.at)).unwrap_or_default();
+        summary.push(("closed", format!("{since} by {by}; `raftq drain off` opens it")));
+    }
+    summary.push(("pool", screen::pool_summary(facts)));
+    summary.push(("jobs", job_summary(facts)));
+    summary
+}
+
+fn job_summary(facts: &StatusSnapshot) -> String {
+    let sum = |statuses: &[&str]| screen::count_live(facts, statuses);
+    let later = Some(sum(&["delayed", "blocked"])).filter(|count| *count > 0);
+    let later = later.map(|count| format!(", {count} delayed or blocked")).unwrap_or_default();
+    let rate = screen::throughput(facts).map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default();
+    format!("{} waiting{later}, {} running, {} buried{rate}", sum(&["queued"]), sum(&RUNNING), sum(&["buried"]))
+}
+
+fn queue_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
+    let busy = busy_queues(&facts.queues);
+    let row = |queue: &&QueueView| {
+        let name = &*queue.name;
+        let oldest = facts.oldest.get(name);
+        let is_paused = queue.paused || facts.queues.paused;
+        let remark = match is_paused {
+            true => "paused".to_owned(),
+            false => oldest.and_then(|job| wait_reason(job)).unwrap_or_default(),
+        };
+        let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, look.now));
+        let number = |statuses: &[&str], style| Cell::count(count_jobs(queue, statuses), style);
+        vec![
+            Cell::from(name),
+            number(&["queued"], Style::Plain),
+            since.unwrap_or_else(|| "-".to_owned()).into(),
+            number(&["delayed", "blocked"], Style::Plain),
+            number(&RUNNING, Style::Busy),
+            number(&["buried"], Style::Bad),
+            Cell::new(remark, Style::Held),
+        ]
+    };
+    let rows: Vec<Vec<Cell>> = busy.iter().take(QUEUES_MAX).map(row).collect();
+    let headings = [
+        ("QUEUE", ColumnWidth::Capped),
+        ("WAITING", ColumnWidth::Content),
+        ("OLDEST", ColumnWidth::Content),
+        ("LATER", ColumnWidth::Content),
+        ("RUNNING", ColumnWidth::Content),
+        ("BURIED", ColumnWidth::Content),
+        ("", ColumnWidth::Fill),
+    ];
+    let more = match busy.len().saturating_sub(QUEUES_MAX) {
+        0 => String::new(),
+        more => format!("and {more} more: raftq queues\n"),
+    };
+    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look) + &more)
+}
+
+/// Why a queue's oldest job waits.
+fn wait_reason(job: &JobView) -> Option<String> {
+    match job.wait_reasons.first().map(|reason| &reason.cause) {
+        // The node's message is too long for a column.
+        Some(WaitCause::NoWorker) => Some("no worker takes it".to_owned()),
+        _ => job.held_by.first().cloned(),
+    }
+}
+
+fn failure_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
+    let row = |job: &JobJson| {
+        let reason = match (job.exit_code, job.fail_reason.as_deref()) {
+            (Some(code), _) if code != 0 => format!("exit code {code}"),
+            (_, Some("signal")) => {
+                job.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
+            }
+            (_, Some(reason)) => reason.to_owned(),
+            (_, None) => job.status.clone().unwrap_or_default(),
+        };
+        let said = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
+        let command = command(&job.ops) + &said.map(|line| format!(": {line}")).unwrap_or_default();
+        let at = job.ended_at.or(job.changed_at);
+        vec![
+            Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
+            reason.into(),
+            job.id().to_string().into(),
+            command.into(),
+            Cell::new(at.map(|at| relative_time(at, look.now)).unwrap_or_default(), Style::Dim),
+        ]
+    };
+    let rows: Vec<Vec<Cell>> = facts.failures.iter().take(screen::ROWS_MAX).map(row).collect();
+    let headings = [
+        ("FAILED", ColumnWidth::Content),
+        ("WITH", ColumnWidth::Capped),
+        ("SUCH AS", ColumnWidth::Content),
+        ("COMMAND", ColumnWidth::Fill),
+        ("WHEN", ColumnWidth::Content),
+    ];
+    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look))
+}

@@ -1,0 +1,92 @@
+//! The layout that the terminal and piped screens of `raftq status` share. A screen fits on 24 lines.
+
+use raftq_api::HealthLevel;
+
+use super::{StatusSnapshot, health};
+use crate::{
+    commands::inspect::is_pool,
+    output::format::{
+        self, Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns, sanitize_line, truncate_to_width,
+    },
+};
+
+/// The maximum number of rows in each of the lower tables.
+pub const ROWS_MAX: usize = 3;
+const NAME_WIDTH: usize = 9;
+
+/// Renders the health report, the labeled `summary` lines, the `tables` that exist, and the upcoming schedules.
+pub fn render(
+    facts: &StatusSnapshot,
+    summary: &[(&str, String)],
+    tables: [Option<String>; 2],
+    look: RenderContext,
+) -> String {
+    let style = match facts.health.level {
+        HealthLevel::Ok => Style::Good,
+        HealthLevel::Warning => Style::Held,
+        HealthLevel::Critical | HealthLevel::Unknown => Style::Bad,
+    };
+    let mut drawn = wrap_words(&sanitize_line(&health::health_messages(&facts.health)), look.width)
+        .iter()
+        .map(|line| style.paint(line, look.color) + "\n")
+        .collect::<String>();
+    drawn.push('\n');
+    for (name, text) in summary {
+        let text = truncate_to_width(&sanitize_line(text), look.width.saturating_sub(NAME_WIDTH));
+        drawn.push_str(&format!("{}{text}\n", Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), look.color)));
+    }
+    for table in tables.into_iter().chain([schedule_table(facts, look)]).flatten() {
+        drawn.push('\n');
+        drawn.push_str(&table);
+    }
+    drawn
+}
+
+/// Breaks a sentence between words.
+fn wrap_words(text: &str, width: usize) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    for word in text.split(' ') {
+        let line = lines.last_mut().expect("the list starts with one line");
+        match line.is_empty() {
+            true => line.push_str(word),
+            false if line.chars().count() + 1 + word.chars().count() <= width => line.push_str(&format!(" {word}")),
+            false => lines.push(word.to_owned()),
+        }
+    }
+    lines.iter().map(|line| truncate_to_width(line, width)).collect()
+}
+
+/// `2 of 8 slots busy, for queues default; 3 other workers`
+pub fn pool_summary(facts: &StatusSnapshot) -> String {
+    let pool = &facts.pool;
+    let queues: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
+    let off = if pool.active { "" } else { "off; " };
+    let others = facts.workers.workers.iter().filter(|worker| !is_pool(worker)).count();
+    let others = match others {
+        0 => String::new(),
+        others => format!("; {}", format::pluralize(others as u64, "other worker")),
+    };
+    // The token may have no access to any of the pool's queues.
+    let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };
+    format!("{off}{} of {} slots busy{queues}{others}", pool.running, pool.size)
+}
+
+/// Returns how many jobs in the cluster have one of the API `statuses`.
+pub fn count_live(facts: &StatusSnapshot, statuses: &[&str]) -> u64 {
+    statuses.iter().filter_map(|status| facts.stats.live.get(*status)).sum()
+}
+
+/// Returns the finished jobs per second, unless the rate is negligible.
+pub fn throughput(facts: &StatusSnapshot) -> Option<f64> {
+    Some(facts.stats.rates.ended_per_s).filter(|rate| *rate >= 0.1)
+}
+
+fn schedule_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
+    let active = facts.schedules.schedules.iter().filter(|schedule| !schedule.paused);
+    let mut next: Vec<(u64, &str)> = active.filter_map(|schedule| Some((schedule.next_at?, &*schedule.name))).collect();
+    next.sort_unstable();
+    let row = |(at, name): &(u64, &str)| vec![Cell::from(name), relative_time(*at, look.now).into()];
+    let rows: Vec<Vec<Cell>> = next.iter().take(ROWS_MAX).map(row).collect();
+    (!rows.is_empty())
+        .then(|| render_columns(&[("SCHEDULE", ColumnWidth::Fill), ("DUE", ColumnWidth::Content)], &rows, look))
+}

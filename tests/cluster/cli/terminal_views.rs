@@ -1,0 +1,157 @@
+//! Tests of the views that the CLI prints on a terminal, and of their piped counterparts.
+
+use serde_json::{Value, json};
+
+use super::exit_codes::typed;
+use crate::{harness::Cluster, jobs::holders::await_newest_level};
+
+/// API names that must not appear in these views.
+const API_NAMES: [&str; 6] = ["buried", "queued", "held_by", "_ms", "_mb", "exit_nonzero"];
+
+/// Runs `raftq ARGUMENTS` on a pseudo-terminal, and returns the text with single spaces between the words of each line.
+#[track_caller]
+fn on_terminal(cluster: &Cluster, arguments: &str) -> String {
+    let line = format!("script -qec 'stty columns 160 rows 50; raftq --color never {arguments}' /dev/null");
+    let output = typed(cluster, &line);
+    assert_eq!(output.code, 0, "{arguments}: {}", output.stdout);
+    assert!(!output.stdout.contains(['\x1b', '\x07']), "{arguments}: {:?}", output.stdout);
+    output.stdout.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
+}
+
+#[track_caller]
+fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
+    let view = on_terminal(cluster, arguments);
+    for fragment in fragments {
+        assert!(view.contains(fragment), "`raftq {arguments}` lacks `{fragment}`:\n{view}");
+    }
+    assert!(!API_NAMES.iter().any(|name| view.contains(name)), "`raftq {arguments}` shows an API name:\n{view}");
+}
+
+#[track_caller]
+fn piped(cluster: &Cluster, arguments: &str) -> String {
+    let output = typed(cluster, &format!("raftq {arguments}"));
+    assert_eq!(output.code, 0, "{arguments}: {}", output.stderr);
+    output.stdout
+}
+
+fn start_cluster() -> Cluster {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    cluster
+}
+
+/// Starts a cluster with the group `night`, in which job 1 failed, job 2 waits for job 1, job 3 waits for job 2, job 4
+/// succeeded, and job 5 is on hold. Jobs 6 and 7 are in no group, and failed with another error.
+fn start_cluster_with_pipeline() -> Cluster {
+    let cluster = start_cluster();
+    assert_eq!(typed(&cluster, "raftq submit -g night --wait --shell 'echo no table >&2; exit 3'").code, 3);
+    piped(&cluster, "submit -g night -d 1:success -- true");
+    piped(&cluster, "submit -g night -d 2:success -- true");
+    piped(&cluster, "submit -g night --wait -- true");
+    piped(&cluster, "submit -g night --delay 1d -- true");
+    piped(&cluster, "hold 5 --reason later");
+    for _ in 0..2 {
+        assert_eq!(typed(&cluster, "raftq submit --wait --shell 'echo bad image >&2; exit 3'").code, 3);
+    }
+    cluster
+}
+
+#[test]
+fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
+    let cluster = start_cluster_with_pipeline();
+
+    assert_view(&cluster, "list", &["1 failed", "exit code 3: no table", "2 waiting", "4 succeeded", "5 on hold"]);
+    assert_view(&cluster, "list 1 4 5 -o id,status", &["ID STATUS\n1 failed\n4 succeeded\n5 on hold\n"]);
+    assert_view(&cluster, "list -o +worker", &["ID STATUS COMMAND QUEUE", " WORKER\n", "echo no table"]);
+    assert_view(&cluster, "show 1", &["Status failed: exit code 3\n", "Stderr no table\n", "raftq retry 1"]);
+    assert_view(&cluster, "show 5", &["Status on hold\n", "Note later", "raftq unhold 5"]);
+    assert_view(&cluster, "queues", &["WAITING RUNNING FAILED ON HOLD SUCCEEDED CANCELED\ndefault 2 - 3 1 1 -\n"]);
+    assert_view(&cluster, "status", &["2 waiting, 0 running, 3 failed, 1 on hold", "FAILED BLOCKS"]);
+    assert_view(&cluster, "why 3", &["Job 3 is waiting\n", "Root cause: job 1 failed\n", "no table"]);
+    assert_view(&cluster, "groups", &["GROUP PROGRESS", "night ", " 5 2 - 1 1 1 -\n"]);
+    assert_view(&cluster, "groups night", &["Jobs 1 failed, 2 waiting, 1 succeeded, 1 on hold\n"]);
+
+    assert_eq!(piped(&cluster, "list 1 4 5 -o status"), "buried\nsuccess\nburied\n");
+    assert_eq!(piped(&cluster, "queues"), "default\tfalse\t0\t0\t2\t4\t0\t0\t0\t1\t0\t0\n");
+    assert!(piped(&cluster, "groups night").starts_with("night\t5\t2\t0\t1\t1\t1\t0\t"));
+    let fields = piped(&cluster, "show 1");
+    assert!(fields.contains("status\tburied\n") && !fields.contains("wait_reasons"), "{fields}");
+    assert_eq!(typed(&cluster, "raftq groups nihgt").code, 1);
+}
+
+#[test]
+fn list_failures_puts_the_blocking_failure_first() {
+    let cluster = start_cluster_with_pipeline();
+
+    assert_view(&cluster, "failures --since 1h", &["LAST\n1 2 1 echo no table", "\n2 - 7 ", "exit code 3: bad image"]);
+    let verbose = on_terminal(&cluster, "failures --verbose");
+    assert!(
+        verbose.contains("Blocks 2 jobs\n") && verbose.contains("raftq retry --status failed --filter"),
+        "{verbose}"
+    );
+    assert_view(&cluster, "failures --until 2020-01-01", &["No jobs failed in this period."]);
+
+    let rows = piped(&cluster, "failures | cut -f 1-6,8");
+    assert_eq!(rows, "1\t2\texit_nonzero\t3\t-\t1\tno table\n2\t0\texit_nonzero\t3\t-\t7\tbad image\n");
+    let response: Value = serde_json::from_str(&piped(&cluster, "failures --json")).expect("valid JSON");
+    assert_eq!(response["groups"][0]["blocks"], 2);
+}
+
+#[test]
+fn change_settings_on_terminal_shows_the_new_settings() {
+    let cluster = start_cluster();
+
+    assert_view(&cluster, "policy --archive-after 2d", &["Archive after 2d\n", "Delete after never\n"]);
+    assert_view(&cluster, "schedule add poll --every 6h -q etl -- ./poll", &["every 6h\n", "Command ./poll\n"]);
+    assert_view(&cluster, "schedule list", &["SCHEDULE WHEN NEXT RUN", "poll every 6h"]);
+    assert_view(&cluster, "pause default", &["Paused queue default.\n"]);
+    assert_view(&cluster, "queue set default --fair", &["Queue default is fair"]);
+    assert_view(&cluster, "queues", &["paused, fair\n"]);
+    piped(&cluster, "queue set default --no-fair");
+    assert_view(&cluster, "queues", &[" paused\n"]);
+    assert_eq!(typed(&cluster, "raftq queue set default").code, 2);
+
+    let entry = json!({ "slots": 2, "ttl_ms": 600_000, "named_resources": { "gpu": [1, 1] } });
+    cluster.client().put("/v1/workers/w1", &entry).ok();
+    piped(&cluster, "pause --worker w1");
+    assert_view(&cluster, "workers", &["w1 paused 0/2", "gpu (2 devices)"]);
+    piped(&cluster, "resume --worker w1");
+    assert_view(&cluster, "workers", &["w1 idle 0/2"]);
+}
+
+#[test]
+fn change_limit_with_one_flag_keeps_the_other_settings() {
+    let cluster = start_cluster();
+
+    assert_eq!(piped(&cluster, "limit smtp 3"), "max\t3\nname\tsmtp\nrunning\t0\n");
+    assert_view(&cluster, "limit smtp --rate 100/m", &["smtp - 3 100/m\n"]);
+    assert_view(&cluster, "limit smtp --delay 1h", &["smtp - 3 100/m next start in "]);
+    assert_view(&cluster, "limit smtp --delay 0 --rate none", &["smtp - 3 unlimited\n"]);
+    piped(&cluster, "limit smtp --rate 5/s");
+    assert_view(&cluster, "limit smtp --remove", &["smtp - unlimited unlimited\n"]);
+    for arguments in ["smtp --rate fast", "smtp 5/s", "--rate 5/s"] {
+        assert_eq!(typed(&cluster, &format!("raftq limit {arguments}")).code, 2, "{arguments}");
+    }
+}
+
+#[test]
+fn show_user_text_on_terminal_prints_no_control_characters() {
+    let cluster = start_cluster();
+    let command = r"printf '\033[2J\007boom\n' >&2; exit 1";
+    cluster.client().post("/v1/jobs", &json!({ "shell": command, "comment": "a\u{1b}[2J\u{7}b" })).ok();
+    assert_eq!(typed(&cluster, "raftq wait 1").code, 1);
+
+    for arguments in ["list -o +comment", "show 1", "why 1", "failures", "failures --verbose", "status"] {
+        assert!(on_terminal(&cluster, arguments).contains("boom"), "{arguments}");
+    }
+}
+
+#[test]
+fn watch_on_terminal_hides_control_lines() {
+    let cluster = Cluster::of_one();
+    piped(&cluster, "submit --wait --shell 'echo ::raftq progress 0.5; echo done'");
+
+    let view = on_terminal(&cluster, "watch 1");
+    assert!(view.contains("done\n") && !view.contains("::raftq"), "{view}");
+    assert_eq!(piped(&cluster, "watch 1"), "::raftq progress 0.5\ndone\n");
+}
