@@ -35,8 +35,8 @@ use raftq_api::ErrorBody;
 
 use self::{
     commands::{
-        beanstalkd, bench, certs, cluster, drain, generated, inspect, list, logs, modify, node, pool, priority, queues,
-        rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
+        beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, list, logs, modify, node, pool,
+        priority, queues, rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -245,21 +245,26 @@ enum Command {
     /// List queues with their job counts
     #[command(
         visible_alias = "queue",
-        after_help = "Examples:\n  raftq queues\n  raftq queue list\n  raftq queues --forget etl"
+        after_help = "Examples:\n  raftq queues\n  raftq queue set etl --fair\n  raftq queues --forget etl"
     )]
     Queues(nouns::QueueNoun),
-    /// Stop starting jobs from a queue
+    /// `raftq queue set`, which has no top-level form.
+    #[command(skip)]
+    QueueSet(queues::QueueSetArgs),
+    /// Stop starting jobs from a queue or on a worker
     #[command(after_help = "Running jobs continue, and the queue still accepts submissions.\n\n\
-                            Examples:\n  raftq pause etl --wait\n  raftq pause etl --for 10m\n  raftq pause --all")]
+                            Examples:\n  raftq pause etl --wait\n  raftq pause etl --for 10m\n  raftq pause --all\n  \
+                            raftq pause --worker builder-7 --wait")]
     Pause(queues::PauseArgs),
-    /// Resume a paused queue
-    #[command(after_help = "Examples:\n  raftq resume etl\n  raftq resume --all")]
+    /// Resume a paused queue or worker
+    #[command(after_help = "Examples:\n  raftq resume etl\n  raftq resume --all\n  raftq resume --worker builder-7")]
     Resume(queues::ResumeArgs),
-    /// Show or set the concurrency of limit groups
+    /// Show or set the concurrency and rate of limit groups
     #[command(
         visible_alias = "limits",
         after_help = "Add a job to a limit group with `raftq submit --limit NAME`.\n\n\
-                      Examples:\n  raftq limit db 2\n  raftq limit db --remove\n  raftq limits"
+                      Examples:\n  raftq limit db 2\n  raftq limit smtp --rate 100/m\n  raftq limit smtp --delay 30s\n  \
+                      raftq limit db --remove\n  raftq limits"
     )]
     Limit(queues::LimitArgs),
     /// Show or change cluster-wide limits and retention
@@ -313,9 +318,21 @@ enum Command {
     #[command(after_help = "Reads the token from standard input.\n\n\
                             Examples:\n  raftq login")]
     Login,
-    /// Explain why a job is not running
+    /// Explain why a job is not running, including the root cause among its dependencies
     #[command(after_help = "Examples:\n  raftq why 17")]
     Why(inspect::WhyArgs),
+    /// Show failed jobs, grouped by cause
+    #[command(
+        alias = "failed",
+        after_help = "The causes that block the most jobs come first. `raftq retry` also accepts --since and \
+                      --until.\n\n\
+                      Examples:\n  raftq failures\n  raftq failures --since yesterday --verbose"
+    )]
+    Failures(failures::FailuresArgs),
+    /// Show the progress of job groups
+    #[command(after_help = "Add a job to a group with `raftq submit --group NAME`.\n\n\
+                      Examples:\n  raftq groups --active\n  raftq groups nightly")]
+    Groups(groups::GroupsArgs),
     /// Show totals, throughput and learned resource usage
     #[command(after_help = "Examples:\n  raftq stats\n  raftq stats --history day\n  raftq stats --forget assembly")]
     Stats(stats::StatsArgs),
@@ -499,6 +516,9 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Unhold(args) => modify::unhold(&context, args).await,
         Command::Edit(args) => modify::edit(&context, args).await,
         Command::Queues(noun) => queues::queues(&context, noun.args).await,
+        Command::QueueSet(args) => queues::set(&context, args).await,
+        Command::Failures(args) => failures::run(&context, args).await,
+        Command::Groups(args) => groups::run(&context, args).await,
         Command::Pause(args) => queues::pause(&context, args).await,
         Command::Resume(args) => queues::resume(&context, args).await,
         Command::Limit(args) => queues::limit(&context, args).await,

@@ -13,7 +13,7 @@ use crate::{
         inspect::WorkersArgs,
         list::ListArgs,
         node::NodeArgs,
-        queues::{PauseArgs, QueuesArgs, ResumeArgs},
+        queues::{PauseArgs, QueueSetArgs, QueuesArgs, ResumeArgs},
         show::ShowArgs,
         worker::WorkerArgs,
     },
@@ -63,6 +63,13 @@ pub enum QueueVerb {
     /// Resume a paused queue, like `raftq resume`
     #[command(after_help = "Examples:\n  raftq queue resume etl")]
     Resume(ResumeArgs),
+    /// Change a queue's settings
+    #[command(
+        after_help = "In a fair queue, tenants take turns within each priority. A job's tenant is the submitting \
+                            user unless you pass `raftq submit --tenant`.\n\n\
+                            Examples:\n  raftq queue set mail --fair\n  raftq queue set mail --no-fair"
+    )]
+    Set(QueueSetArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -86,6 +93,7 @@ pub fn resolve(command: Command) -> Command {
             QueueVerb::List(args) => Command::Queues(Noun { args, verb: None }),
             QueueVerb::Pause(args) => Command::Pause(args),
             QueueVerb::Resume(args) => Command::Resume(args),
+            QueueVerb::Set(args) => Command::QueueSet(args),
         },
         Command::Worker(noun) => match *noun {
             Noun { verb: Some(WorkerVerb::List(args)), .. } => Command::Workers(Noun { args, verb: None }),

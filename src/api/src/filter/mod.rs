@@ -113,6 +113,11 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
         ParsedExpression::Not(term) => compile(*term, times, fields).map(|term| Expression::Not(Box::new(term))),
         ParsedExpression::Compare(name, operator, literals) => {
             let path: Vec<String> = name.split('.').map(str::to_owned).collect();
+            // `raftq list` has a column with this name, so users expect a field.
+            if path[0] == "command" {
+                let hint = "use ops.args.argv or ops.args.shell, as in ops.args.shell =~ \"sort\"";
+                return Err(format!("cannot filter by `command`: {hint}"));
+            }
             let field = Field::named(&path[0])?;
             let named = TypedField::find(&name, field, &path[1..])?;
             let test = match time_spans(&named, &literals, times) {
@@ -409,6 +414,7 @@ mod tests {
             ("queue = a queue = b", "at character 11: extra text"),
             ("queue = a and", "at character 14: expected a comparison"),
             ("colour = red", "`colour` is no field of a job"),
+            ("command = ls", "use ops.args.argv or ops.args.shell"),
             ("prority = 3", "did you mean `priority`?"),
             ("name =~ \"(\"", "invalid regular expression"),
         ] {

@@ -17,10 +17,7 @@ use crate::{
     context::CliContext,
     error::CliError,
     output::Console,
-    requests::{
-        job_json::{self, JobJson},
-        pagination::JobPage,
-    },
+    requests::{job_json::JobJson, pagination::JobPage},
 };
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
@@ -87,11 +84,11 @@ fn job_candidates() -> Vec<CompletionCandidate> {
     let query = [
         ("order", "newest".to_owned()),
         ("limit", JOB_CANDIDATES_MAX.to_string()),
-        ("fields", "id,status,held_by,name,ops".into()),
+        ("fields", "id,status,suspended,name,ops".into()),
     ];
     let Some(page) = fetch::<JobPage>("/v1/jobs", &query) else { return Vec::new() };
     let offer = |job: &JobJson| {
-        let told = format!("{} {}", job_json::display_status(job), table::command(&job.ops));
+        let told = format!("{} {}", table::state_of(job), table::command(&job.ops));
         CompletionCandidate::new(job.id().to_string()).help(Some(told.into()))
     };
     page.jobs.iter().map(offer).collect()

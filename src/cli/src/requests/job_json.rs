@@ -4,7 +4,6 @@ use raftq_api::{
     AttemptView, BlockerView, JobView, OpView, Suspension, WaitCause, last_line, spec::exec_args::output_files,
 };
 
-pub use super::legacy::sentences::UNSERVED;
 use super::{decoded::Decoded, legacy::sentences};
 
 /// A job's typed fields, together with the JSON that `--json` and `--fields` print.
@@ -122,23 +121,6 @@ pub fn buried_blockers(blockers: &[BlockerView]) -> impl Iterator<Item = u64> {
 pub fn suspension(job: &JobView) -> Option<Suspension> {
     let from_sentence = || sentences::suspension(job.held_by.first().map_or("", String::as_str));
     job.suspended.or_else(|| (job.status.as_deref() == Some("buried")).then(from_sentence))
-}
-
-/// Returns the status in piped output, where a job on hold or too large for every worker is `aside`.
-pub fn display_status(job: &JobView) -> &str {
-    match suspension(job) {
-        Some(Suspension::OnHold | Suspension::Unschedulable) => "aside",
-        _ => status_name(job.status.as_deref().unwrap_or_default(), ""),
-    }
-}
-
-/// Returns the user-facing name of `status`. `reason` is the first entry in `held_by`, or empty if there is none.
-pub fn status_name<'a>(status: &'a str, reason: &str) -> &'a str {
-    match status {
-        "buried" if sentences::suspension(reason) != Suspension::Failed => "aside",
-        "buried" | "error" => "failed",
-        status => status,
-    }
 }
 
 #[cfg(test)]
