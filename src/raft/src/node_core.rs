@@ -14,7 +14,7 @@ use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
 use raftq_common::os::disk::usable_disk_space;
 use raftq_core::{is_large_batch, rewrite_large_batch};
-use raftq_types::{applied::CommandResponse, command::CommandRequest, feature_level::FeatureLevel, refusal::Refusal};
+use raftq_types::{applied::CommandResponse, command::CommandRequest, refusal::Refusal};
 use tokio::{
     runtime::Handle,
     sync::{RwLock, Semaphore, watch},

@@ -12,6 +12,7 @@ use raftq_types::{
     ids::JobId,
     job::{Job, Suspension},
     limits,
+    totals::Ends,
 };
 
 use crate::{
@@ -82,7 +83,7 @@ impl ApplyContext<'_> {
             return;
         };
         totals.by_queue.get_mut(&job.shape.queue).expect("the job was counted").uncount(job.status());
-        totals.by_queue.retain(|_, ends| *ends != Default::default());
+        totals.by_queue.retain(|_, ends| *ends != Ends::default());
         let row = (!totals.by_queue.is_empty()).then_some(Row::GroupTotals(totals));
         self.state.changes.rows.insert(RowKey::GroupTotals(group.clone()), row);
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raftq_types::feature_level::FeatureLevel;
 
 use crate::{
     node_core::NodeCore,

@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use raftq_types::feature_level::FeatureLevel;
 
 use crate::{
     node_core::NodeCore,

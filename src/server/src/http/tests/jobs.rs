@@ -116,6 +116,8 @@ async fn filters_support_every_field_and_type() {
     for id in [id, id + 1] {
         let job = stage.get(0, &format!("/v1/jobs/{id}")).await.ok();
         for (name, value) in leaves("", &job) {
+            // For a failed job, filters on `ended_at` use the time of the failure.
+            let value = if name == "ended_at" { job["failed_at"].clone() } else { value };
             let typed = match &value {
                 Value::Null => "null".to_owned(),
                 other => other.to_string(),

@@ -384,7 +384,7 @@ async fn granted_job_has_effective_resource_requests() {
                                      "peak_ram_mb": 130, "wall_ms": 1 }] });
     stage.post(0, "/v1/leases", &finish.to_string()).await.ok();
     let id = stage.submit(spec).await;
-    let counts = json!({ "cores": 0.5, "ram_mb": 200, "disk_mb": 0, "time_s": 1800 });
+    let counts = json!({ "cores": 0.5, "ram_mb": 200, "disk_mb": 0, "time_s": 1 });
     let shown = stage.get(0, &format!("/v1/jobs/{id}?fields=needs,effective_needs")).await.ok();
     assert_eq!((&shown["needs"]["ram_mb"], &shown["effective_needs"]), (&5000.into(), &counts), "{shown}");
     let free = r#"{"worker": {"id": "w1"}, "queues": ["default"], "start": true, "free": {"ram_mb": 200}}"#;

@@ -10,6 +10,8 @@ use super::*;
 const PAGES: [&str; 3] = ["md", "yml", "json"];
 /// The name of a package in docs/http.md.
 const GENERATED_CLIENT: &str = "raftq_api";
+/// The key in `meta` under which the Python client stores the index of an array job.
+const ARRAY_INDEX_KEY: &str = "raftq_index";
 /// The crates that the manual names as examples of log targets.
 const LOG_TARGETS: [&str; 2] = ["raftq_raft", "raftq_server"];
 
@@ -89,7 +91,8 @@ async fn every_documented_metric_is_exported() {
     for path in pages {
         let page = fs::read_to_string(&path).expect("the page can be read");
         let words = page.split(|char: char| !(char.is_ascii_alphanumeric() || char == '_'));
-        let words = words.filter(|word| *word != GENERATED_CLIENT && !LOG_TARGETS.contains(word));
+        let words =
+            words.filter(|word| ![GENERATED_CLIENT, ARRAY_INDEX_KEY].contains(word) && !LOG_TARGETS.contains(word));
         // In package names, a digit follows the prefix.
         let is_metric =
             |word: &&str| word.strip_prefix("raftq_").is_some_and(|rest| rest.starts_with(char::is_alphabetic));
