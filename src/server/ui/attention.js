@@ -4,9 +4,9 @@ import { plain } from "./api.js";
 import { selectJobs } from "./bulk.js";
 import { QueryCache } from "./cache.js";
 import { button, capitalize, card, emptyState, joined } from "./controls.js";
-import { count, digits, h, shorten, when } from "./dom.js";
+import { count, digits, h, sentence, shorten, when } from "./dom.js";
 import { causeFilter, loadFailures } from "./failure-groups.js";
-import { problemKey, problemText, stopsWork } from "./health-banner.js";
+import { problemKey, stopsWork } from "./health-banner.js";
 import { latest } from "./health.js";
 import { icon } from "./icons.js";
 import { ACTIONS, runAction } from "./job-actions.js";
@@ -28,7 +28,7 @@ export class Attention {
   /** @type {QueryCache<RankedFailures>} */
   #cache = new QueryCache();
   /** @type {RankedFailures} */
-  #failures = { groups: [], after: null, isBlockedCountExact: true };
+  #failures = { groups: [], after: null };
   #query = new URLSearchParams();
   #showsAll = false;
   /** @type {HTMLElement[]} */
@@ -113,7 +113,6 @@ export class Attention {
 
   /** @param {RankedGroup} group */
   #failureRow(group) {
-    const { isBlockedCountExact } = this.#failures;
     const time = timeOf(this.#query);
     const cause = capitalize(failureCause(group));
     const line = errorLine(group);
@@ -142,12 +141,7 @@ export class Attention {
           {},
           h("a.headline", { href: listHref }, line || cause),
           " ",
-          group.blocks > 0 &&
-            h(
-              "span.badge.on-hold",
-              {},
-              `blocks ${isBlockedCountExact ? "" : "at least "}${count(group.blocks, "job")}`,
-            ),
+          group.blocks > 0 && h("span.badge.on-hold", {}, `blocks ${count(group.blocks, "job")}`),
         ),
         h(
           "p.dim.truncate",
@@ -180,7 +174,7 @@ export class Attention {
       "li.problem",
       { "data-key": problemKey(problem) },
       h(`span.amount.${stopsWork(problem) ? "failed" : "on-hold"}`, {}, icon("warning")),
-      h("div.summary", {}, problemText(problem)),
+      h("div.summary", {}, sentence(problem.text)),
       h(
         "div.actions",
         {},

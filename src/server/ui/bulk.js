@@ -1,6 +1,6 @@
 // Sends bulk requests and reports their outcome.
 
-import { ask } from "./api.js";
+import { ask, Refusal } from "./api.js";
 import { capitalize } from "./controls.js";
 import { count, digits, h, refreshSoon } from "./dom.js";
 import { batches, BRIEF_FIELDS, idsOf, scanJobs } from "./job-queries.js";
@@ -18,7 +18,19 @@ const MAX_REPORTED_ERRORS = 3;
 
 /** @typedef {{ id: number, code: string, message: string }} Rejection */
 /** @typedef {{ changed: number[], rejections: Rejection[] }} BulkResult */
-/** @typedef {{ results?: { id: number, changed?: boolean, error?: { code: string, message: string } }[] }} BulkResponse */
+/**
+ * @typedef {object} BulkResponse
+ * @property {{ id: number, changed?: boolean, error?: { code: string, message: string } }[]} [results]
+ * @property {number[]} [dependents]
+ */
+
+/**
+ * @typedef {object} BulkOptions
+ * @property {string} [status] Skips the jobs whose status changed after the user saw them.
+ * @property {boolean} [kill]
+ * @property {boolean} [dry_run]
+ * @property {string | number} [priority]
+ */
 
 /**
  * Reads the jobs that an action should change.
@@ -31,21 +43,24 @@ export async function selectJobs(selection) {
 /**
  * @param {string} verb The API's name for the action.
  * @param {number[]} ids
- * @param {{ status?: string, kill?: boolean, priority?: string | number }} [options] `status` skips the jobs whose
- *     status changed after the user saw them.
+ * @param {BulkOptions} [options]
+ * @returns {Promise<BulkResult & { dependents: number[] }>} `dependents` are the other jobs that a cancel ends.
  */
 export async function applyBulk(verb, ids, { status, ...fields } = {}) {
   /** @type {BulkResult} */
   const result = { changed: [], rejections: [] };
+  /** @type {Set<number>} */
+  const dependents = new Set();
   for (const batch of batches(ids)) {
-    /** @type {BulkResponse} */
-    const response = await ask("/v1/jobs/bulk", "POST", { do: verb, select: { ids: batch.join(), status }, ...fields });
+    const response = await sendBulk(verb, { ids: batch.join(), status }, fields);
     for (const { id, changed, error } of response.results ?? []) {
       if (changed) result.changed.push(id);
       if (error) result.rejections.push({ id, ...error });
     }
+    for (const id of response.dependents ?? []) dependents.add(id);
   }
-  return result;
+  for (const id of ids) dependents.delete(id);
+  return { ...result, dependents: [...dependents] };
 }
 
 /**
@@ -53,11 +68,12 @@ export async function applyBulk(verb, ids, { status, ...fields } = {}) {
  * dependents are still being canceled, so rejected jobs are sent again while that makes progress.
  * @param {number[]} ids
  * @param {string} status
+ * @param {"retry" | "unhold"} verb
  * @returns {Promise<BulkResult>}
  */
-export async function requeue(ids, status) {
+export async function requeue(ids, status, verb = "retry") {
   const result = await applyBulk(
-    "kick",
+    verb,
     ids.toSorted((a, b) => a - b),
     { status },
   );
@@ -65,6 +81,7 @@ export async function requeue(ids, status) {
   const rest = await requeue(
     result.rejections.map(({ id }) => id),
     status,
+    verb,
   );
   return { changed: [...result.changed, ...rest.changed], rejections: rest.rejections };
 }
@@ -121,6 +138,24 @@ export function affectedJobs(title, jobs) {
     );
   const rest = jobs.length > MAX_LISTED_JOBS && h("li.dim", {}, `and ${digits(jobs.length - MAX_LISTED_JOBS)} more`);
   return [h("p", {}, title), h("ul.affected", { tabindex: "0", "aria-label": title }, items, rest)];
+}
+
+/**
+ * @param {string} verb
+ * @param {{ ids: string, status: string | undefined }} select
+ * @param {object} fields
+ * @returns {Promise<BulkResponse>}
+ */
+async function sendBulk(verb, select, fields) {
+  // A retry by ID would lift a hold that was placed after the user saw the job.
+  const filter = verb === "retry" ? "not suspended = on_hold" : undefined;
+  try {
+    return await ask("/v1/jobs/bulk", "POST", { do: verb, select: { ...select, filter }, ...fields });
+  } catch (error) {
+    // During a rolling upgrade, the leader may know only `kick`.
+    if (!(["retry", "unhold"].includes(verb) && error instanceof Refusal && error.code === "invalid")) throw error;
+    return ask("/v1/jobs/bulk", "POST", { do: "kick", select, ...fields });
+  }
 }
 
 /** @param {number[]} ids */

@@ -1,10 +1,14 @@
 // Cancels jobs. The server also cancels their dependents, so the dialog lists those jobs and Undo restores them.
 
 import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } from "./bulk.js";
-import { BlockedJobs, dependenciesOf, DEPENDENCY_FIELDS, DEPENDENT_STATUSES, fetchDependents } from "./dependencies.js";
+import { dependenciesOf, DEPENDENCY_FIELDS, fetchDependents } from "./dependencies.js";
 import { confirm, count, h } from "./dom.js";
 import { BRIEF_FIELDS, fetchJobs, idsOf } from "./job-queries.js";
 import { isFinished, isRunning, isWaiting, statusOf } from "./job-status.js";
+
+/** The server does not report the dependents that a cancel releases, so the UI runs a bounded search for them. */
+const MAX_SEARCHED_DEPENDENCIES = 1000;
+const RELEASED_SCAN_LIMITS = { maxJobs: 1000, maxMs: 1000 };
 
 /**
  * @typedef {object} CancelPlan
@@ -39,12 +43,26 @@ async function planCancel(jobs) {
   // Ops can be large, and only a job on hold needs them.
   const fields = jobs.some((job) => statusOf(job) === "on-hold") ? DEPENDENCY_FIELDS : BRIEF_FIELDS;
   const targets = (await fetchJobs(idsOf(jobs), fields)).filter((job) => !isFinished(job));
-  // One job rarely has dependents, and checking that is cheaper than reading every blocked job.
-  const isIsolated =
-    targets.length === 1 &&
-    (await fetchDependents(idsOf(targets), { status: DEPENDENT_STATUSES }, { maxJobs: 1 })).length === 0;
-  if (isIsolated) return { targets, canceled: [], released: [] };
-  return { targets, ...(await BlockedJobs.load()).affectedByCancel(targets) };
+  const { dependents } = await applyBulk("cancel", idsOf(targets), { kill: targets.some(isRunning), dry_run: true });
+  const [canceled, released] = await Promise.all([
+    fetchJobs(dependents, BRIEF_FIELDS),
+    findReleased([...idsOf(targets), ...dependents]),
+  ]);
+  return { targets, canceled, released };
+}
+
+/**
+ * Finds the jobs that wait only for the canceled jobs, and are not canceled with them.
+ * @param {number[]} canceledIds
+ */
+async function findReleased(canceledIds) {
+  const ended = new Set(canceledIds);
+  const searched = canceledIds.slice(0, MAX_SEARCHED_DEPENDENCIES);
+  const dependents = await fetchDependents(searched, { status: "blocked" }, RELEASED_SCAN_LIMITS);
+  const released = dependents.filter(
+    (job) => !ended.has(job.id) && job.blocked_by.length > 0 && job.blocked_by.every(({ id }) => ended.has(id)),
+  );
+  return [...new Map(released.map((job) => [job.id, job])).values()];
 }
 
 /**
@@ -97,33 +115,47 @@ function confirmCancel({ targets, canceled, released }, context) {
 }
 
 /** @param {CancelPlan} plan */
-async function execute({ targets, canceled }) {
-  const affected = [...targets, ...canceled];
+async function execute({ targets }) {
   const result = await applyBulk("cancel", idsOf(targets), { kill: targets.some(isRunning) });
 
-  // The response omits dependents, and rejects a target that was already canceled as the dependent of another target.
-  const current = await fetchJobs(idsOf(affected), "id,status");
-  const alreadyCanceled = new Set(idsOf(current.filter((job) => job.status === "canceled")));
+  // The server rejects a target that was already canceled as the dependent of another target.
+  const rejected = await fetchJobs(
+    result.rejections.map(({ id }) => id),
+    "id,status",
+  );
+  const alreadyCanceled = new Set(idsOf(rejected.filter((job) => job.status === "canceled")));
   const rejections = result.rejections.filter(({ id }) => !alreadyCanceled.has(id));
-  // The dependents of a running job are canceled only after its command exits.
-  const isAllAccepted = rejections.length === 0 && result.changed.length > 0;
   const accepted = new Set(result.changed);
-  const changed = affected.filter((job) => isAllAccepted || accepted.has(job.id) || alreadyCanceled.has(job.id));
+  const canceled = targets.filter((job) => accepted.has(job.id) || alreadyCanceled.has(job.id));
 
-  const undoLabel = areRestorable(changed) ? "Undo" : "Undo and retry";
+  const undoLabel = areRestorable(canceled) ? "Undo" : "Undo and retry";
   report(
-    { changed: idsOf(changed), rejections },
-    { verb: "cancel", outcome: "canceled", undo: () => restore(changed), undoLabel },
+    { changed: [...idsOf(canceled), ...result.dependents], rejections },
+    { verb: "cancel", outcome: "canceled", undo: () => restore(canceled, result.dependents), undoLabel },
   );
 }
 
-/** @param {Job[]} jobs The jobs as they were before the cancellation. */
-async function restore(jobs) {
-  const result = await requeue(idsOf(jobs), "canceled");
-  const held = jobs.filter((job) => statusOf(job) === "on-hold");
-  const holds = await applyBulk("bury", idsOf(held), { status: "queued,delayed,blocked" });
+/**
+ * @param {Job[]} targets The selected jobs as they were before the cancellation.
+ * @param {number[]} dependents
+ */
+async function restore(targets, dependents) {
+  const ids = [...idsOf(targets), ...dependents];
+  const result = await requeue(ids, "canceled");
+  const restored = new Set(result.changed);
+  // A job that waits for a group is canceled only when the group finishes, so the job may still be waiting.
+  if (targets.every((job) => restored.has(job.id))) {
+    const pending = await fetchJobs(
+      dependents.filter((id) => !restored.has(id)),
+      "id,status",
+    );
+    for (const job of pending.filter(isWaiting)) restored.add(job.id);
+  }
+
+  const held = idsOf(targets.filter((job) => job.suspended === "on_hold"));
+  const holds = await applyBulk("bury", held, { status: "queued,delayed,blocked" });
   const heldAgain = new Set(holds.changed);
-  const lostHolds = new Set(idsOf(held).filter((id) => !heldAgain.has(id)));
-  const changed = result.changed.filter((id) => !lostHolds.has(id));
-  return describeUndo("Restored", { changed, rejections: [...result.rejections, ...holds.rejections] }, jobs.length);
+  for (const id of held) if (!heldAgain.has(id)) restored.delete(id);
+  const rejections = [...result.rejections, ...holds.rejections];
+  return describeUndo("Restored", { changed: [...restored], rejections }, ids.length);
 }

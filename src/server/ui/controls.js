@@ -71,6 +71,17 @@ export function select(label, options, selected, onSelect) {
 }
 
 /**
+ * Returns a text field that keeps its text and focus when the view is rendered again.
+ * @param {string} label
+ * @param {(text: string) => void} onInput
+ */
+export function searchField(label, onInput) {
+  /** @param {Event & { currentTarget: HTMLInputElement }} event */
+  const oninput = (event) => onInput(event.currentTarget.value);
+  return h("input", { type: "search", placeholder: label, "aria-label": label, "data-key": label, oninput });
+}
+
+/**
  * @param {string} title
  * @param {Content} actions
  * @param {...Content} body

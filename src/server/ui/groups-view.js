@@ -1,74 +1,107 @@
-// The Groups view: the progress of each recent batch of jobs.
+// The Groups view: the progress of each batch of jobs.
 
+import { ask, Refusal } from "./api.js";
 import { QueryCache } from "./cache.js";
-import { emptyState, pageHeader } from "./controls.js";
-import { digits, firstCommand, h } from "./dom.js";
-import { groupCard } from "./group-progress.js";
-import { scanJobs } from "./job-queries.js";
-import { statusOf, zeroCounts } from "./job-status.js";
+import { button, emptyState, pageHeader, searchField } from "./controls.js";
+import { firstCommand, h, refreshSoon } from "./dom.js";
+import { groupCard, summarizeGroup } from "./group-progress.js";
 import { render } from "./render.js";
-import { HOLD_FIELDS } from "./server-text.js";
-import { startIntervalMs } from "./wait-estimate.js";
+import { queryString } from "./routes.js";
 
-/** The API has no list of groups, so the view derives the groups from the newest jobs. */
-const SCAN_LIMITS = { maxJobs: 20_000, maxMs: 3000 };
-const MAX_GROUPS = 50;
-const MAX_ESTIMATES = 10;
+const GROUPS_PER_STEP = 50;
+/** The most groups in one response. */
+const PAGE_SIZE = 1000;
 
-/** @typedef {import("./group-progress.js").GroupSummary} GroupSummary */
+/** @type {Record<string, string>} Why the server cannot list groups, by error code. */
+const UNAVAILABLE = {
+  forbidden: "Listing groups requires a token with the read role.",
+  busy: "Groups can be listed once all members have been upgraded.",
+};
+
+/** @typedef {{ groups: Group[], next: string | null }} GroupPage */
+/** @typedef {{ groups: Group[], isComplete: boolean, unavailable?: string }} GroupList */
 
 /** @returns {View} */
 export function groupsView() {
   const node = h("div.page");
-  /** @type {QueryCache<Awaited<ReturnType<typeof loadGroups>>>} */
+  /** @type {QueryCache<GroupList>} */
   const cache = new QueryCache();
-  return {
-    node,
-    async refresh() {
-      const { groups, cursor } = await cache.get("", loadGroups);
-      const hint = [
-        h("p", {}, "Submit related jobs in a group to track them as one batch:"),
-        firstCommand("submit --group thumbnails --commands list.txt"),
-      ];
-      render(
-        node,
-        pageHeader("Groups"),
-        groups.length === 0 && h("div.card", {}, emptyState("groups", "No recent groups", hint)),
-        groups.slice(0, MAX_GROUPS).map(groupCard),
-        groups.length > MAX_GROUPS &&
-          h(
-            "p.dim",
-            {},
-            `Showing ${MAX_GROUPS} of ${digits(groups.length)} groups. To find another group, search for group:NAME.`,
-          ),
-        cursor &&
-          h("p.dim", {}, `These counts cover the jobs since job ${cursor}. Open a group to count all of its jobs.`),
-      );
-    },
-  };
+  let prefix = "";
+  let maxGroups = GROUPS_PER_STEP;
+
+  /** @param {string} text */
+  function search(text) {
+    prefix = text.trim();
+    maxGroups = GROUPS_PER_STEP;
+    refreshSoon();
+  }
+
+  function showMore() {
+    maxGroups += GROUPS_PER_STEP;
+    return refresh();
+  }
+
+  async function refresh() {
+    const requested = prefix;
+    const list = await cache.get(requested, () => loadGroups(requested));
+    if (requested !== prefix) return;
+    render(
+      node,
+      pageHeader("Groups", searchField("Find groups by prefix", search)),
+      list.groups.length === 0 && h("div.card", {}, explainEmptyList(list, prefix)),
+      list.groups.slice(0, maxGroups).map((group) => groupCard(summarizeGroup(group))),
+      list.groups.length > maxGroups && h("p", {}, button("Show more groups", showMore)),
+      !list.isComplete && h("p.dim", {}, "Not all groups are listed. Type the beginning of a name to find a group."),
+    );
+  }
+  return { node, refresh };
 }
 
-/** Returns the groups with unfinished jobs first, and otherwise the newest first. */
-async function loadGroups() {
-  const search = { filter: 'groups =~ "."', archived: true, order: "newest", fields: `groups,${HOLD_FIELDS}` };
-  const { jobs, next } = await scanJobs(search, SCAN_LIMITS);
-  /** @type {Map<string, GroupSummary>} */
-  const byName = new Map();
-  for (const job of jobs) {
-    for (const name of job.groups) {
-      const group = byName.get(name) ?? { name, counts: zeroCounts(), isPartial: next !== null };
-      group.counts[statusOf(job)] += 1;
-      byName.set(name, group);
-    }
+/**
+ * Returns the groups with unfinished jobs first, and otherwise the most recently finished first.
+ * @param {string} prefix
+ * @returns {Promise<GroupList>}
+ */
+async function loadGroups(prefix) {
+  try {
+    // The server sorts by name, so finished groups could crowd the active groups out of a single page.
+    const [active, all] = await Promise.all([fetchGroups({ prefix, active: true }), fetchGroups({ prefix })]);
+    const activeNames = new Set(active.groups.map((group) => group.name));
+    const finished = all.groups.filter((group) => !activeNames.has(group.name));
+    const groups = [
+      ...active.groups.toSorted((a, b) => Number(a.settled) - Number(b.settled)),
+      ...finished.toSorted((a, b) => Number(b.last_finished_at) - Number(a.last_finished_at)),
+    ];
+    return { groups, isComplete: all.next === null };
+  } catch (error) {
+    const unavailable = error instanceof Refusal && UNAVAILABLE[error.code ?? ""];
+    if (!unavailable) throw error;
+    return { groups: [], isComplete: true, unavailable };
   }
-  /** @type {(group: GroupSummary) => number} */
-  const isActive = ({ counts }) => Number(counts.waiting + counts.running + counts["on-hold"] > 0);
-  const groups = [...byName.values()].sort((a, b) => isActive(b) - isActive(a));
-  const running = groups.filter((group) => group.counts.running > 0).slice(0, MAX_ESTIMATES);
-  await Promise.all(
-    running.map(async (group) => {
-      group.intervalMs = await startIntervalMs({ group: group.name });
-    }),
+}
+
+/**
+ * @param {Params} params
+ * @returns {Promise<GroupPage>}
+ */
+function fetchGroups(params) {
+  return ask(`/v1/groups?${queryString({ ...params, limit: PAGE_SIZE })}`);
+}
+
+/**
+ * @param {GroupList} list
+ * @param {string} prefix
+ */
+function explainEmptyList({ unavailable }, prefix) {
+  if (unavailable) {
+    const hint = h("p", {}, "To track one group, search for ", h("code", {}, "group:NAME"), ".");
+    return emptyState("warning", "Cannot list groups", h("p", {}, unavailable), hint);
+  }
+  if (prefix) return emptyState("search", "No matching groups");
+  return emptyState(
+    "groups",
+    "No groups yet",
+    h("p", {}, "Submit related jobs in a group to track them as one batch:"),
+    firstCommand("submit --group thumbnails --commands list.txt"),
   );
-  return { groups, cursor: next };
 }

@@ -22,14 +22,6 @@ export function problemKey({ code, queue, node, job }) {
   return JSON.stringify([code, queue, node, job]);
 }
 
-/**
- * Returns the server's description, except for failed jobs, where that text does not use the UI's vocabulary.
- * @param {HealthProblem} problem
- */
-export function problemText(problem) {
-  return problem.code === "buried" ? "Some jobs failed. Retry or cancel them." : sentence(problem.text);
-}
-
 export function renderHealth() {
   const problems = latest.problems.toSorted((a, b) => Number(stopsWork(b)) - Number(stopsWork(a)));
   render(elementById("health-summary"), latest.level && latest.text && summary(problems));
@@ -76,7 +68,7 @@ function banner(problem, dismiss) {
     h(
       "p",
       {},
-      problemText(problem),
+      sentence(problem.text),
       " ",
       problem.href && h("a", { href: problem.href }, "Show"),
       " ",

@@ -28,21 +28,21 @@ export const ACTIONS = {
     label: "Retry",
     icon: "retry",
     kind: "primary",
-    appliesTo: (job) => ["failed", "canceled"].includes(statusOf(job)),
+    appliesTo: (job) => ["failed", "canceled"].includes(statusOf(job)) && !job.replaced_by,
     run: retry,
   },
   unhold: {
     label: "Unhold",
     icon: "play",
     kind: "primary",
-    appliesTo: (job) => statusOf(job) === "on-hold",
+    appliesTo: (job) => job.suspended === "on_hold",
     run: unhold,
   },
   start: { label: "Start now", icon: "play", appliesTo: (job) => job.status === "delayed", run: startNow },
   hold: {
     label: "Hold",
     icon: "pause",
-    appliesTo: (job) => isWaiting(job) || (job.status === "buried" && statusOf(job) === "failed"),
+    appliesTo: (job) => isWaiting(job) || job.suspended === "failed",
     run: hold,
   },
   priority: { label: "Priority", icon: "priority", appliesTo: isWaiting, run: changePriority },
@@ -106,7 +106,7 @@ async function retry(jobs, context) {
 /** @type {JobAction["run"]} */
 async function unhold(jobs) {
   if (jobs.length > 1 && !(await confirmPlain("Unhold", jobs))) return false;
-  const result = await requeue(idsOf(jobs), "buried");
+  const result = await requeue(idsOf(jobs), "buried", "unhold");
   report(result, { verb: "unhold", outcome: "no longer on hold", undo: () => holdAgain(result.changed) });
   return true;
 }
@@ -121,14 +121,12 @@ async function startNow(jobs) {
 
 /** @type {JobAction["run"]} */
 async function hold(jobs) {
-  const warning =
-    jobs.some((job) => job.status === "delayed") &&
-    h("p", {}, "A hold discards the scheduled start time. A delayed job can start as soon as you unhold it.");
-  if ((jobs.length > 1 || warning) && !(await confirmPlain("Hold", jobs, warning))) return false;
+  if (jobs.length > 1 && !(await confirmPlain("Hold", jobs))) return false;
   const result = await applyBulk("bury", idsOf(jobs));
-  // Unholding would start a delayed or failed job instead of restoring its previous state.
-  const isReversible = jobs.every((job) => job.status === "queued" || job.status === "blocked");
-  const undo = async () => describeUndo("Restored", await requeue(result.changed, "buried"), result.changed.length);
+  // Unholding would start a failed job instead of restoring its failure.
+  const isReversible = jobs.every(isWaiting);
+  const undo = async () =>
+    describeUndo("Restored", await requeue(result.changed, "buried", "unhold"), result.changed.length);
   report(result, { verb: "hold", outcome: "put on hold", undo: isReversible ? undo : undefined });
   return true;
 }

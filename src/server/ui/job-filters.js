@@ -70,7 +70,7 @@ export function filterControls(route, queueNames) {
  * @param {Route} route
  */
 function filterChips(route) {
-  return ["status", "group", "worker", "name", "ids", "q"].map((name) => {
+  return ["status", "group", "worker", "name", "tenant", "ids", "q"].map((name) => {
     const value = route.query.get(name);
     if (!value || (name === "status" && parseStatus(value))) return null;
     const label = { q: value, ids: count(value.split(",").length, "selected job") }[name] ?? `${name}: ${value}`;

@@ -10,7 +10,7 @@ export const PAGE_ROWS = 50;
 /** After this time, the list shows what it has found and offers to continue the search. */
 const SEARCH_MS = 4000;
 
-const ROW_FIELDS = `${BRIEF_FIELDS},kind,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,ready_at,progress,worker`;
+const ROW_FIELDS = `${BRIEF_FIELDS},kind,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,signal,failed_at,ready_at,wait_reasons,reasons,max_fails,tenant,resources,progress,worker,lease_phase`;
 
 /** @type {Record<string, string>} The API's `order` for each `sort` parameter. */
 const ORDERS = { oldest: "id", next: "priority" };

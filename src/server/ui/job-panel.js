@@ -17,12 +17,12 @@ import {
   detailsSection,
   explanation,
 } from "./job-sections.js";
-import { isFinished, isRunning, isWaiting, statusBadge, statusOf } from "./job-status.js";
+import { isFinished, isRunning, isWaiting, statusBadge } from "./job-status.js";
+import { GPU, requestedAmount } from "./named-resources.js";
 import { bar, runsSince } from "./progress.js";
 import { render } from "./render.js";
 import { findRootCause, rootCauseCallout } from "./root-cause.js";
 import { currentRoute, href } from "./routes.js";
-import { describeWhy } from "./server-text.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
 import { fetchWorkerWarnings } from "./worker-status.js";
 
@@ -65,9 +65,9 @@ export class JobPanel {
       render(this.#history);
       return;
     }
-    const [waitReasons, [pipeline, rootCause], children, workerWarnings] = await Promise.all([
-      fetchWaitReasons(job),
-      this.#dependencies.get(String(job.version), () => Promise.all([loadPipeline(job), findRootCause(job)])),
+    const why = await fetchWhy(job);
+    const [[pipeline, rootCause], children, workerWarnings] = await Promise.all([
+      this.#dependencies.get(String(job.version), () => Promise.all([loadPipeline(job), findRootCause(job, why)])),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
       fetchWorkerWarnings([job]),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
@@ -81,7 +81,7 @@ export class JobPanel {
       h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(job)),
       isRunning(job) && bar(job),
       workerWarning && h("div.callout.failed", {}, h("p", {}, workerWarning)),
-      explanation(job, waitReasons),
+      explanation(job, why),
       rootCause && rootCauseCallout(job, rootCause),
       dependencyGraph(job.id, pipeline),
       commandSection(job),
@@ -118,14 +118,15 @@ export class JobPanel {
   }
 }
 
-/** @param {Job} job */
-async function fetchWaitReasons(job) {
-  const isUnschedulable = statusOf(job) === "on-hold" && job.fail_reason === "resources_impossible";
-  if (job.status !== "queued" && !isUnschedulable)
-    return isWaiting(job) || statusOf(job) === "on-hold" ? describeWhy(job.held_by, job) : [];
-  /** @type {{ status: ApiStatus, why: string[] }} */
-  const { status, why } = await ask(`/v1/jobs/${job.id}/why`);
-  return status === job.status ? describeWhy(why, job) : [];
+/**
+ * Returns `null` if the job is not waiting, or if its status changed after the job was read.
+ * @param {Job} job
+ */
+async function fetchWhy(job) {
+  if (isFinished(job) || isRunning(job) || job.suspended === "failed") return null;
+  /** @type {Why} */
+  const why = await ask(`/v1/jobs/${job.id}/why`);
+  return why.status === job.status ? why : null;
 }
 
 /**
@@ -138,14 +139,16 @@ function timeline(job, liveMemoryMb) {
   if (isRunning(job)) {
     const limits = limitsOf([job.ops.find((op) => op.status === "running") ?? job.ops[0]]);
     const memory = memoryTaken(job, limits, liveMemoryMb);
-    const verb = job.status === "canceling" ? "stopping after " : "running for ";
+    const verb = job.lease_phase === "canceling" ? "stopping after " : "running for ";
     return [submitted, runsSince(job) !== null && [verb, runTime(job, limits)], memory && [memory, " memory"]];
   }
   const hasRun = !isWaiting(job) && runsSince(job) !== null;
   return [
     submitted,
     hasRun && ["started ", when(runsSince(job))],
-    job.ended_at !== null && ["finished ", when(job.ended_at)],
+    job.failed_at !== null
+      ? ["failed ", when(job.failed_at)]
+      : job.ended_at !== null && ["finished ", when(job.ended_at)],
     hasRun && job.run_ms !== null && `ran for ${duration(job.run_ms)}`,
   ];
 }
@@ -162,7 +165,7 @@ function panelActions(job) {
     job.status === "running" &&
       job.ops.length > 1 &&
       button("Cancel after this step", stopAfterStep, { kind: "danger" }),
-    job.needs &&
+    (job.needs !== null || Object.keys(job.resources).length > 0) &&
       !isFinished(job) &&
       !isRunning(job) &&
       button("Edit resources", () => editResources(job), { icon: "edit" }),
@@ -170,18 +173,38 @@ function panelActions(job) {
 }
 
 /** @param {Job} job */
-async function editResources({ id, needs }) {
-  const fields = [
+async function editResources(job) {
+  const { id, needs } = job;
+  const names = [...new Set([GPU, ...Object.keys(job.resources)])];
+  const needFields = [
     { name: "cores", label: "Cores", value: number(needs?.cores) },
     { name: "ram_mb", label: "Memory (MB)", value: number(needs?.ram_mb) },
     { name: "disk_mb", label: "Disk (MB)", value: number(needs?.disk_mb) },
   ];
-  await form(`Edit the resources of job ${id}`, "Save", fields, ({ cores, ram_mb: ramMb, disk_mb: diskMb }) => {
-    // The server explains a value that is not a number.
-    const fractionalCores = Number.isNaN(Number(cores)) ? cores : Number(cores);
+  const namedFields = names.map((name) => ({
+    name: `resources.${name}`,
+    label: name === GPU ? "GPUs" : `Resource ${name}`,
+    value: requestedAmount(job, name),
+  }));
+  const fields = [...(needs ? needFields : []), ...namedFields];
+  await form(`Edit the resources of job ${id}`, "Save", fields, (values) => {
+    // The patch removes a resource whose amount is null.
+    const amounts = names.map((name) => /** @type {const} */ ([name, decimal(values[`resources.${name}`]) || null]));
+    const changed = amounts.filter(([name, amount]) => (amount ?? 0) !== requestedAmount(job, name));
     return ask(`/v1/jobs/${id}`, "PATCH", {
-      needs: { cores: fractionalCores, ram_mb: typed(ramMb), disk_mb: typed(diskMb) },
+      ...(needs && {
+        needs: { cores: decimal(values.cores), ram_mb: typed(values.ram_mb), disk_mb: typed(values.disk_mb) },
+      }),
+      ...(changed.length > 0 && { resources: Object.fromEntries(changed) }),
     });
   });
   refreshSoon();
+}
+
+/**
+ * Returns text that is not a number unchanged, so that the server explains the error.
+ * @param {string} text
+ */
+function decimal(text) {
+  return Number.isFinite(Number(text)) ? Number(text) : text;
 }

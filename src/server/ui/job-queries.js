@@ -3,13 +3,12 @@
 import { ask } from "./api.js";
 import { parseStatus, STATUSES } from "./job-status.js";
 import { queryString } from "./routes.js";
-import { HOLD_FIELDS } from "./server-text.js";
 
 /** The most jobs in one page, and the most IDs in one request. */
 const PAGE_SIZE = 1000;
 
 /** The fields needed to name a job, show its status and decide which actions apply. */
-export const BRIEF_FIELDS = `id,name,queue,priority,archived,fail_reason,blocked_by,${HOLD_FIELDS}`;
+export const BRIEF_FIELDS = "id,name,queue,priority,archived,status,suspended,replaced_by,fail_reason,blocked_by";
 
 /**
  * @param {Params} params

@@ -6,27 +6,41 @@ import { coming, command, count, digits, duration, h, memory, sentence, when } f
 import { icon } from "./icons.js";
 import { isFinished, statusBadge, statusOf } from "./job-status.js";
 import { errorLine, failureCause, failureSummary, jobLink } from "./job-text.js";
+import { requestedResources } from "./named-resources.js";
 import { outputBlock } from "./output-view.js";
 import { files } from "./output.js";
 import { href, jobHref } from "./routes.js";
+import { describeWaitReason, MAX_FAILS_SOURCE } from "./wait-reasons.js";
+
+/** Wait reasons that the panel already shows as a time, a root cause or part of another reason. */
+const SHOWN_ELSEWHERE = ["delay", "start_time", "dependency", "max_fails"];
 
 /**
  * Explains why the job failed, was canceled or is waiting.
  * @param {Job} job
- * @param {string[]} waitReasons
+ * @param {Why | null} why
  */
-export function explanation(job, waitReasons) {
+export function explanation(job, why) {
   const status = statusOf(job);
   const hasFailed = Boolean(job.fail_reason) && (status === "failed" || status === "canceled");
   const reason = job.reasons.at(-1);
-  const showsReason = reason && (status === "on-hold" || status === "canceled");
+  const showsReason =
+    reason && reason.source !== MAX_FAILS_SOURCE && !job.replaced_by && (status === "on-hold" || status === "canceled");
   const lines = [
     hasFailed && errorLine(job) && h("code", {}, errorLine(job)),
+    hasFailed && job.process_started === false && "The command did not start.",
+    job.replaced_by !== null && [
+      "Replaced by ",
+      h("a", { href: jobHref(job.replaced_by) }, `job ${job.replaced_by}`),
+      ".",
+    ],
     job.ready_at !== null && [job.fail_reason ? "Retries " : "Starts ", coming(job.ready_at), "."],
     job.status === "delayed" && job.fail_reason && `Last attempt: ${failureSummary(job)}`,
-    ...waitReasons.map((text) => sentence(capitalize(text))),
+    ...(why ? waitLines(job, why) : []),
     showsReason &&
-      (reason.source === "dependency" ? "A dependency was canceled." : `Reason: ${reason.text} (${reason.source})`),
+      (reason.source === "dependency"
+        ? "A dependency did not have the required outcome."
+        : `Reason: ${reason.text} (${reason.source})`),
   ].filter(Boolean);
   if (!hasFailed && lines.length === 0) return null;
   const title = isFinished(job) ? "Why the job was canceled" : "Why the job is waiting";
@@ -118,7 +132,12 @@ export function detailsSection(job) {
       ),
     Priority: plain(job.priority),
     Limits: job.limits.join(", "),
-    Resources: job.needs && describeResources(job.needs),
+    Resources: [...(job.needs ? describeNeeds(job.needs) : []), ...requestedResources(job)].join(", "),
+    Tenant:
+      job.tenant !== null &&
+      job.tenant !== "anonymous" &&
+      h("a", { href: href("jobs", { tenant: job.tenant }) }, job.tenant),
+    "Failure limit": job.max_fails !== null && `${count(job.max_fails, "failure")} per group`,
     Retries: job.retries > 0 && `${job.retries_left} of ${job.retries} left`,
     Worker: job.worker,
     "Submitted by": job.submitted_by !== "anonymous" && job.submitted_by,
@@ -142,14 +161,28 @@ export function detailsSection(job) {
   );
 }
 
+/**
+ * @param {Job} job
+ * @param {Why} why
+ * @returns {Content[]}
+ */
+function waitLines(job, why) {
+  // Without any reason, the explanation begins by saying that the job is ready.
+  if (why.wait_reasons.length === 0) return why.explanation.slice(0, 1).map(capitalize);
+  return why.wait_reasons
+    .filter(({ code }) => !SHOWN_ELSEWHERE.includes(code))
+    .map((reason) => [describeWaitReason(reason, job)].flat())
+    .map(([first, ...rest]) => [typeof first === "string" ? sentence(capitalize(first)) : first, rest]);
+}
+
 /** @param {Resources} resources */
-function describeResources({ cores, ram_mb: ramMb, disk_mb: diskMb }) {
+function describeNeeds({ cores, ram_mb: ramMb, disk_mb: diskMb }) {
   const parts = [
     number(cores) > 0 && count(number(cores), "core"),
     ramMb && `${memory(ramMb)} of memory`,
     diskMb && `${memory(diskMb)} of disk`,
   ];
-  return parts.filter(Boolean).join(", ");
+  return parts.filter(Boolean);
 }
 
 /** @param {unknown} value */
@@ -170,7 +203,7 @@ function attemptItem(job, op, attempt) {
   ];
   const status = attempt.fail_reason ? "failed" : "succeeded";
   const facts = [
-    attempt.wall_ms !== null && duration(number(attempt.wall_ms)),
+    attempt.process_started === false ? "did not start" : attempt.wall_ms !== null && duration(number(attempt.wall_ms)),
     attempt.peak_ram_mb ? memory(attempt.peak_ram_mb) : null,
     attempt.host ?? attempt.worker,
     when(attempt.ended_at ?? attempt.started_at),

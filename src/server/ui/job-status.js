@@ -2,7 +2,9 @@
 
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
-import { isOnHold, ON_HOLD_FILTER } from "./server-text.js";
+
+/** Matches the jobs that are suspended without having failed. The server's queue counts also combine these. */
+const ON_HOLD_FILTER = "suspended in (on_hold, unschedulable)";
 
 /** @type {Record<Status, { label: string, apiStatuses: ApiStatus[], filter?: string }>} */
 export const STATUSES = {
@@ -21,7 +23,7 @@ export const STATUS_NAMES = /** @type {Status[]} */ (Object.keys(STATUSES));
  * @returns {Status}
  */
 export function statusOf(job) {
-  return isOnHold(job) ? "on-hold" : fromApiStatus(job.status);
+  return job.suspended === "on_hold" || job.suspended === "unschedulable" ? "on-hold" : fromApiStatus(job.status);
 }
 
 /**

@@ -65,7 +65,7 @@ export class JobTable {
       this.#row(
         job,
         job.id === openId,
-        timeColumn === "Submitted" ? job.received_at : (job.ended_at ?? job.changed_at),
+        timeColumn === "Submitted" ? job.received_at : (job.ended_at ?? job.failed_at ?? job.changed_at),
       ),
     );
     const table = h(

@@ -3,8 +3,6 @@
 import { plain } from "./api.js";
 import { command, h } from "./dom.js";
 import { jobHref } from "./routes.js";
-import { signalIn } from "./server-text.js";
-import { toPlainText } from "./terminal.js";
 
 /** @type {Record<string, string>} */
 const FAIL_REASONS = {
@@ -25,21 +23,21 @@ const FAIL_REASONS = {
 
 /**
  * Returns the cause of a failure, such as "exit code 3" or "out of memory".
- * @param {Failure & { signal?: string }} failure
+ * @param {Failure} failure
  */
-export function failureCause({ exit_code: exitCode, fail_reason: reason, error, error_line: line, signal }) {
-  const signalNumber = reason === "signal" && signalIn(signal ?? error ?? line);
-  if (signalNumber) return `killed by signal ${signalNumber}`;
+export function failureCause({ exit_code: exitCode, fail_reason: reason, signal }) {
+  if (reason === "signal" && signal) return `killed by signal ${signal}`;
   if (!reason || reason === "exit_nonzero") return exitCode === null ? "failed" : `exit code ${exitCode}`;
   return Object.hasOwn(FAIL_REASONS, reason) ? FAIL_REASONS[reason] : reason.replaceAll("_", " ");
 }
 
 /**
- * Returns the last line of a failure's error output without escape sequences.
- * @param {Failure} failure
+ * Returns the last line of a failure's error output, unless the line is only the worker's description of a signal.
+ * @param {Failure & { ops?: Op[] }} failure
  */
-export function errorLine({ error_line: line }) {
-  return !line || signalIn(line) ? "" : toPlainText(line).trim();
+export function errorLine({ error_line: line, fail_reason: reason, ops = [] }) {
+  const isFromWorker = ops.some((op) => op.history.some((attempt) => attempt.error === line));
+  return !line || (reason === "signal" && isFromWorker) ? "" : line.trim();
 }
 
 /** @param {Failure} failure */

@@ -5,7 +5,7 @@ import { selectJobs } from "./bulk.js";
 import { QueryCache } from "./cache.js";
 import { button, emptyState, pageHeader } from "./controls.js";
 import { count, digits, firstCommand, h, refreshSoon } from "./dom.js";
-import { groupCard } from "./group-progress.js";
+import { groupCard, loadGroup } from "./group-progress.js";
 import { latest } from "./health.js";
 import { actionButtons } from "./job-actions.js";
 import { countJobs } from "./job-counts.js";
@@ -18,11 +18,8 @@ import { render } from "./render.js";
 import { href, queryString, withFilters } from "./routes.js";
 import { selectionOf } from "./search-query.js";
 import { newJob } from "./submit.js";
-import { startIntervalMs } from "./wait-estimate.js";
 
 const COUNT_MS = 1000;
-/** A group's progress is only useful if its counts are complete, so its scans get more time. */
-const GROUP_COUNT_MS = 8000;
 
 /** @typedef {import("./job-counts.js").JobCounts} JobCounts */
 
@@ -112,22 +109,14 @@ export class JobsView {
     const { query } = this.#route;
     // A relative time range changes the selection every millisecond, so the URL is the cache key.
     const key = queryWithout(query, ["after", "status", "sort"]);
-    const counts = await this.#countCache.get(key, () =>
-      countJobs(selectionOf(query), query.get("group") ? GROUP_COUNT_MS : COUNT_MS),
-    );
+    const counts = await this.#countCache.get(key, () => countJobs(selectionOf(query), COUNT_MS));
     if (!differs(query, this.#route.query, ["after", "status", "sort"])) this.#counts = counts;
   }
 
   async #refreshGroup() {
     const name = this.#route.query.get("group");
     if (!name) return;
-    const group = await this.#groupCache.get(name, async () => {
-      const [{ counts, partial }, intervalMs] = await Promise.all([
-        countJobs({ group: name, archived: "true" }, GROUP_COUNT_MS),
-        startIntervalMs({ group: name }),
-      ]);
-      return { name, counts, isPartial: partial.size > 0, intervalMs };
-    });
+    const group = await this.#groupCache.get(name, () => loadGroup(name));
     if (name === this.#route.query.get("group")) this.#group = group;
   }
 

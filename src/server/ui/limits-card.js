@@ -1,63 +1,118 @@
-// The concurrency limits on the Workers view.
+// The limit groups on the Workers view, with their concurrency limits, rates and delays.
 
-import { button, card, meter } from "./controls.js";
-import { digits, form, h, typed } from "./dom.js";
-import { change } from "./settings.js";
+import { now } from "./api.js";
+import { button, card, joined, meter, searchField } from "./controls.js";
+import { coming, digits, form, h, typed } from "./dom.js";
+import { change, milliseconds } from "./settings.js";
 
-/** There can be a limit for each customer. The limits with the most running jobs come first. */
+/** There can be a group for each customer. Blocked groups and the groups with the most running jobs come first. */
 const MAX_LIMITS = 100;
+/** A shorter list needs no search field. */
+const MIN_SEARCHABLE_LIMITS = 10;
 
-/** @typedef {{ name: string, running: number, max: number | null }} Limit */
+/** @typedef {{ name: string, running: number, max: number | null, rate?: string, blocked_until?: number }} Limit */
 
-/** @param {Limit[]} limits */
-export function limitsCard(limits) {
-  const busiest =
-    limits.length > MAX_LIMITS ? limits.toSorted((a, b) => b.running - a.running).slice(0, MAX_LIMITS) : limits;
-  const hint = h(
-    "p.dim.card-text",
-    {},
-    "Limit how many jobs use a shared resource, such as a database: ",
-    h("code", {}, "raftq submit --limit NAME:MAX"),
-  );
+/**
+ * @param {Limit[]} limits
+ * @param {string} search
+ * @param {(search: string) => void} onSearch
+ */
+export function limitsCard(limits, search, onSearch) {
+  const text = search.trim().toLowerCase();
+  const matching = text ? limits.filter(({ name }) => name.toLowerCase().includes(text)) : limits;
+  const shown = matching.length > MAX_LIMITS ? mostRelevant(matching, text) : matching;
+  const hint = [
+    "Limit how many jobs use a shared resource at once, or how often they start: ",
+    h("code", {}, "raftq submit --limit smtp:3 --limit smtp:5/s"),
+  ];
   return card(
-    "Concurrency limits",
-    button("New limit", createLimit, { icon: "plus" }),
-    limits.length > 0 ? h("ul.rows.limits", {}, busiest.map(limitRow)) : hint,
-    limits.length > MAX_LIMITS &&
-      h("footer.dim", {}, `Showing the busiest ${MAX_LIMITS} of ${digits(limits.length)} limits.`),
+    "Limits",
+    [
+      (search || limits.length >= MIN_SEARCHABLE_LIMITS) && searchField("Find a limit", onSearch),
+      button("New limit", createLimit, { icon: "plus" }),
+    ],
+    shown.length > 0
+      ? h("ul.rows.limits", {}, shown.map(limitRow))
+      : h("p.dim.card-text", {}, text ? "No matching limits." : hint),
+    matching.length > shown.length &&
+      h("footer.dim", {}, `Showing the busiest ${MAX_LIMITS} of ${digits(matching.length)} limits.`),
   );
 }
 
+/**
+ * @param {Limit[]} limits
+ * @param {string} text An exact match must be shown even if many other names contain the text.
+ */
+function mostRelevant(limits, text) {
+  /** @type {(limit: Limit) => number} */
+  const rank = (limit) => (limit.name.toLowerCase() === text ? 2 : Number(Boolean(limit.blocked_until)));
+  const notable = limits.filter((limit) => rank(limit) > 0 || limit.running > 0);
+  notable.sort((a, b) => rank(b) - rank(a) || b.running - a.running);
+  return [...new Set([...notable.slice(0, MAX_LIMITS), ...limits.slice(0, MAX_LIMITS)])].slice(0, MAX_LIMITS);
+}
+
 /** @param {Limit} limit */
-function limitRow({ name, running, max }) {
-  const field = { name: "max", label: "Maximum number of running jobs (empty for no limit)", value: max ?? "" };
-  const edit = () => form(`Edit the limit ${name}`, "Save", [field], (values) => saveLimit(name, values.max));
+function limitRow(limit) {
+  const { name, running, max, rate, blocked_until: blockedUntil = 0 } = limit;
+  const facts = [
+    max === null ? `${digits(running)} running` : `${digits(running)} of ${digits(max)} running`,
+    rate ? `rate ${rate}` : max === null && "no limit",
+    blockedUntil > now() && h("span.warning-text", {}, "the next job can start ", coming(blockedUntil)),
+  ];
   return h(
     "li",
     { "data-key": name },
     h("b.truncate", {}, name),
     meter(running, max ?? 0),
-    h(
-      "span.dim",
-      {},
-      max === null ? `${digits(running)} running, no limit` : `${digits(running)} of ${digits(max)} running`,
-    ),
-    button("Edit", edit, { icon: "edit" }),
+    h("span.dim", {}, joined(facts)),
+    button("Edit", () => editLimit(limit), { icon: "edit" }),
   );
 }
 
-function createLimit() {
-  const fields = [
-    { name: "name", label: "Name", hint: "database" },
-    { name: "max", label: "Maximum number of running jobs", hint: "4" },
+/** @param {Partial<Limit>} limit */
+function limitFields({ max, rate }) {
+  return [
+    { name: "max", label: "Maximum number of running jobs (empty for no limit)", value: max ?? "" },
+    { name: "rate", label: "Rate, such as 5/s or 100/m (empty for no limit)", value: rate ?? "" },
   ];
-  return form("New concurrency limit", "Create limit", fields, ({ name, max }) => saveLimit(name.trim(), max));
+}
+
+function createLimit() {
+  const fields = [{ name: "name", label: "Name", hint: "database" }, ...limitFields({})];
+  return form("New limit", "Create limit", fields, (values) => {
+    if (!values.name.trim()) throw new Error("invalid name: expected the name of a limit group");
+    if (!values.max.trim() && !values.rate.trim()) throw new Error("invalid limit: expected a maximum or a rate");
+    return saveChanges(values.name.trim(), {}, values);
+  });
+}
+
+/** @param {Limit} limit */
+function editLimit(limit) {
+  const delay = { name: "delay", label: "Delay all jobs for a duration, such as 30 s (0 s ends a delay)" };
+  return form(`Edit the limit ${limit.name}`, "Save", [...limitFields(limit), delay], (values) =>
+    saveChanges(limit.name, limit, values),
+  );
 }
 
 /**
+ * Sends only the changed settings, because a cluster that is being upgraded rejects rates and delays.
  * @param {string} name
- * @param {string} max
+ * @param {Partial<Limit>} before
+ * @param {Record<string, string>} values
  */
-function saveLimit(name, max) {
-  return change(`/v1/limits/${encodeURIComponent(name)}`, "PUT", { max: max.trim() ? typed(max) : null })();
+async function saveChanges(name, before, { max, rate, delay = "" }) {
+  const changes = {
+    ...(max.trim() !== String(before.max ?? "") && { max: max.trim() ? typed(max) : null }),
+    ...(rate.trim() !== (before.rate ?? "") && { rate: rate.trim() || null }),
+    ...(delay.trim() && { delay_ms: parseDelay(delay) }),
+  };
+  if (Object.keys(changes).length > 0) await change(`/v1/limits/${encodeURIComponent(name)}`, "PUT", changes)();
+}
+
+/** @param {string} text */
+function parseDelay(text) {
+  const delayMs = text.trim() === "0" ? 0 : milliseconds(text);
+  if (typeof delayMs !== "number")
+    throw new Error(`invalid delay '${text}': expected a duration such as 30 s or 5 min`);
+  return delayMs;
 }

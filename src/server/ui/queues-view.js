@@ -3,7 +3,7 @@
 import { ask, now } from "./api.js";
 import { selectJobs } from "./bulk.js";
 import { QueryCache } from "./cache.js";
-import { button, emptyState, joined } from "./controls.js";
+import { button, emptyState, joined, showError } from "./controls.js";
 import { confirm, count, digits, duration, firstCommand, h } from "./dom.js";
 import { ACTIONS, runAction } from "./job-actions.js";
 import { countFinishedFailures, queueCounts } from "./job-counts.js";
@@ -128,6 +128,7 @@ function queueRow(queue, data) {
         isPaused && h("span.badge.on-hold", {}, "paused"),
       ),
       h("p.dim.truncate", {}, servedBy(name, data)),
+      fairnessToggle(queue),
     ),
     h(
       "div.queue-bar",
@@ -153,6 +154,20 @@ function queueRow(queue, data) {
   );
 }
 
+/** @param {Queue} queue */
+function fairnessToggle({ name, fair = false }) {
+  async function onchange() {
+    showError(null);
+    await change(`/v1/queues/${encodeURIComponent(name)}`, "PUT", { fair: !fair })().catch(showError);
+  }
+  return h(
+    "label.fair",
+    { title: "In a fair queue, tenants take turns within each priority." },
+    h("input", { type: "checkbox", checked: fair, onchange }),
+    "Fair to tenants",
+  );
+}
+
 /**
  * @param {string} label
  * @param {string} value
@@ -172,7 +187,7 @@ function rate(perHour) {
  * @param {QueueData} data
  */
 function servedBy(name, { pool, workers }) {
-  const external = workers.filter((worker) => worker.kind !== "pool" && reportedQueues(worker).includes(name));
+  const external = workers.filter((worker) => worker.type !== "pool" && reportedQueues(worker).includes(name));
   const usesPool = pool.active && pool.size > 0 && pool.queues.includes(name);
   if (!usesPool && external.length === 0) return h("a.warning-text", { href: "#/workers" }, "No registered worker");
   return joined(

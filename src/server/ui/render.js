@@ -6,7 +6,7 @@
 
 import { h } from "./dom.js";
 
-const HANDLERS = /** @type {const} */ (["onclick", "onchange"]);
+const HANDLERS = /** @type {const} */ (["onclick", "onchange", "oninput"]);
 
 /**
  * Makes `content` the children of `parent`.

@@ -7,7 +7,7 @@ import { bar } from "./progress.js";
 import { jobHref } from "./routes.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
 
-export const RUNNING_FIELDS = "id,name,queue,status,worker,started_at,run_started_at,progress,ops";
+export const RUNNING_FIELDS = "id,name,queue,status,worker,started_at,run_started_at,progress,resources,ops";
 
 /**
  * @param {Job[]} jobs

@@ -76,7 +76,7 @@ async function readOne(name) {
 /** The last jobs of these schedules, by id. */
 async function readRuns(schedules) {
   const ids = schedules.slice(0, WITH_RUNS).flatMap(one => one.recent_jobs ?? []);
-  const { jobs } = ids.length ? await ask(`/v1/jobs?fields=id,name,status,exit_code,fail_reason,held_by,error_line,received_at,run_started_at,run_ms&ids=${ids}`) : { jobs: [] };
+  const { jobs } = ids.length ? await ask(`/v1/jobs?fields=id,name,status,exit_code,fail_reason,suspended,signal,error_line,received_at,run_started_at,run_ms&ids=${ids}`) : { jobs: [] };
   return new Map(jobs.map(job => [job.id, job]));
 }
 const runsOf = (schedule, runs) => (schedule.recent_jobs ?? []).slice(-RUNS).map(id => runs.get(id)).filter(job => job && !job.missing);

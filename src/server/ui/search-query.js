@@ -1,11 +1,11 @@
 // Converts what the user types and the parameters of the URL into a selection of jobs.
 
-import { withFilter } from "./job-queries.js";
+import { quote, withFilter } from "./job-queries.js";
 import { ended, timeOf } from "./range.js";
 import { href } from "./routes.js";
 
 /** The URL parameters that can be typed as `NAME:VALUE`. */
-export const QUALIFIERS = ["status", "queue", "group", "worker", "name"];
+export const QUALIFIERS = ["status", "queue", "group", "worker", "name", "tenant"];
 
 /** The job fields that a filter can compare. A browser test checks this list against the server. */
 export const FILTER_FIELDS =
@@ -13,7 +13,8 @@ export const FILTER_FIELDS =
   needs_override lease_ms on_failure on_failure_run rerun_on_loss retries lost_limit backoff no_retry_after_ms meta
   comment reasons submitted_by parent keep_output ops attempts retries_left lost exit_code fail_reason error_line run_ms
   peak_ram_mb worker received_at started_at run_started_at ended_at changed_at archived version log_serial log_dropped
-  progress checkpoint blocked_by held_by ready_at`.split(/\s+/);
+  progress checkpoint blocked_by held_by ready_at tenant resources max_fails wait_reasons suspended failed_at replaced_by
+  lease_phase signal process_started`.split(/\s+/);
 
 const QUALIFIER = new RegExp(`(?:^|\\s)(${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
 const COMPARISON = /^\s*(?:not\b\s*|\(\s*)*([a-z]\w*)[\w.]*\s*(?:[=<>~]|!=|!~|in\s*\()/i;
@@ -60,15 +61,16 @@ export function searchHref(text, { path, query }) {
 export function selectionOf(query) {
   /** @type {JobSelection} */
   const selection = {};
-  for (const name of ["ids", ...QUALIFIERS]) {
+  for (const name of ["ids", "queue", "group", "worker", "name"]) {
     const value = query.get(name);
-    if (value && name !== "status") selection[name] = value;
+    if (value) selection[name] = value;
   }
   const text = query.get("q")?.trim();
   if (text && isFilter(text)) selection.filter = text;
-  else if (text) selection.words = text.split(/\s+/).map(withoutPunctuation).join(" ");
+  else if (text) selection.words = text;
   if (query.get("archived") || impliesArchived(query)) selection.archived = "true";
-  return withFilter(selection, ended(query));
+  const tenant = query.get("tenant");
+  return withFilter(withFilter(selection, tenant && `tenant = ${quote(tenant)}`), ended(query));
 }
 
 /**
@@ -77,12 +79,4 @@ export function selectionOf(query) {
  */
 export function impliesArchived(query) {
   return Boolean(query.get("ids") || query.get("group") || ended(query));
-}
-
-/**
- * The server searches the raw error text, where a color sequence often separates a word from its punctuation.
- * @param {string} word
- */
-function withoutPunctuation(word) {
-  return word.replace(/^[[(]+|[:,\])]+$/g, "") || word;
 }

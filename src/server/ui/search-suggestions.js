@@ -26,6 +26,7 @@ const HINTS = {
   group: "Jobs in a group",
   worker: "Jobs on a worker",
   name: "Jobs with a name",
+  tenant: "Jobs of a tenant",
 };
 
 const EXAMPLE_FILTER = "exit_code = 1 and attempts > 1";
@@ -39,11 +40,12 @@ export function loadKnownValues() {
     const [{ queues }, { workers }, { jobs }] = await Promise.all([
       /** @type {Promise<QueueList>} */ (ask("/v1/queues")).catch(() => ({ queues: [] })),
       /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")).catch(() => ({ workers: [] })),
-      fetchPage({ order: "newest", limit: RECENT_JOBS, fields: "name,groups" }).catch(() => ({ jobs: [] })),
+      fetchPage({ order: "newest", limit: RECENT_JOBS, fields: "name,groups,tenant" }).catch(() => ({ jobs: [] })),
     ]);
     return {
       queue: queues.map((queue) => queue.name),
       group: [...new Set(jobs.flatMap((job) => job.groups))],
+      tenant: [...new Set(jobs.flatMap((job) => job.tenant ?? []))],
       worker: workers.map((worker) => worker.id),
       name: [...new Set(jobs.flatMap((job) => (job.name ? [plain(job.name)] : [])))],
     };

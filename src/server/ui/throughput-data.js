@@ -93,12 +93,14 @@ export async function countByQueue(buckets) {
     archived: true,
     order: "newest",
     filter,
-    fields: "queue,ended_at,changed_at",
+    fields: "queue,ended_at,failed_at",
   };
   const { jobs, next } = await scanJobs(search, QUEUE_SCAN_LIMITS);
   for (const job of jobs) {
+    const finishedAt = job.ended_at ?? job.failed_at;
+    if (finishedAt === null) continue;
     const counts = byQueue.get(job.queue) ?? buckets.map(() => 0);
-    counts[indexAt(buckets, job.ended_at ?? job.changed_at)] += 1;
+    counts[indexAt(buckets, finishedAt)] += 1;
     byQueue.set(job.queue, counts);
   }
   return { byQueue, isComplete: next === null };

@@ -36,11 +36,13 @@ interface Failure {
   exit_code: number | null;
   fail_reason: string | null;
   error_line?: string | null;
-  error?: string | null;
+  signal?: number | null;
+  process_started?: boolean | null;
 }
 
 interface Attempt extends Failure {
   attempt: number;
+  error: string | null;
   worker: string;
   host: string | null;
   started_at: number;
@@ -60,6 +62,24 @@ interface Op {
   depends?: [number | string, ApiStatus[]][];
   history: Attempt[];
   result: { jobs?: unknown } | null;
+}
+
+/** Why a job is not running. The other fields depend on `code`. */
+interface WaitReason {
+  code: string;
+  message: string;
+  until?: number | null;
+}
+
+type Suspension = "failed" | "on_hold" | "unschedulable";
+
+/** The response of `GET /v1/jobs/{id}/why`. */
+interface Why {
+  status: ApiStatus;
+  explanation: string[];
+  wait_reasons: WaitReason[];
+  blocked_by: { id: number }[];
+  root_causes: { id: number; wait_reasons: WaitReason[] }[];
 }
 
 /** A job. A response contains only the fields that the request selected. */
@@ -89,7 +109,14 @@ interface Job extends Failure {
   archived: boolean;
   version: number;
   blocked_by: { id: number; status: ApiStatus | null }[];
-  held_by: string[];
+  wait_reasons: WaitReason[];
+  suspended: Suspension | null;
+  lease_phase: "prefetched" | "reserved" | "running" | "canceling" | null;
+  failed_at: number | null;
+  replaced_by: number | null;
+  tenant: string | null;
+  resources: Record<string, number>;
+  max_fails: number | null;
   reasons: { source: string; text: string }[];
   comment: string | null;
   submitted_by: string | null;
@@ -111,6 +138,7 @@ interface Queue {
   paused: boolean;
   counts: Partial<Record<ApiStatus, number>>;
   aside?: number;
+  fair?: boolean;
   totals: { success: number; error: number; canceled: number };
   waiting_since?: number;
   ended_per_hour?: number;
@@ -130,25 +158,35 @@ interface Pool {
 
 interface RegisteredWorker {
   id: string;
-  kind?: string;
+  type: "pool" | "remote";
+  paused?: boolean;
   host?: string;
   slots?: number;
   held: number;
-  trouble?: string;
+  unhealthy?: (Pick<Attempt, "error"> & { jobs: number; job: number; reason: string; since: number }) | null;
+  /** A list has one entry per device, a number is an amount, and `true` is a label. */
+  named_resources?: Record<string, number[] | number | true>;
   resources: Resources | null;
   last_seen_at: number;
   expires_in_ms: number | null;
   metadata?: { queues?: unknown; heartbeat_ms?: number };
 }
 
-interface FailureGroup extends Failure {
+interface Group {
+  name: string;
+  counts: Record<Exclude<Status, "on-hold"> | "on_hold", number>;
+  eta_ms: number | null;
+  last_finished_at: number | null;
+  settled: boolean;
+}
+
+interface FailureGroup extends Pick<Failure, "exit_code" | "fail_reason" | "error_line"> {
   count: number;
-  signal?: string;
+  blocks: number;
   queues: string[];
   example: number;
   last_at: number;
-  /** `after` limits an action to the jobs that were counted. */
-  select: { status: string; filter: string; after?: string | null };
+  select: { status: string; filter: string };
 }
 
 interface HealthProblem {

@@ -98,6 +98,7 @@ declare module "*/range.js" {
 
 declare module "*/settings.js" {
   export function change(path: string, method: string, body?: object): () => Promise<unknown>;
+  export function milliseconds(text: string): number | string | null;
 }
 
 declare module "*/submit.js" {

@@ -3,12 +3,13 @@
 // The estimate divides the recent run time of a queue's jobs among the slots that the queue occupies now. Past throughput
 // would be misleading, because it includes time during which the queue was paused or empty.
 
+import { ask } from "./api.js";
 import { QueryCache } from "./cache.js";
 import { count, digits, duration } from "./dom.js";
 import { latest } from "./health.js";
 import { fetchPage } from "./job-queries.js";
 import { sum } from "./job-status.js";
-import { canBeOvertaken } from "./server-text.js";
+import { canBeOvertaken } from "./wait-reasons.js";
 
 const SAMPLE_SIZE = 30;
 const MIN_SAMPLE_SIZE = 3;
@@ -65,11 +66,19 @@ export async function estimateBacklogs({ paused, queues }) {
   return new Map(estimates);
 }
 
+/**
+ * @typedef {object} Positions
+ * @property {boolean} isFair In a fair queue, the order depends on the tenants' turns, so jobs have no position.
+ * @property {Map<number, number>} jobsAhead
+ * @property {boolean} isTruncated
+ * @property {number | null} intervalMs
+ */
+
 /** Describes the positions of ready jobs in their queues. */
 export class QueuePositions {
-  /** @type {QueryCache<Map<string, Awaited<ReturnType<typeof loadPositions>>>>} */
+  /** @type {QueryCache<Map<string, Positions>>} */
   #cache = new QueryCache(CACHE_MS);
-  /** @type {Map<string, Awaited<ReturnType<typeof loadPositions>>>} */
+  /** @type {Map<string, Positions>} */
   #queues = new Map();
 
   /** @param {Job[]} jobs */
@@ -78,17 +87,14 @@ export class QueuePositions {
     const names = latest.isBarred
       ? []
       : [...new Set(jobs.filter(isReady).map((job) => job.queue))].slice(0, MAX_QUEUES);
-    this.#queues = await this.#cache.get(
-      names.join("\n"),
-      async () =>
-        new Map(await Promise.all(names.map(async (name) => /** @type {const} */ ([name, await loadPositions(name)])))),
-    );
+    this.#queues = await this.#cache.get(names.join("\n"), () => loadQueues(names));
   }
 
   /** @param {Job} job */
   describe(job) {
     const queue = this.#queues.get(job.queue);
     if (!queue || !isReady(job)) return "";
+    if (queue.isFair) return job.tenant ? `waiting for the turn of tenant ${job.tenant}` : "waiting for its turn";
     const ahead = queue.jobsAhead.get(job.id);
     if (ahead === undefined) return queue.isTruncated ? `more than ${digits(MAX_POSITION)} jobs ahead` : "";
     const estimate = roughly(queue.intervalMs && queue.intervalMs * (ahead + 1));
@@ -98,15 +104,33 @@ export class QueuePositions {
 
 /** @param {Job} job */
 function isReady(job) {
-  return job.status === "queued" && job.held_by.length === 0;
+  return job.status === "queued" && job.wait_reasons.length === 0;
 }
 
-/** @param {string} queue */
-async function loadPositions(queue) {
+/** @param {string[]} names */
+async function loadQueues(names) {
+  /** @type {Pick<QueueList, "queues">} */
+  const { queues } = names.length > 0 ? await ask("/v1/queues") : { queues: [] };
+  const listed = queues.filter(({ name }) => names.includes(name));
+  const positions = await Promise.all(listed.map(loadPositions));
+  return new Map(listed.map(({ name }, index) => [name, positions[index]]));
+}
+
+/**
+ * @param {Queue} queue
+ * @returns {Promise<Positions>}
+ */
+async function loadPositions({ name: queue, fair }) {
+  if (fair) return { isFair: true, jobsAhead: new Map(), isTruncated: false, intervalMs: null };
   const [{ jobs, next }, intervalMs] = await Promise.all([
-    fetchPage({ queue, status: "queued", order: "priority", limit: MAX_POSITION, fields: "id,held_by" }),
+    fetchPage({ queue, status: "queued", order: "priority", limit: MAX_POSITION, fields: "id,wait_reasons" }),
     startIntervalMs({ queue }),
   ]);
   const competing = jobs.filter((job) => !canBeOvertaken(job));
-  return { jobsAhead: new Map(competing.map((job, index) => [job.id, index])), isTruncated: next !== null, intervalMs };
+  return {
+    isFair: false,
+    jobsAhead: new Map(competing.map((job, index) => [job.id, index])),
+    isTruncated: next !== null,
+    intervalMs,
+  };
 }

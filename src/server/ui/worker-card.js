@@ -1,12 +1,15 @@
 // A worker with its slots, resources and current jobs.
 
 import { number } from "./api.js";
-import { meter } from "./controls.js";
-import { digits, h, memory } from "./dom.js";
+import { button, meter } from "./controls.js";
+import { count, digits, h, memory, when } from "./dom.js";
 import { icon } from "./icons.js";
 import { sum } from "./job-status.js";
-import { href } from "./routes.js";
+import { failureCause } from "./job-text.js";
+import { formatAmount, GPU, requestedAmount } from "./named-resources.js";
+import { href, jobHref } from "./routes.js";
 import { runningJobs } from "./running-jobs.js";
+import { change } from "./settings.js";
 import { unresponsiveText } from "./worker-status.js";
 
 /** A worker with more slots gets a continuous bar instead of one mark per slot. */
@@ -35,7 +38,12 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
   return h(
     "section.card.worker",
     { "aria-label": title, "data-key": worker.id },
-    h("header", {}, h("h2.truncate", {}, icon("workers"), title), workerBadge(worker, isDisabled)),
+    h(
+      "header",
+      {},
+      h("h2.truncate", {}, icon("workers"), title),
+      h("div.actions", {}, workerBadge(worker, isDisabled), pauseButton(worker)),
+    ),
     h(
       "div.worker-facts",
       {},
@@ -44,8 +52,9 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
         {},
         worker.host && h("span.dim", {}, worker.host),
         queues.map((queue) => h("a.tag", { href: href("jobs", { queue }), title: `Queue ${queue}` }, queue)),
+        labelsOf(worker).map((label) => h("span.tag.resource", { title: `Label ${label}` }, label)),
       ),
-      worker.trouble && h("p.error-text", {}, worker.trouble),
+      worker.unhealthy && unhealthyText(worker.unhealthy),
       h(
         "dl.capacity",
         {},
@@ -55,6 +64,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
           slots > 0 ? `${digits(busy)} of ${digits(slots)} busy` : `${digits(busy)} busy`,
         ),
         resourceUsage(worker.resources, jobs),
+        namedResourceUsage(worker, jobs),
       ),
     ),
     shownJobs.length > 0 && runningJobs(shownJobs),
@@ -78,10 +88,52 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
  * @param {boolean} [isDisabled]
  */
 function workerBadge(worker, isDisabled) {
-  const problem = unresponsiveText(worker) || (worker.trouble && "unhealthy");
+  const problem = unresponsiveText(worker) || (worker.unhealthy && "unhealthy");
   if (problem) return h("span.badge.failed", {}, problem);
+  if (worker.paused) return h("span.badge.on-hold", {}, worker.held > 0 ? "draining" : "paused");
   if (isDisabled) return h("span.badge.on-hold", {}, "disabled");
   return worker.held > 0 ? h("span.badge.running", {}, "busy") : h("span.badge.succeeded", {}, "idle");
+}
+
+/** @param {RegisteredWorker} worker */
+function pauseButton({ id, type, paused }) {
+  const path = `/v1/workers/${encodeURIComponent(id)}`;
+  if (paused) return button("Resume", change(`${path}/resume`, "POST", {}), { icon: "play", kind: "primary" });
+  // Disabling the built-in workers survives a leader change, but pausing would affect only the current leader's.
+  return type !== "pool" && button("Pause", change(`${path}/pause`, "POST", {}), { icon: "pause" });
+}
+
+/** @param {NonNullable<RegisteredWorker["unhealthy"]>} unhealthy */
+function unhealthyText({ jobs, job, reason, error, since }) {
+  return h(
+    "p.error-text.unhealthy",
+    {},
+    `Failed to start ${count(jobs, "job")} that ran on other workers, first `,
+    when(since),
+    ". ",
+    h("a", { href: jobHref(job) }, `Job ${job}`),
+    `: ${error ?? failureCause({ fail_reason: reason, exit_code: null })}`,
+  );
+}
+
+/** @param {RegisteredWorker} worker */
+function labelsOf({ named_resources: supplies = {} }) {
+  return Object.keys(supplies).filter((name) => supplies[name] === true);
+}
+
+/**
+ * Compares the requested amounts with the worker's supply. Only the worker knows which device runs which job.
+ * @param {RegisteredWorker} worker
+ * @param {Job[]} jobs
+ */
+function namedResourceUsage({ named_resources: supplies = {} }, jobs) {
+  return Object.entries(supplies).map(([name, supply]) => {
+    if (supply === true) return null;
+    const capacity = Array.isArray(supply) ? supply.length : number(supply);
+    const reserved = sum(jobs.map((job) => requestedAmount(job, name)));
+    const text = `${formatAmount(reserved)} of ${formatAmount(capacity)} reserved`;
+    return usage(name === GPU ? "GPUs" : name, meter(reserved, capacity), text);
+  });
 }
 
 /**
@@ -123,5 +175,5 @@ function resourceUsage(resources, jobs) {
  * @param {string} text
  */
 function usage(label, graphic, text) {
-  return h("div", {}, h("dt", {}, label), h("dd", {}, graphic, h("span", {}, text)));
+  return h("div", {}, h("dt.truncate", { title: label }, label), h("dd", {}, graphic, h("span", {}, text)));
 }

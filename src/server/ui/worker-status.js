@@ -19,7 +19,7 @@ export function unresponsiveText(worker) {
   const intervalMs = number(
     worker.metadata?.heartbeat_ms ?? (Number(worker.expires_in_ms) + silentMs) / RENEWALS_PER_TTL,
   );
-  return worker.kind !== "pool" && silentMs > intervalMs + GRACE_MS ? `unresponsive for ${duration(silentMs)}` : "";
+  return worker.type !== "pool" && silentMs > intervalMs + GRACE_MS ? `unresponsive for ${duration(silentMs)}` : "";
 }
 
 /**

@@ -1,4 +1,4 @@
-// The Workers view: the built-in workers, external workers and concurrency limits.
+// The Workers view: the built-in workers, external workers and limit groups.
 
 import { ask } from "./api.js";
 import { QueryCache } from "./cache.js";
@@ -24,21 +24,34 @@ export function workersView() {
   const node = h("div.page");
   /** @type {QueryCache<Awaited<ReturnType<typeof loadJobs>>>} */
   const jobCache = new QueryCache();
+  /** @type {QueryCache<{ limits: import("./limits-card.js").Limit[] }>} A cluster can have 100,000 limit groups. */
+  const limitCache = new QueryCache();
   let maxWorkers = MAX_WORKERS;
+  let limitSearch = "";
 
   async function refresh() {
-    const [{ workers }, pool, { limits }, cluster, jobsOf] = await Promise.all([
+    draw(await load());
+  }
+
+  function load() {
+    return Promise.all([
       /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")),
       /** @type {Promise<Pool>} */ (ask("/v1/pool")),
-      /** @type {Promise<{ limits: import("./limits-card.js").Limit[] }>} */ (ask("/v1/limits")),
+      limitCache.get("", () => ask("/v1/limits")),
       /** @type {Promise<Cluster>} */ (ask("/v1/cluster")),
       jobCache.get("", loadJobs),
     ]);
+  }
+
+  /** @param {Awaited<ReturnType<typeof load>>} data */
+  function draw(data) {
+    const [{ workers }, pool, { limits }, cluster, jobsOf] = data;
     const poolId = `pool-${cluster.leader?.id}`;
     const registeredPool = workers.find((worker) => worker.id === poolId);
+    /** @type {RegisteredWorker} */
     const builtIn = {
       id: poolId,
-      kind: "pool",
+      type: "pool",
       resources: null,
       last_seen_at: 0,
       expires_in_ms: null,
@@ -47,11 +60,15 @@ export function workersView() {
       held: pool.running,
     };
     const external = workers
-      .filter((worker) => worker.kind !== "pool")
+      .filter((worker) => worker.type !== "pool")
       .sort((a, b) => Number(hasProblem(b)) - Number(hasProblem(a)));
     const showAll = () => {
       maxWorkers = Infinity;
-      return refresh();
+      draw(data);
+    };
+    const searchLimits = (/** @type {string} */ text) => {
+      limitSearch = text;
+      draw(data);
     };
     const running = sum([builtIn, ...external].map((worker) => worker.held));
     render(
@@ -77,7 +94,7 @@ export function workersView() {
           ),
       ),
       external.length > maxWorkers && h("p", {}, button(`Show all ${digits(external.length)} workers`, showAll)),
-      limitsCard(limits),
+      limitsCard(limits, limitSearch, searchLimits),
       addWorkerCard(cluster),
     );
   }
@@ -86,13 +103,13 @@ export function workersView() {
 
 /** @param {RegisteredWorker} worker */
 function hasProblem(worker) {
-  return Boolean(worker.trouble || unresponsiveText(worker));
+  return Boolean(worker.unhealthy || unresponsiveText(worker));
 }
 
 /** Returns a function that looks up a worker's jobs. Commands are read only for the jobs that are listed. */
 async function loadJobs() {
   const { jobs } = await scanJobs(
-    { status: "reserved,running,canceling", fields: "id,worker,effective_needs" },
+    { status: "reserved,running,canceling", fields: "id,worker,effective_needs,resources" },
     JOB_SCAN_LIMITS,
   );
   const byWorker = Map.groupBy(jobs, (job) => job.worker);

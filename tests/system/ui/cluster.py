@@ -120,6 +120,8 @@ class Cluster:
     def wait_until_ready(self) -> None:
         for node in self.nodes:
             until(f"{node.address} is ready", lambda node=node: urllib.request.urlopen(f"{node.url}/readyz", timeout=10).read())
+        # The route is unavailable until the cluster reaches the feature level that the tests need.
+        until("the cluster counts groups", lambda: self.nodes[0].get("groups"))
 
     def leader(self) -> int:
         """Returns the index of the leader."""

@@ -10,13 +10,14 @@ from polling import until
 
 # Runs in every document before the UI's own code.
 INSTRUMENTATION = """
-window.test = { stubs: {}, gates: {}, requests: [] };
+window.test = { stubs: {}, statuses: {}, gates: {}, requests: [] };
 const realFetch = window.fetch;
 window.fetch = async (path, ...options) => {
   const lookUp = (table) => Object.entries(table).find(([part]) => path.includes(part))?.[1];
   test.requests.push(path);
   await lookUp(test.gates)?.promise;
-  return lookUp(test.stubs) ? Response.json(lookUp(test.stubs)) : realFetch(path, ...options);
+  const stub = lookUp(test.stubs);
+  return stub ? Response.json(stub, { status: lookUp(test.statuses) }) : realFetch(path, ...options);
 };
 // A notice hides itself after 15 s, which a busy machine could need to reach the Undo button.
 const realSetTimeout = window.setTimeout;
@@ -134,9 +135,10 @@ class Page:
         self.expect(lambda: self.browser.run(CHOOSE, label, option))
         self.browser.settle()
 
-    def stub(self, path_part: str, response: object) -> None:
+    def stub(self, path_part: str, response: object, status: int = 200) -> None:
         """Replaces the response to matching requests until the page is reloaded."""
-        self.browser.run("test.stubs[arguments[0]] = arguments[1]", path_part, response)
+        script = "const [part, response, status] = arguments; test.stubs[part] = response; test.statuses[part] = status"
+        self.browser.run(script, path_part, response, status)
 
     def block(self, path_part: str) -> None:
         """Delays matching requests until `unblock`."""

@@ -148,7 +148,10 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
     other = {"kind": "runner", "slots": 1, "ttl_ms": HOUR_MS, "resources": resources, "metadata": {"queues": ["default"]}}
     node.request("PUT", "workers/other", other)
     missing_program = node.submit(argv=["no-such-program"])
-    until("the job is left to the other worker", lambda: "could not start" in node.field("held_by", missing_program)[0][0])
+    until(
+        "the job is left to the other worker",
+        lambda: node.field("wait_reasons", missing_program)[0][0]["code"] == "excluded_worker",
+    )
     node.request("PUT", "limits/license", {"max": 0})
     running = node.submit_all([{"sleep": 3600}] * 2)
     node.wait_for("running", *running)
@@ -157,9 +160,9 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
         node.submit(sleep=0, priority=-5): "next in line",
         second: "2 jobs ahead",
         third: "3 jobs ahead",
-        missing_program: "waits for another worker",
+        missing_program: "worker pool-1 failed to start the job",
         node.submit(sleep=0, queue="films"): "no worker serves queue films",
-        node.submit(sleep=0, limits=["license"]): "concurrency limit license is reached (0)",
+        node.submit(sleep=0, limits=["license"]): "limit group license is full (limit: 0)",
         running[0]: "on pool-1",
     }
     page.open(f"jobs/{third}")
@@ -227,3 +230,22 @@ def test_press_shortcuts_move_select_open_and_close(page: Page, node: Node) -> N
     page.see_none(".panel")
     page.browser.press("/")
     page.see("#words:focus")
+
+
+def test_search_failed_jobs_by_end_time_finds_them(page: Page, node: Node) -> None:
+    failed = node.submit_failure("boom")
+    page.open("jobs")
+    page.search("status = failed and ended_at < yesterday")
+    page.see(".empty", "No matching jobs")
+    page.search("status = failed and ended_at > 06:10")
+    page.see_jobs(failed)
+
+
+def test_search_tenant_and_typed_fields_finds_jobs(page: Page, node: Node) -> None:
+    training = node.submit_delayed(tenant="acme", resources={"gpu": 0.5})
+    unserved = node.submit(sleep=0, queue="films", tenant="globex")
+    for text, job in (("tenant:acme", training), ("wait_reasons.code = no_worker", unserved), ("resources.gpu > 0", training)):
+        page.open("jobs")
+        page.see_jobs(unserved, training)
+        page.search(text)
+        page.see_jobs(job)

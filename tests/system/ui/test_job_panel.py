@@ -139,8 +139,49 @@ def test_show_oversized_job_is_on_hold_and_can_be_resized(page: Page, node: Node
     page.click(".panel button", "Edit resources")
     page.fill_dialog("Memory", "1\n")
     page.expect(lambda: node.field("needs", job)[0]["ram_mb"], 1)
+    page.see(".panel > header", "succeeded")
 
 
 def test_open_unknown_job_says_so(page: Page) -> None:
     page.open("jobs/999")
     page.see(".panel", "Job 999 does not exist")
+
+
+def test_hold_delayed_job_and_undo_keeps_start_time(page: Page, node: Node) -> None:
+    job = node.submit_delayed()
+    page.open(f"jobs/{job}")
+    page.click(".panel button", "Hold")
+    page.see(".panel > header", "on hold")
+    page.click("#notice button", "Undo")
+    page.see("#notice", f"Restored job {job}.")
+    assert node.field("status", job) == ["delayed"]
+
+
+def test_show_job_with_named_resources_lists_and_edits_them(page: Page, node: Node) -> None:
+    job = node.submit_delayed(tenant="acme", resources={"gpu": 0.5, "license": 2})
+    page.open(f"jobs/{job}")
+    page.see(row(job), "0.5 GPU", "license × 2")
+    page.see(".panel dl", "0.5 GPU, license × 2", "Tenant acme")
+    page.click(".panel button", "Edit resources")
+    page.fill_dialog("Resource license", "0")
+    page.fill_dialog("GPUs", "1.5\n")
+    page.see("dialog [role=alert]", "gpu")
+    page.fill_dialog("GPUs", "2\n")
+    page.expect(lambda: node.field("resources", job), [{"gpu": 2}])
+
+
+def test_show_missing_program_says_command_did_not_start(page: Page, node: Node) -> None:
+    job = node.submit(argv=["no-such-program"])
+    page.open(f"jobs/{job}")
+    page.see(".panel .callout", "Failed: program not found", "The command did not start.")
+    page.see(".timeline", "failed")
+
+
+def test_show_replaced_job_links_to_successor_and_offers_no_retry(page: Page, node: Node) -> None:
+    job = node.submit_delayed()
+    node.act("cancel", job)
+    page.open("cluster")
+    page.stub(f"/v1/jobs/{job}", node.get(f"jobs/{job}") | {"replaced_by": 77})
+    page.open(f"jobs/{job}")
+    page.see(".panel .callout a[href='#/jobs/77']", "job 77")
+    assert "Retry" not in page.see(".panel .actions", "Rerun")

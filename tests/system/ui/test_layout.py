@@ -6,7 +6,7 @@ import re
 import time
 
 import pytest
-from cluster import Node
+from cluster import HOUR_MS, Node
 from page import Page
 
 # Each view, with an element that appears only when the view has loaded.
@@ -51,7 +51,9 @@ def jobs_in_every_status(node: Node) -> None:
     node.wait_for("success", node.request("POST", "schedules/report/run", {})["id"])
     node.wait_for("running", node.submit(sleep=3600))
     node.request("PUT", "queues/mail", {"paused": True})
-    node.submit(sleep=0, queue="mail")
+    node.submit(sleep=0, queue="mail", tenant="acme", resources={"gpu": 1}, limits=["smtp:5/s"])
+    node.request("PUT", "limits/smtp", {"delay_ms": HOUR_MS})
+    node.request("PUT", "workers/lab", {"slots": 1, "ttl_ms": HOUR_MS, "named_resources": {"gpu": [1, 1], "avx512": True}})
 
 
 @pytest.mark.parametrize(("width", "theme"), [(1400, "light"), (360, "dark")])

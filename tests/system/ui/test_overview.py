@@ -91,7 +91,9 @@ def test_list_failures_puts_blocking_failure_first(page: Page, node: Node) -> No
 def test_list_failure_by_signal_names_command(page: Page, node: Node) -> None:
     node.wait_for("buried", node.submit(shell="kill -KILL $$"))
     page.open()
-    page.see(".failure", "Killed by signal 9", "kill -KILL $$")
+    assert "ended by" not in page.see(".failure", "Killed by signal 9", "kill -KILL $$")
+    page.click(".failure .headline")
+    page.see_all("td .details", ["killed by signal 9"])
 
 
 def test_select_time_range_applies_to_failures_and_job_list(page: Page, node: Node) -> None:
@@ -199,14 +201,12 @@ def test_load_slow_response_shows_no_partial_view(page: Page, node: Node) -> Non
         page.see("main h2")
 
 
-def test_list_failures_beyond_server_scan_still_shows_blocking_failure(page: Page, node: Node) -> None:
-    root = node.submit(shell="test $RAFTQ_ATTEMPT = 2")
-    dependent = node.submit_after(root)
-    node.wait_for("buried", root)
-    page.open("cluster")
-    page.stub("/v1/failures", {"groups": [], "after": str(dependent)})
+def test_retry_failure_group_skips_job_held_during_dialog(page: Page, node: Node) -> None:
+    failed, held = (node.submit_failure("boom") for _ in range(2))
     page.open()
-    page.see(".failure", "Exit code 1", "blocks 1 job")
     page.click(".failure button", "Retry")
-    page.confirm(f"Retry job {root}")
-    page.expect(lambda: node.field("status", dependent), ["success"])
+    page.see("dialog", "Retry 2 jobs?")
+    node.act("bury", held)
+    page.confirm("Retry 2 jobs")
+    page.see("#notice", f"Job {failed} queued for retry")
+    assert (node.field("suspended", held), node.field("attempts", held)) == (["on_hold"], [1])

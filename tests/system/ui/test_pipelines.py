@@ -14,7 +14,7 @@ def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page,
     node.act("bury", held)
     cleanup = node.submit(sleep=0, name="cleanup", depends=[[first, ["success", "canceled"]]])
     jobs = (first, second, delayed, held)
-    before = node.field("status", *jobs), node.field("held_by", *jobs)
+    before = node.field("status", *jobs), node.field("wait_reasons", *jobs)
 
     page.open(f"jobs/{first}")
     page.click(".panel button", "Cancel")
@@ -29,7 +29,7 @@ def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page,
 
     page.click("#notice button", "Undo")
     page.see("#notice", "Restored 3 jobs.")
-    assert (node.field("status", *jobs), node.field("held_by", *jobs)) == before
+    assert (node.field("status", *jobs), node.field("wait_reasons", *jobs)) == before
 
 
 def test_cancel_isolated_job_skips_dialog_and_undo_keeps_delay(page: Page, node: Node) -> None:
@@ -86,6 +86,7 @@ def test_retry_canceled_job_includes_dependents_canceled_with_it(page: Page, nod
     node.wait_for("canceled", last)
     page.open(f"jobs/{last}")
     page.see(".callout", "This job depends on transform, which depends on extract, which was canceled.")
+    page.see(".callout", "A dependency did not have the required outcome.")
     page.click(".panel button", "Retry extract")
     page.confirm("Retry 3 jobs")
     node.wait_for("success", first, second, last)
@@ -100,7 +101,7 @@ def test_explain_blocked_job_names_root_cause_and_retries_it(page: Page, node: N
     page.open(f"jobs/{after_group}")
     page.see(".callout", "This job is waiting for extract, which failed.")
     page.open(f"jobs/{last}")
-    page.see(".callout", "This job is waiting for transform, which is waiting for extract, which failed.", "exit code 1")
+    page.see(".callout", "This job is indirectly waiting for extract, which failed.", "exit code 1")
     page.click(".panel button", "Retry extract")
     page.see(".panel > header", "succeeded")
 
@@ -132,3 +133,35 @@ def test_undo_cancel_of_held_dependent_restores_hold(page: Page, node: Node) -> 
     page.click("#notice button", "Undo")
     page.see("#notice", "Restored 2 jobs.")
     assert node.field("status", first, held) == ["delayed", "buried"]
+
+
+def test_cancel_last_group_member_lists_callback_and_undo_restores_it(page: Page, node: Node) -> None:
+    member = node.submit_delayed(groups=["night"])
+    callback = node.submit(sleep=0, name="publish", depends=[["group:night", ["success"]]])
+    last = node.submit_after(callback, name="announce")
+    page.open(f"jobs/{member}")
+    page.click(".panel button", "Cancel")
+    page.see_all(".affected .truncate", ["publish", "announce"])
+    page.confirm("Cancel 3 jobs")
+    node.wait_for("canceled", member, callback, last)
+    page.click("#notice button", "Undo")
+    page.see("#notice", "Restored 3 jobs.")
+    assert node.field("status", member, callback, last) == ["delayed", "blocked", "blocked"]
+
+
+def test_undo_cancel_before_group_finishes_counts_waiting_callback(page: Page, node: Node) -> None:
+    member, _ = (node.submit_delayed(groups=["night"]) for _ in range(2))
+    callback = node.submit(sleep=0, depends=[["group:night", ["success"]]])
+    page.open(f"jobs/{member}")
+    page.click(".panel button", "Cancel")
+    page.confirm("Cancel 2 jobs")
+    page.click("#notice button", "Undo")
+    page.see("#notice", "Restored 2 jobs.")
+    assert node.field("status", member, callback) == ["delayed", "blocked"]
+
+
+def test_explain_job_behind_paused_queue_names_reason_of_root(page: Page, node: Node) -> None:
+    node.request("PUT", "queues/mail", {"paused": True})
+    last = node.submit_after(node.submit_after(node.submit(sleep=0, name="extract", queue="mail")))
+    page.open(f"jobs/{last}")
+    page.see(".callout", "indirectly waiting for extract", "queue mail is paused")

@@ -1,7 +1,8 @@
 """The Queues and Groups views."""
 
+import pytest
 from cluster import Node
-from page import Page
+from page import Page, row
 
 
 def test_show_queue_has_status_bar_whose_counts_match_list(page: Page, node: Node) -> None:
@@ -48,3 +49,64 @@ def test_show_group_has_progress_including_archived_jobs(page: Page, node: Node)
     page.confirm("Cancel 5 jobs")
     page.see(".group", "100%")
     assert node.field("status", failed, *waiting, outsider) == ["canceled"] * 5 + ["delayed"]
+
+
+def test_make_queue_fair_shows_turns_instead_of_positions(page: Page, node: Node) -> None:
+    node.wait_for("running", *node.submit_all([{"sleep": 3600}] * 2))
+    *_, job = node.submit_all([{"sleep": 0, "tenant": "acme"}] * 3)
+    page.open("queues")
+    page.click(".fair input")
+    page.expect(lambda: node.get("queues")["queues"][0].get("fair"))
+    page.reload()
+    page.see(".fair input:checked")
+    page.open(f"jobs/{job}")
+    page.see(row(job), "waiting for the turn of tenant acme")
+    page.see(".panel .callout", "tenant acme")
+
+
+def test_list_groups_uses_counters_and_shows_time_remaining(page: Page) -> None:
+    counts = {"waiting": 70_000, "running": 8, "succeeded": 29_992, "failed": 0, "on_hold": 0, "canceled": 0}
+    group = {"name": "sweep", "counts": counts, "eta_ms": 420_000, "last_finished_at": None, "settled": False}
+    page.open("cluster")
+    page.stub("/v1/groups", {"groups": [group], "next": None})
+    page.open("groups")
+    page.see(".group", "29,992 of 100,000 jobs done", "about 7 min left")
+
+
+def test_list_groups_puts_active_first_and_finds_by_prefix(page: Page, node: Node) -> None:
+    node.wait_for("success", node.submit(sleep=0, groups=["archive", "render-1"]))
+    node.submit_delayed(groups=["render-2"])
+    page.open("groups")
+    page.see_all(".group h2", ["render-2", "archive", "render-1"])
+    page.fill(".page-header input", "ren")
+    page.see_all(".group h2", ["render-2", "render-1"])
+    page.see(".page-header input:focus")
+
+
+@pytest.mark.parametrize(("code", "status", "cause"), [("forbidden", 403, "read role"), ("busy", 503, "upgraded")])
+def test_show_groups_without_counters_explains_and_counts_jobs(
+    page: Page, node: Node, code: str, status: int, cause: str
+) -> None:
+    node.submit_delayed(groups=["render"])
+    page.open("cluster")
+    page.stub("/v1/groups", {"error": {"code": code, "message": "rejected"}}, status)
+    page.open("groups")
+    page.see(".empty", "Cannot list groups", cause)
+    page.search("group:render")
+    page.see(".jobs .group", "0 of 1 job done")
+
+
+def test_reach_max_fails_explains_holds_and_retry_keeps_them(page: Page, node: Node) -> None:
+    held = [node.submit_delayed(groups=["sweep"], max_fails=1) for _ in range(2)]
+    failed = node.submit(shell="test $RAFTQ_ATTEMPT = 2", groups=["sweep"], max_fails=1)
+    node.wait_for("buried", failed, *held)
+    page.open(f"jobs/{held[0]}?group=sweep")
+    page.see(row(held[1]), "on hold because its group reached the limit of 1 failure")
+    page.see(".panel .callout", "reached the limit of 1 failure")
+    page.click("button", "Retry failed")
+    page.confirm(f"Retry job {failed}")
+    node.wait_for("success", failed)
+    assert node.field("suspended", *held) == ["on_hold"] * 2
+    page.click("button", "Unhold all")
+    page.confirm("Unhold 2 jobs")
+    page.expect(lambda: node.field("status", *held), ["delayed"] * 2)

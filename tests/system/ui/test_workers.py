@@ -43,3 +43,67 @@ def test_configure_pool_and_limit_saves_them(page: Page, node: Node) -> None:
     page.fill_dialog("Maximum", "4\n")
     page.see(".limits", "database", "0 of 4 running")
     assert node.get("limits/database")["max"] == 4
+
+
+def test_show_worker_with_named_resources_has_reservations(page: Page, cluster: Cluster, node: Node) -> None:
+    cluster.start_worker("lab", "--queue", "train", "--slots", "4", "--gpus", "0,1", "--resource", "io=4,avx512")
+    node.submit_all([{"sleep": 3600, "queue": "train", "resources": amounts} for amounts in ({"gpu": 1}, {"gpu": 0.5, "io": 3})])
+    page.open("workers")
+    page.see(".worker[aria-label=lab]", "avx512", "GPUs 1.5 of 2 reserved", "io 3 of 4 reserved", "0.5 GPU")
+
+
+def test_pause_worker_holds_back_jobs_until_resumed(page: Page, cluster: Cluster, node: Node) -> None:
+    cluster.start_worker("studio", "--queue", "films")
+    page.open("workers")
+    page.click(".worker[aria-label=studio] button", "Pause")
+    page.see(".worker[aria-label=studio] .badge", "paused")
+    job = node.submit(sleep=0, queue="films")
+    page.open("jobs")
+    page.see(row(job), "the workers that can run the job are paused")
+    page.open("workers")
+    page.click(".worker[aria-label=studio] button", "Resume")
+    node.wait_for("success", job)
+
+
+def test_show_unhealthy_worker_names_job_and_error(page: Page, node: Node) -> None:
+    node.request("PUT", "workers/studio", {"slots": 1, "ttl_ms": HOUR_MS})
+    worker = next(worker for worker in node.get("workers")["workers"] if worker["id"] == "studio")
+    unhealthy = {"jobs": 2, "job": 7, "reason": "not_found", "error": None, "since": worker["last_seen_at"]}
+    page.open("cluster")
+    page.stub("/v1/workers", {"workers": [worker | {"unhealthy": unhealthy}]})
+    page.open("workers")
+    page.see(".worker[aria-label=studio]", "unhealthy", "Failed to start 2 jobs", "Job 7: program not found")
+
+
+def test_edit_limit_sets_rate_and_delay(page: Page, node: Node) -> None:
+    node.request("PUT", "limits/smtp", {"max": 3})
+    page.open("workers")
+    page.click(".limits button", "Edit")
+    page.fill_dialog("Rate", "often\n")
+    page.see("dialog [role=alert]", "often")
+    page.fill_dialog("Rate", "100/m")
+    page.fill_dialog("Delay", "2 h\n")
+    page.see(".limits", "0 of 3 running", "rate 100/m", "the next job can start")
+    job = node.submit(sleep=0, limits=["smtp"])
+    page.open("jobs")
+    page.see(row(job), "limit group smtp", "the next job can start")
+    page.open("workers")
+    page.click(".limits button", "Edit")
+    page.fill_dialog("Delay", "0\n")
+    node.wait_for("success", job)
+    assert node.get("limits/smtp")["rate"] == "100/m"
+
+
+def test_list_100000_limits_shows_busiest_and_finds_any(page: Page) -> None:
+    script = """
+      const limit = (_, index) => ({ name: `customer-${index}`, max: 2, running: Number(index === 99_999) });
+      test.stubs["/v1/limits"] = { limits: Array.from({ length: 100_000 }, limit) };
+    """
+    page.requests_refreshes = False
+    page.open("cluster")
+    page.browser.run(script)
+    page.open("workers")
+    page.see("footer", "Showing the busiest 100 of 100,000 limits.")
+    page.see(".limits li:first-child", "customer-99999", "1 of 2 running")
+    page.fill("input[aria-label='Find a limit']", "54321")
+    page.see_all(".limits b", ["customer-54321"])

@@ -70,6 +70,7 @@ static FILES: &[StaticAsset] = files! {
     "limits-card.js" JAVASCRIPT;
     "login.js" JAVASCRIPT;
     "main.js" JAVASCRIPT;
+    "named-resources.js" JAVASCRIPT;
     "notice.js" JAVASCRIPT;
     "output-view.js" JAVASCRIPT;
     "output.js" JAVASCRIPT;
@@ -88,7 +89,6 @@ static FILES: &[StaticAsset] = files! {
     "search-box.js" JAVASCRIPT;
     "search-query.js" JAVASCRIPT;
     "search-suggestions.js" JAVASCRIPT;
-    "server-text.js" JAVASCRIPT;
     "settings.js" JAVASCRIPT;
     "shell.css" CSS;
     "status-bar.js" JAVASCRIPT;
@@ -102,6 +102,7 @@ static FILES: &[StaticAsset] = files! {
     "time-select.js" JAVASCRIPT;
     "usage.js" JAVASCRIPT;
     "wait-estimate.js" JAVASCRIPT;
+    "wait-reasons.js" JAVASCRIPT;
     "worker-card.js" JAVASCRIPT;
     "worker-status.js" JAVASCRIPT;
     "workers-view.js" JAVASCRIPT;
