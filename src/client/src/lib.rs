@@ -74,9 +74,11 @@ pub use error::ClientError;
 pub use events::{Event, Events};
 pub use hyper::Method;
 pub use jobs::{
-    Batch, JobFailure, JobHandle, JobInfo, JobStatus, Kind, NewJob, Schedule, ScheduleInfo, Submit, WaitError,
+    Batch, GroupInfo, GroupOutcome, JobFailure, JobHandle, JobInfo, JobStatus, Kind, NewJob, Schedule, ScheduleInfo,
+    Submit, WaitError,
 };
 pub use raftq_api as api;
+pub use raftq_api::{OnConflict, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;
@@ -103,7 +105,7 @@ use self::{
     call::AttemptHeaders,
     credential_reload::CredentialFiles,
     idempotency::{KeyPool, PooledKey},
-    jobs::{SubmitMiddleware, Submitted},
+    jobs::{LimitWarnings, SubmitMiddleware, Submitted},
     nodes::NodeSelector,
     retry::RetryDecision,
     retry_state::RetryState,
@@ -151,6 +153,7 @@ struct ClientInner {
     nodes: NodeSelector,
     keys: KeyPool,
     submissions: Batcher<(), Submitted>,
+    limit_warnings: LimitWarnings,
     transport: Transport,
     security: SecurityConfig,
     files: Arc<CredentialFiles>,
@@ -240,6 +243,7 @@ impl Client {
             options,
             keys: KeyPool::default(),
             submissions: Batcher::default(),
+            limit_warnings: LimitWarnings::default(),
             transport,
             security,
             files,

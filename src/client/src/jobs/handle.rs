@@ -2,7 +2,7 @@
 
 use std::{fmt, marker::PhantomData, time::Duration};
 
-use raftq_api::{CancelRequest, JobId, LogDoc};
+use raftq_api::{CancelRequest, JobId, LogDoc, SubmitOutcome};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
@@ -13,14 +13,14 @@ use super::{JobInfo, JobStatus};
 use crate::{Call, Client, ClientError, Method, request::millis};
 
 /// Short enough for proxies, which close idle connections.
-const LONG_POLL: Duration = Duration::from_secs(20);
-const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const LONG_POLL: Duration = Duration::from_secs(20);
+pub(super) const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
 pub struct JobHandle<T = Value> {
     pub(super) client: Client,
     pub(super) id: JobId,
-    pub(super) existed: bool,
+    pub(super) outcome: SubmitOutcome,
     pub(super) output: PhantomData<fn() -> T>,
 }
 
@@ -90,7 +90,7 @@ struct LogResponse {
 impl Client {
     /// Returns a handle to an existing job, which any process can have submitted. `T` is the type of the result.
     pub fn job<T>(&self, id: JobId) -> JobHandle<T> {
-        JobHandle { client: self.clone(), id, existed: true, output: PhantomData }
+        JobHandle { client: self.clone(), id, outcome: SubmitOutcome::Existing, output: PhantomData }
     }
 }
 
@@ -102,7 +102,12 @@ impl<T> JobHandle<T> {
 
     /// Returns whether the submission found a job with the same unique key, instead of creating a job.
     pub fn existed(&self) -> bool {
-        self.existed
+        self.outcome != SubmitOutcome::Created
+    }
+
+    /// Returns what the submission did, which depends on its [conflict policy](crate::NewJob::on_conflict).
+    pub fn outcome(&self) -> SubmitOutcome {
+        self.outcome
     }
 
     /// Reads the job's current state.
@@ -191,12 +196,12 @@ impl<T> fmt::Debug for JobHandle<T> {
         formatter
             .debug_struct("JobHandle")
             .field("id", &self.id)
-            .field("existed", &self.existed)
+            .field("outcome", &self.outcome)
             .finish_non_exhaustive()
     }
 }
 
-fn is_outage(error: &ClientError) -> bool {
+pub(super) fn is_outage(error: &ClientError) -> bool {
     matches!(error, ClientError::Unreachable { .. } | ClientError::NoLeader { .. } | ClientError::Timeout { .. })
         || matches!(error.code(), Some("busy" | "timeout"))
 }

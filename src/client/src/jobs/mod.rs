@@ -1,13 +1,17 @@
 //! The typed API for submitting jobs, reading their results and defining schedules.
 
+mod group;
 mod handle;
 mod info;
+mod limit_warnings;
 mod new_job;
 mod schedule;
 mod submit;
 
+pub use group::{GroupInfo, GroupOutcome};
 pub use handle::{JobFailure, JobHandle, WaitError};
 pub use info::{JobInfo, JobStatus};
+pub(crate) use limit_warnings::LimitWarnings;
 pub use new_job::{Kind, NewJob};
 pub use schedule::{Schedule, ScheduleInfo};
 pub use submit::{Batch, Submit};

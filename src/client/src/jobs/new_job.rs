@@ -5,10 +5,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raftq_api::{Backoff, Depends, FinalStatuses, JobId, JobRef, Priority, Spec};
+use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, Priority, Rate, Spec};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, value::to_raw_value};
 
+use super::GroupOutcome;
 use crate::{ClientError, TraceContext, request::millis};
 
 /// The payload of one kind of job. Payloads and results are plain JSON, so other languages can share the kind.
@@ -119,6 +120,41 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.unique = Some(key.into()))
     }
 
+    /// Sets what happens if another job has the [unique](Self::unique) key. With [`OnConflict::Replace`] and a
+    /// [delay](Self::delay), repeated submissions are debounced.
+    pub fn on_conflict(self, policy: OnConflict) -> Self {
+        self.customize(|spec| spec.on_conflict = Some(policy))
+    }
+
+    /// Sets the party on whose behalf the job runs. In a fair queue, tenants take turns.
+    pub fn tenant(self, tenant: &str) -> Self {
+        self.customize(|spec| spec.tenant = Some(tenant.into()))
+    }
+
+    /// Requests an amount of a named resource, such as `gpu`, with up to three decimals.
+    ///
+    /// Only a worker that offers the resource receives the job, and a [`Worker`](crate::Worker) offers no resources.
+    pub fn resource(mut self, name: &str, amount: f64) -> Self {
+        match amount.to_string().parse::<Amount>() {
+            Ok(amount) => self.customize(|spec| spec.resources.extend([(name.into(), amount)])),
+            Err(error) => {
+                self.draft.error = Some(ClientError::Usage(format!("cannot request resource '{name}': {error}")));
+                self
+            }
+        }
+    }
+
+    /// Puts the job on hold once this many jobs of one of its [groups](Self::group) have failed permanently.
+    pub fn max_fails(self, count: u32) -> Self {
+        self.customize(|spec| spec.max_fails = Some(count))
+    }
+
+    /// Starts at most `count` jobs of this limit group in any `period`, across all workers.
+    pub fn rate_limit(self, group: &str, count: u32, period: Duration) -> Self {
+        let rate = Rate { count, per_ms: millis(period) };
+        self.customize(|spec| spec.limits.push(format!("{group}:{rate}").into()))
+    }
+
     /// Runs at most `max` jobs of this limit group concurrently.
     pub fn limit(self, group: &str, max: u32) -> Self {
         self.customize(|spec| spec.limits.push(format!("{group}:{max}").into()))
@@ -146,8 +182,18 @@ impl<Target> NewJob<Target> {
 
     /// Runs the job after the earlier jobs of a group have finished.
     pub fn after_group(self, group: &str) -> Self {
-        let dependency = Depends { on: JobRef::Group(group.into()), accept: FinalStatuses::default() };
-        self.customize(|spec| spec.depends.push(dependency))
+        self.after_group_outcome(group, &[])
+    }
+
+    /// Runs the job if a group ends with one of these outcomes, and cancels the job otherwise. An empty list accepts
+    /// any outcome.
+    pub fn after_group_outcome(self, group: &str, outcomes: &[GroupOutcome]) -> Self {
+        let accept = FinalStatuses {
+            success: outcomes.contains(&GroupOutcome::Success),
+            error: outcomes.contains(&GroupOutcome::Error),
+            canceled: outcomes.contains(&GroupOutcome::Canceled),
+        };
+        self.customize(|spec| spec.depends.push(Depends { on: JobRef::Group(group.into()), accept }))
     }
 
     /// Sets the label by which other jobs in the same batch refer to this job.
@@ -208,7 +254,12 @@ impl<Target> NewJob<Target> {
     pub(super) fn can_merge(&self) -> bool {
         let Draft { spec, key, .. } = &*self.draft;
         let mut dependencies = spec.depends.iter().chain(spec.ops.iter().flatten().flat_map(|op| &op.depends));
-        key.is_none() && spec.batch_name.is_none() && dependencies.all(|depends| matches!(depends.on, JobRef::Id(_)))
+        // The cluster plans a request as a whole, so the other policies would not see the preceding jobs' effects.
+        let keeps_holder = spec.on_conflict.is_none_or(|policy| policy == OnConflict::Keep);
+        key.is_none()
+            && keeps_holder
+            && spec.batch_name.is_none()
+            && dependencies.all(|depends| matches!(depends.on, JobRef::Id(_)))
     }
 
     /// Writes the trace context into `meta`. The ambient context applies only if the job has no context at all.

@@ -9,7 +9,7 @@ use serde::{
 };
 use serde_json::json;
 
-use super::{JobHandle, NewJob};
+use super::{JobHandle, NewJob, submit::basic_outcome};
 use crate::{Call, Client, ClientError, Method, path_segment, request::millis};
 
 /// A job that the cluster submits repeatedly.
@@ -88,7 +88,7 @@ impl Client {
     /// Submits a schedule's job now.
     pub async fn run_schedule(&self, name: &str) -> Result<JobHandle, ClientError> {
         let run: RunAnswer = self.act_on_schedule(name, "run").await?;
-        Ok(JobHandle { existed: run.existed, ..self.job(run.id) })
+        Ok(JobHandle { outcome: basic_outcome(run.existed), ..self.job(run.id) })
     }
 
     /// Stops a schedule from submitting jobs.

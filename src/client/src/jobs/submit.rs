@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftq_api::{JobId, SubmitRequest};
+use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -37,7 +37,7 @@ pub struct Batch {
 
 pub(crate) struct Submitted {
     id: JobId,
-    existed: bool,
+    outcome: SubmitOutcome,
 }
 
 #[derive(Deserialize)]
@@ -49,6 +49,11 @@ struct SubmitResponse {
 struct ItemResult {
     id: Option<JobId>,
     existed: Option<bool>,
+    /// Decoded separately, because a later version can add outcomes.
+    #[serde(default)]
+    outcome: Value,
+    #[serde(default)]
+    limit_differences: Vec<LimitDifference>,
     error: Option<ResponseError>,
 }
 
@@ -138,6 +143,9 @@ impl Client {
 
     async fn send_submission(&self, call: Call) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
         let response: SubmitResponse = self.fetch(call).await?;
+        for difference in response.results.iter().flat_map(|result| &result.limit_differences) {
+            self.shared.limit_warnings.log(difference);
+        }
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
     }
 }
@@ -209,7 +217,7 @@ impl FromIterator<NewJob> for Batch {
 
 impl Submitted {
     fn into_handle<T>(self, client: Client) -> JobHandle<T> {
-        JobHandle { client, id: self.id, existed: self.existed, output: PhantomData }
+        JobHandle { client, id: self.id, outcome: self.outcome, output: PhantomData }
     }
 }
 
@@ -217,8 +225,16 @@ impl ItemResult {
     fn into_result(self) -> Result<Submitted, ClientError> {
         match (self.error, self.id) {
             (Some(error), _) => Err(error.into()),
-            (None, Some(id)) => Ok(Submitted { id, existed: self.existed.unwrap_or_default() }),
+            (None, Some(id)) => {
+                let fallback = basic_outcome(self.existed.unwrap_or_default());
+                Ok(Submitted { id, outcome: serde_json::from_value(self.outcome).unwrap_or(fallback) })
+            }
             (None, None) => Err(unexpected_response("a result without a job ID or an error")),
         }
     }
+}
+
+/// Returns the outcome for a response that reports only whether the job existed.
+pub(super) fn basic_outcome(existed: bool) -> SubmitOutcome {
+    if existed { SubmitOutcome::Existing } else { SubmitOutcome::Created }
 }

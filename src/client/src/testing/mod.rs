@@ -2,6 +2,9 @@
 //!
 //! A [`TestCluster`] replaces only the network, so a test runs the real client, worker, handlers and middleware.
 
+#[cfg(test)]
+mod feature_tests;
+mod group;
 mod node;
 mod queue;
 #[cfg(test)]
@@ -18,9 +21,10 @@ use crate::{
 
 /// An in-memory cluster with a clock that moves only when you [advance](TestCluster::advance) it.
 ///
-/// The cluster supports queues, priorities, delays, retries, unique keys, dependencies, cancellation, progress, logs
-/// and checkpoints. The cluster does not enforce limit groups or expire leases, and a schedule runs only through
-/// [`Client::run_schedule`].
+/// The cluster supports queues, priorities, delays, retries, unique keys, conflict policies, dependencies, groups,
+/// cancellation, progress, logs and checkpoints. The cluster does not enforce limit groups, and logs a warning for a
+/// job that has one. As in a real cluster, a [`Worker`] never receives a job that requests resources. Tenants do not take
+/// turns, leases do not expire, and a schedule runs only through [`Client::run_schedule`].
 #[derive(Clone, Default)]
 pub struct TestCluster {
     node: Arc<MemoryNode>,
@@ -74,9 +78,8 @@ impl TestCluster {
             let message = "cannot drain the test cluster: the worker uses another cluster; use TestCluster::client";
             return Err(ClientError::Usage(message.into()));
         }
-        let is_active = |job: &queue::Job| {
-            (job.status == JobStatus::Queued || job.lease.is_some()) && worker.serves(job.queue(), job.kind())
-        };
+        let is_active =
+            |job: &queue::Job| (job.is_claimable() || job.lease.is_some()) && worker.serves(job.queue(), job.kind());
         worker.clone().run_until(self.node.wait_until(|queue| !queue.jobs.iter().any(is_active))).await
     }
 

@@ -5,7 +5,10 @@ use std::{collections::HashMap, sync::Mutex};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request, StatusCode, http::request::Parts};
-use raftq_api::{ClaimRequest, ErrorBody, JobId, LeasesRequest, ScheduleRequest, SubmitRequest, decode, status_of};
+use raftq_api::{
+    ClaimRequest, ErrorBody, JobId, LeasesRequest, OnConflict, ScheduleRequest, SubmitOutcome, SubmitRequest, decode,
+    status_of,
+};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -74,12 +77,13 @@ impl MemoryNode {
                 let id = id.parse().map_err(|_| unsupported(head))?;
                 self.route_job(head, JobId(id), action).await
             }
+            ("GET", ["v1", "groups", name]) => self.group(head, &decode_segment(name)).await,
             ("GET", ["v1", "schedules"]) => {
                 let list: Vec<Value> = self.inspect(|queue| queue.schedules.iter().map(schedule_view).collect());
                 Ok(json!({ "schedules": list }))
             }
             (_, ["v1", "schedules", name, action @ ..]) => {
-                let name: String = form_urlencoded::parse(name.as_bytes()).map(|(name, _)| name).collect();
+                let name = decode_segment(name);
                 self.change(|queue| route_schedule(queue, head, name, action, &body))
             }
             _ => Err(unsupported(head)),
@@ -109,11 +113,21 @@ impl MemoryNode {
         })
     }
 
+    async fn group(&self, head: &Parts, name: &str) -> Response {
+        if head.uri.query().is_some_and(|query| query.contains("wait_ms=")) {
+            self.wait_until(|queue| queue.group(name).is_settled()).await;
+        }
+        match self.inspect(|queue| queue.group(name)) {
+            group if group.total == 0 => Err(ErrorBody::new("not_found", format!("group '{name}' does not exist"))),
+            group => Ok(group.view(name)),
+        }
+    }
+
     fn submit(&self, head: &Parts, body: Bytes) -> Response {
         let request: SubmitRequest = decode(&body)?;
         let apply = || {
             let results = self.change(|queue| queue.submit(&request)).into_iter().map(|result| match result {
-                Ok((id, existed)) => json!({ "ok": true, "id": id, "existed": existed }),
+                Ok((id, outcome)) => json!({ "ok": true, "id": id, "outcome": outcome }),
                 Err(error) => json!({ "ok": false, "error": error }),
             });
             Ok(json!({ "results": results.collect::<Vec<_>>() }))
@@ -165,9 +179,11 @@ fn route_schedule(queue: &mut Queue, head: &Parts, name: String, action: &[&str]
         ("POST", ["resume"]) => schedule.paused = Some(false),
         ("DELETE", []) => drop(queue.schedules.remove(&name)),
         ("POST", ["run"]) => {
-            let jobs = vec![*schedule.spec.clone().unwrap_or_default()];
-            let (id, existed) = queue.submit(&SubmitRequest { jobs, ..SubmitRequest::default() }).swap_remove(0)?;
-            return Ok(json!({ "id": id, "existed": existed }));
+            let mut spec = *schedule.spec.clone().unwrap_or_default();
+            spec.on_conflict = spec.on_conflict.or(Some(OnConflict::AddIfFailed));
+            let jobs = vec![spec];
+            let (id, outcome) = queue.submit(&SubmitRequest { jobs, ..SubmitRequest::default() }).swap_remove(0)?;
+            return Ok(json!({ "id": id, "existed": outcome != SubmitOutcome::Created }));
         }
         _ => return Err(unsupported(head)),
     }
@@ -186,7 +202,8 @@ fn job_view(job: &Job) -> Value {
     json!({
         "id": job.id, "status": job.status, "version": 1, "kind": job.kind(), "queue": job.queue(),
         "attempts": job.attempts, "fail_reason": job.fail_reason, "progress": job.progress,
-        "checkpoint": job.checkpoint, "meta": job.spec.meta,
+        "checkpoint": job.checkpoint, "meta": job.spec.meta, "tenant": job.spec.tenant,
+        "failures": job.failures, "retries": job.spec.retries.unwrap_or(0), "scheduled_at": job.scheduled_at_ms,
         "ops": [{ "args": job.spec.args, "result": job.result, "history": [{ "error": job.error }] }],
     })
 }
@@ -196,6 +213,10 @@ fn schedule_view((name, schedule): (&String, &ScheduleRequest)) -> Value {
         "name": name, "cron": schedule.cron, "time_zone": schedule.time_zone, "every_ms": schedule.every_ms,
         "paused": schedule.paused.unwrap_or_default(),
     })
+}
+
+fn decode_segment(segment: &str) -> String {
+    form_urlencoded::parse(segment.as_bytes()).map(|(name, _)| name).collect()
 }
 
 fn unsupported(head: &Parts) -> ErrorBody {

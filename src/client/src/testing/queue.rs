@@ -4,11 +4,12 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use raftq_api::{
-    ClaimRequest, ErrorBody, JobId, JobRef, LeaseId, LeaseItem, LogDoc, OnFailure, ScheduleRequest, Spec,
-    SubmitRequest, UniqueUntil, WallMs,
+    ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, LeaseId, LeaseItem, LogDoc, OnConflict, OnFailure,
+    ScheduleRequest, Spec, SubmitOutcome, SubmitRequest, UniqueUntil, WallMs,
 };
 use serde_json::value::RawValue;
 
+use super::group::Group;
 use crate::{JobStatus, request::millis};
 
 const BACKOFF_BASE_MS: u64 = 30_000;
@@ -35,14 +36,22 @@ pub(crate) struct Job {
     pub progress: Option<Box<RawValue>>,
     pub checkpoint: Option<Box<RawValue>>,
     pub log: Vec<LogDoc>,
-    failures: u32,
+    pub failures: u32,
+    pub scheduled_at_ms: u64,
+    /// Distinguishes the two reasons for [`JobStatus::Buried`].
+    pub is_on_hold: bool,
     ready_at_ms: u64,
-    /// The jobs to wait for, each with the statuses that let this job run.
-    dependencies: Vec<(JobId, Vec<JobStatus>)>,
+    dependencies: Vec<Dependency>,
 }
 
-/// A job's ID, and whether the job existed before.
-pub(super) type Submitted = Result<(JobId, bool), ErrorBody>;
+#[derive(Clone)]
+enum Dependency {
+    Job(JobId, FinalStatuses),
+    /// The members of a group at the time of the submission.
+    Group(Vec<JobId>, FinalStatuses),
+}
+
+pub(super) type Submitted = Result<(JobId, SubmitOutcome), ErrorBody>;
 
 impl Default for Queue {
     fn default() -> Self {
@@ -58,17 +67,21 @@ impl Queue {
     }
 
     pub fn submit(&mut self, request: &SubmitRequest) -> Vec<Submitted> {
-        let count_before = self.jobs.len();
+        let original = request.atomic.then(|| self.jobs.clone());
         let mut results = Vec::new();
         for spec in &request.jobs {
             results.push(self.submit_one(spec, request, &results));
         }
-        if request.atomic && results.iter().any(Result::is_err) {
-            self.jobs.truncate(count_before);
+        if let Some(original) = original.filter(|_| results.iter().any(Result::is_err)) {
+            self.jobs = original;
             let aborted = ErrorBody::new("aborted", "another job in the batch was rejected");
             return results.into_iter().map(|result| result.and(Err(aborted.clone()))).collect();
         }
         results
+    }
+
+    pub(super) fn group(&self, name: &str) -> Group {
+        Group::of(self.jobs.iter().filter(|job| job.is_in_group(name)))
     }
 
     pub fn claimable(&self, claim: &ClaimRequest) -> Vec<JobId> {
@@ -76,8 +89,7 @@ impl Queue {
             claim.queues.iter().flatten().any(|queue| **queue == *job.queue())
                 && claim.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(|kind| **kind == *job.kind()))
         };
-        let mut jobs: Vec<&Job> =
-            self.jobs.iter().filter(|job| job.status == JobStatus::Queued && is_served(job)).collect();
+        let mut jobs: Vec<&Job> = self.jobs.iter().filter(|job| job.is_claimable() && is_served(job)).collect();
         jobs.sort_by_key(|job| job.spec.priority.map_or(0, |priority| priority.0));
         jobs.iter().take(claim.max.unwrap_or(1) as usize).map(|job| job.id).collect()
     }
@@ -102,6 +114,13 @@ impl Queue {
         if job.lease != Some(call.lease) {
             return Err(ErrorBody::new("not_claimed", "the worker does not hold the job"));
         }
+        if let Some(name) = call.delay_limit.as_ref().and_then(|delay| delay.name.as_deref())
+            && !job.spec.limits.iter().any(|limit| limit.rsplit_once(':').map_or(&**limit, |(group, _)| group) == name)
+        {
+            return Err(
+                ErrorBody::new("invalid", "expected a limit group of this job").with("field", "delay_limit.name")
+            );
+        }
         let is_canceling = job.status == JobStatus::Canceling;
         match &*call.verb {
             "start" if job.status == JobStatus::Reserved => {
@@ -110,6 +129,11 @@ impl Queue {
             "start" | "touch" => job.touch(call, now_ms),
             _ => job.give_up_lease(call, now_ms),
         }
+        if matches!(job.status, JobStatus::Buried | JobStatus::Error) && !job.is_on_hold {
+            for group in job.spec.groups.clone() {
+                self.apply_max_fails(&group);
+            }
+        }
         Ok(is_canceling)
     }
 
@@ -117,15 +141,12 @@ impl Queue {
     pub fn settle(&mut self) {
         for index in 0..self.jobs.len() {
             let job = &self.jobs[index];
-            if !matches!(job.status, JobStatus::Queued | JobStatus::Delayed | JobStatus::Blocked) {
+            if !job.is_waiting() {
                 continue;
             }
-            let unmet = job.dependencies.iter().filter_map(|(id, accepted)| {
-                Some(&self.jobs[id.0 as usize - 1]).filter(|other| !accepted.contains(&other.status))
-            });
-            let status = match unmet.map(Job::is_finished).max() {
-                Some(true) => JobStatus::Error,
-                Some(false) => JobStatus::Blocked,
+            let forced = job.dependencies.iter().filter_map(|dependency| self.dependent_status(dependency));
+            let status = match forced.max_by_key(|status| *status != JobStatus::Blocked) {
+                Some(status) => status,
                 None if job.ready_at_ms > self.now_ms => JobStatus::Delayed,
                 None => JobStatus::Queued,
             };
@@ -136,28 +157,55 @@ impl Queue {
         }
     }
 
+    /// Returns the status that a dependency forces on its job, or `None` if the dependency is met.
+    fn dependent_status(&self, dependency: &Dependency) -> Option<JobStatus> {
+        let job = |id: &JobId| &self.jobs[id.0 as usize - 1];
+        match dependency {
+            Dependency::Group(members, accept) => Group::of(members.iter().map(job)).dependent_status(*accept),
+            Dependency::Job(id, accept) => {
+                let is_accepted = match job(id).status {
+                    JobStatus::Success => accept.success || accept.is_empty(),
+                    JobStatus::Error => accept.error || accept.is_empty(),
+                    JobStatus::Canceled => accept.canceled,
+                    _ => return Some(JobStatus::Blocked),
+                };
+                (!is_accepted).then_some(JobStatus::Error)
+            }
+        }
+    }
+
+    fn apply_max_fails(&mut self, group: &str) {
+        let failed = self.group(group).counts.failed;
+        for job in self.jobs.iter_mut().filter(|job| job.is_waiting() && job.is_in_group(group)) {
+            if job.spec.max_fails.is_some_and(|max| failed >= u64::from(max)) {
+                (job.status, job.is_on_hold) = (JobStatus::Buried, true);
+            }
+        }
+    }
+
     fn submit_one(&mut self, spec: &Spec, request: &SubmitRequest, earlier: &[Submitted]) -> Submitted {
         spec.clone().into_queue()?.check()?;
-        let holds_key = |job: &&Job| job.holds_unique_key() || request.once && job.status == JobStatus::Success;
-        if let Some(job) =
-            self.jobs.iter().filter(holds_key).find(|job| spec.unique.is_some() && job.spec.unique == spec.unique)
-        {
-            return Ok((job.id, true));
+        if !spec.limits.is_empty() {
+            tracing::warn!(limits = ?spec.limits, "the test cluster does not enforce limit groups");
+        }
+        if !spec.resources.is_empty() {
+            tracing::warn!("the job will not run, because no worker of the test cluster offers resources");
+        }
+        let start_ms = spec.run_at_ms.unwrap_or(self.now_ms.saturating_add(spec.delay_ms.unwrap_or(0)));
+        let policy =
+            spec.on_conflict.unwrap_or(if request.once { OnConflict::SkipSucceeded } else { OnConflict::Keep });
+        if let Some(holder) = self.jobs.iter_mut().rev().find(|job| job.holds_key_of(spec, policy)) {
+            return Ok((holder.id, holder.resolve_conflict(spec, policy, start_ms)));
         }
         let mut dependencies = Vec::new();
         for depends in &spec.depends {
-            let accept = depends.accept;
-            let accepted = [
-                (JobStatus::Success, accept.success || accept.is_empty()),
-                (JobStatus::Error, accept.error || accept.is_empty()),
-                (JobStatus::Canceled, accept.canceled || matches!(depends.on, JobRef::Group(_))),
-            ];
-            let accepted: Vec<_> =
-                accepted.into_iter().filter_map(|(status, is_accepted)| is_accepted.then_some(status)).collect();
             let ids = self.resolve(&depends.on, request, earlier).ok_or_else(|| {
                 ErrorBody::new("invalid", "a dependency must refer to an earlier job").with("field", "depends")
             })?;
-            dependencies.extend(ids.into_iter().map(|id| (id, accepted.clone())));
+            dependencies.push(match depends.on {
+                JobRef::Group(_) => Dependency::Group(ids, depends.accept),
+                _ => Dependency::Job(ids[0], depends.accept),
+            });
         }
         let id = JobId(self.jobs.len() as u64 + 1);
         self.jobs.push(Job {
@@ -173,10 +221,12 @@ impl Queue {
             checkpoint: None,
             log: Vec::new(),
             failures: 0,
-            ready_at_ms: spec.run_at_ms.unwrap_or(self.now_ms.saturating_add(spec.delay_ms.unwrap_or(0))),
+            scheduled_at_ms: start_ms,
+            is_on_hold: false,
+            ready_at_ms: start_ms,
             dependencies,
         });
-        Ok((id, false))
+        Ok((id, SubmitOutcome::Created))
     }
 
     fn resolve(&self, target: &JobRef, request: &SubmitRequest, earlier: &[Submitted]) -> Option<Vec<JobId>> {
@@ -213,16 +263,54 @@ impl Job {
 
     pub fn kick(&mut self) {
         if self.status.is_unsuccessful() || self.status == JobStatus::Delayed {
-            (self.status, self.failures, self.ready_at_ms) = (JobStatus::Queued, 0, 0);
+            (self.status, self.failures, self.ready_at_ms, self.is_on_hold) = (JobStatus::Queued, 0, 0, false);
         }
     }
 
-    fn is_finished(&self) -> bool {
+    /// A worker offers no resources.
+    pub fn is_claimable(&self) -> bool {
+        self.status == JobStatus::Queued && self.spec.resources.values().all(|amount| amount.milli == 0)
+    }
+
+    pub fn is_finished(&self) -> bool {
         matches!(self.status, JobStatus::Success | JobStatus::Error | JobStatus::Canceled)
     }
 
-    fn holds_unique_key(&self) -> bool {
-        !self.is_finished() && (self.spec.unique_until != Some(UniqueUntil::Start) || self.attempts == 0)
+    fn is_waiting(&self) -> bool {
+        matches!(self.status, JobStatus::Queued | JobStatus::Delayed | JobStatus::Blocked)
+    }
+
+    fn is_in_group(&self, name: &str) -> bool {
+        self.spec.groups.iter().any(|group| **group == *name)
+    }
+
+    fn awaits_retry(&self) -> bool {
+        self.status == JobStatus::Buried && !self.is_on_hold
+    }
+
+    fn holds_key_of(&self, spec: &Spec, policy: OnConflict) -> bool {
+        if spec.unique.is_none() || self.spec.unique != spec.unique {
+            return false;
+        }
+        if self.is_finished() {
+            return policy == OnConflict::SkipSucceeded && self.status == JobStatus::Success;
+        }
+        let until_start = policy == OnConflict::Replace || spec.unique_until == Some(UniqueUntil::Start);
+        let has_started = self.attempts > 0 || self.lease.is_some();
+        !((until_start && has_started) || (policy == OnConflict::AddIfFailed && self.awaits_retry()))
+    }
+
+    fn resolve_conflict(&mut self, spec: &Spec, policy: OnConflict, start_ms: u64) -> SubmitOutcome {
+        let outcome = match policy {
+            OnConflict::Replace => SubmitOutcome::Replaced,
+            OnConflict::RetryFailed | OnConflict::SkipSucceeded if self.awaits_retry() => {
+                self.kick();
+                SubmitOutcome::Retried
+            }
+            _ => return SubmitOutcome::Existing,
+        };
+        (self.spec, self.ready_at_ms, self.scheduled_at_ms) = (spec.clone(), start_ms, start_ms);
+        outcome
     }
 
     fn touch(&mut self, call: LeaseItem, now_ms: u64) {
@@ -240,7 +328,10 @@ impl Job {
         self.status = match (&*call.verb, call.outcome.as_deref()) {
             _ if self.status == JobStatus::Canceling => JobStatus::Canceled,
             ("release", _) => JobStatus::Queued,
-            ("bury", _) => JobStatus::Buried,
+            ("bury", _) => {
+                self.is_on_hold = true;
+                JobStatus::Buried
+            }
             (_, Some("success")) => {
                 (self.result, self.fail_reason) = (call.result, None);
                 JobStatus::Success

@@ -17,11 +17,11 @@ use crate::{
     WaitError, Worker,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Double(u64);
+pub(super) struct Double(pub u64);
 
 impl Kind for Double {
     const NAME: &'static str = "double";
@@ -29,11 +29,11 @@ impl Kind for Double {
     type Output = u64;
 }
 
-fn doubler(cluster: &TestCluster) -> Worker {
+pub(super) fn doubler(cluster: &TestCluster) -> Worker {
     Worker::new(cluster.client()).handle(async |Double(number), _task| Ok(2 * number))
 }
 
-fn statuses(cluster: &TestCluster) -> Vec<JobStatus> {
+pub(super) fn statuses(cluster: &TestCluster) -> Vec<JobStatus> {
     cluster.jobs::<Double>().iter().map(|job| job.status).collect()
 }
 

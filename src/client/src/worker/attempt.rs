@@ -113,11 +113,16 @@ impl Attempt {
         }
     }
 
-    async fn report(&mut self, outcome: LeaseItem, slot: Slot) -> Result<(), LeaseError> {
+    async fn report(&mut self, mut outcome: LeaseItem, slot: Slot) -> Result<(), LeaseError> {
         // The count is fixed, because a task that the handler left behind could keep logging.
         let touches = self.task.updates().pending_touches();
         for _ in 0..touches {
             self.touch().await?;
+        }
+        if outcome.delay_limit.is_some() {
+            let Err(error) = self.lease.send_alone(outcome.clone()).await else { return Ok(()) };
+            tracing::warn!(job = self.task.id().0, %error, "cannot delay the limit group; snoozing only the job");
+            outcome.delay_limit = None;
         }
         let mut slot = Some(slot);
         let result_bytes = outcome.result.as_ref().map_or(0, |result| result.get().len());

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{ClaimRequest, JobId, LeaseId};
+use raftq_api::{ClaimRequest, JobId, LeaseId, WallMs};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
@@ -39,6 +39,10 @@ pub(super) struct GrantedJob {
     pub queue: String,
     pub meta: Option<Box<RawValue>>,
     pub checkpoint: Option<Box<RawValue>>,
+    pub tenant: Option<String>,
+    pub failures: Option<u32>,
+    pub retries: Option<u32>,
+    pub scheduled_at: Option<WallMs>,
 }
 
 #[derive(Deserialize)]

@@ -1,8 +1,8 @@
 //! The ways in which a handler can end without a result.
 
-use std::{any::Any, error::Error, fmt, time::Duration};
+use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
-use raftq_api::LeaseItem;
+use raftq_api::{DelayLimit, LeaseItem};
 
 use super::{lease, updates::truncate};
 use crate::request::millis;
@@ -23,12 +23,14 @@ pub struct Failure {
     source: Option<BoxError>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Action {
     Retry,
     RetryAfter(Duration),
     Permanent,
     Snooze(Duration),
+    /// Also delays this limit group, or all of the job's limit groups.
+    SnoozeLimit(Duration, Option<Arc<str>>),
     Panic,
 }
 
@@ -66,6 +68,17 @@ impl Failure {
         Self { action: Action::Snooze(delay), message: format!("the job is snoozed for {delay:?}"), source: None }
     }
 
+    /// Like [`Failure::snooze`], but also keeps every worker from starting jobs of one of the job's limit groups for
+    /// `delay`, for example after an HTTP 429. If the cluster cannot delay the group, only this job is snoozed.
+    pub fn snooze_limit(group: &str, delay: Duration) -> Self {
+        Self { action: Action::SnoozeLimit(delay, Some(group.into())), ..Self::snooze(delay) }
+    }
+
+    /// Like [`Failure::snooze_limit`], for all of the job's limit groups.
+    pub fn snooze_all_limits(delay: Duration) -> Self {
+        Self { action: Action::SnoozeLimit(delay, None), ..Self::snooze(delay) }
+    }
+
     /// Returns whether the failure is [permanent](Self::permanent).
     pub fn is_permanent(&self) -> bool {
         self.action == Action::Permanent
@@ -73,7 +86,7 @@ impl Failure {
 
     /// Returns whether the handler [snoozed](Self::snooze).
     pub fn is_snooze(&self) -> bool {
-        matches!(self.action, Action::Snooze(_))
+        matches!(self.action, Action::Snooze(_) | Action::SnoozeLimit(..))
     }
 
     /// Returns whether the handler panicked.
@@ -107,6 +120,11 @@ impl Failure {
             Action::RetryAfter(delay) => LeaseItem { delay_ms: delay_ms(delay), ..failure },
             Action::Permanent => LeaseItem { retryable: Some(false), ..failure },
             Action::Snooze(delay) => LeaseItem { delay_ms: delay_ms(delay), ..lease::call("release") },
+            Action::SnoozeLimit(delay, name) => LeaseItem {
+                delay_ms: delay_ms(delay),
+                delay_limit: delay_ms(delay).map(|delay_ms| DelayLimit { name, delay_ms }),
+                ..lease::call("release")
+            },
             Action::Panic => LeaseItem { fail_reason: Some("panic".into()), ..failure },
         }
     }

@@ -4,13 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raftq_api::{JobId, LeaseId, LeaseItem};
+use serde::Deserialize;
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
     claim::{Grant, Slot},
     session::Session,
 };
-use crate::{ClientError, batcher};
+use crate::{Call, ClientError, Method, batcher, error::ResponseError};
 
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(15);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
@@ -46,6 +48,16 @@ pub(super) enum LeaseError {
     Abandoned,
 }
 
+#[derive(Deserialize)]
+struct SingleResponse {
+    results: [SingleResult; 1],
+}
+
+#[derive(Deserialize)]
+struct SingleResult {
+    error: Option<ResponseError>,
+}
+
 /// Creates a lease call, which [`Lease::send`] addresses to its job.
 pub(super) fn call(verb: &str) -> LeaseItem {
     LeaseItem { verb: verb.into(), ..LeaseItem::default() }
@@ -73,6 +85,17 @@ impl Lease {
         self.duration = status.duration.unwrap_or(self.duration);
         self.is_canceled |= status.is_canceled;
         Ok(())
+    }
+
+    /// Sends a call that a cluster at an older feature level rejects together with the rest of its request. The call
+    /// uses at most half of the remaining lease, which leaves time for an alternative.
+    pub async fn send_alone(&self, call: LeaseItem) -> Result<(), ClientError> {
+        let (client, now) = (&self.session.client, Instant::now());
+        let deadline = client.deadline().min(now + self.expiry().saturating_duration_since(now) / 2);
+        let items = [LeaseItem { job: self.job, lease: self.id, ..call }];
+        let request = Call::write(Method::POST, "/v1/leases", &json!({ "items": items }), deadline)?;
+        let SingleResponse { results: [result] } = client.fetch(request).await?;
+        result.error.map_or(Ok(()), |error| Err(error.into()))
     }
 
     async fn retry(&self, item: Bytes, mut slot: Option<Slot>, deadline: Instant) -> Result<LeaseStatus, LeaseError> {

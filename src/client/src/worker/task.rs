@@ -3,6 +3,7 @@
 use std::{
     fmt,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
+    time::{Duration, SystemTime},
 };
 
 use raftq_api::{JobId, LeaseId};
@@ -60,6 +61,28 @@ impl Task {
     /// Returns the number of this attempt, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.state.grant.op.attempts
+    }
+
+    /// Returns how many retries the job has used. If this equals [`Task::retries`], a failure is permanent. Unlike
+    /// [`Task::attempt`], the count excludes snoozes and lost leases. Older nodes do not report the count.
+    pub fn failures(&self) -> Option<u32> {
+        self.state.grant.job.failures
+    }
+
+    /// Returns the job's retry limit, which older nodes do not report.
+    pub fn retries(&self) -> Option<u32> {
+        self.state.grant.job.retries
+    }
+
+    /// Returns when the job was meant to start: its schedule's occurrence, its start time or its submission. Older
+    /// nodes do not report the time.
+    pub fn scheduled_at(&self) -> Option<SystemTime> {
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.state.grant.job.scheduled_at?.0))
+    }
+
+    /// Returns the job's tenant, if the job has a tenant.
+    pub fn tenant(&self) -> Option<&str> {
+        self.state.grant.job.tenant.as_deref()
     }
 
     /// Returns the lease number, which increases with every claim and can serve as a fencing token.

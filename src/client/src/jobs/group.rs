@@ -1,0 +1,65 @@
+//! Reads the progress of a group of jobs, and waits for the group.
+
+use raftq_api::{GroupCountsView, WallMs};
+use serde::{Deserialize, Serialize};
+
+use super::handle::{LONG_POLL, OUTAGE_PAUSE, is_outage};
+use crate::{Call, Client, ClientError, path_segment, request::millis};
+
+/// How a group ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GroupOutcome {
+    /// Every member succeeded.
+    Success,
+    /// A member failed.
+    Error,
+    /// A member was canceled, and no member failed.
+    Canceled,
+}
+
+/// The progress of a group.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct GroupInfo {
+    pub name: String,
+    pub total: u64,
+    pub counts: GroupCountsView,
+    /// The share of the members that have succeeded, failed or were canceled, from 0 to 1.
+    pub progress: f64,
+    /// The estimated time remaining.
+    pub eta_ms: Option<u64>,
+    pub started_at: Option<WallMs>,
+    pub last_finished_at: Option<WallMs>,
+    pub outcome: Option<GroupOutcome>,
+    /// Whether no member is ready, delayed or running.
+    pub settled: bool,
+}
+
+impl Client {
+    /// Reads a group's progress. An unknown group is rejected with `not_found`.
+    pub async fn group(&self, name: &str) -> Result<GroupInfo, ClientError> {
+        self.get(&group_path(name)).await
+    }
+
+    /// Waits until a group has [settled](GroupInfo::settled). Waiting continues through failovers and outages.
+    pub async fn wait_for_group(&self, name: &str) -> Result<GroupInfo, ClientError> {
+        let path = format!("{}?wait_ms={}", group_path(name), millis(LONG_POLL));
+        loop {
+            let call = Call::read(path.clone(), self.deadline() + LONG_POLL).waiting(LONG_POLL);
+            match self.fetch::<GroupInfo>(call).await {
+                Ok(group) if group.settled => return Ok(group),
+                Ok(_) => {}
+                Err(error) if is_outage(&error) => {
+                    tracing::warn!(group = name, %error, "cannot wait for the group; retrying");
+                    tokio::time::sleep(OUTAGE_PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+fn group_path(name: &str) -> String {
+    format!("/v1/groups/{}", path_segment(name))
+}
