@@ -204,8 +204,8 @@ groups:
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: A worker can't start jobs that others may start, and takes few since. `raftq status` says which, and what it lacks.
-          help: "jobs.md#it-may-be-the-machine"
+          summary: A worker failed to start jobs that ran on other workers. `raftq status` shows the worker and the cause.
+          help: "failures.md#missing-programs-and-directories"
 
       - alert: RaftqJobsFail
         # One for nine that succeed.

@@ -80,6 +80,42 @@ fn job_command_and_schedule_examples_run_as_written() {
     }
 }
 
+#[test]
+fn batch_examples_print_the_documented_output() {
+    check_documented_output("docs/batches.md");
+}
+
+#[test]
+fn gpu_examples_print_the_documented_output() {
+    check_documented_output("docs/gpus.md");
+}
+
+#[test]
+fn limit_examples_print_the_documented_output() {
+    check_documented_output("docs/limits.md");
+}
+
+#[test]
+fn pattern_examples_print_the_documented_output() {
+    check_documented_output("docs/patterns.md");
+}
+
+/// Runs a page's commands on a new cluster, and checks that each command prints the page's lines in order.
+fn check_documented_output(page: &str) {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let examples: Vec<Example> = blocks(page, "").into_iter().flatten().collect();
+    assert!(!examples.is_empty(), "{page} has no examples");
+    for Example { command, printed } in examples {
+        let output = run(&cluster, &format!("exec 2>&1\n{command}")).stdout;
+        let output = String::from_utf8_lossy(&output);
+        let mut lines = output.lines();
+        for expected in printed {
+            assert!(lines.any(|line| line == expected), "`{command}` did not print `{expected}`:\n{output}");
+        }
+    }
+}
+
 /// Checks the documented outcome of the jobs, in addition to the exit codes of the commands.
 #[test]
 fn failure_examples_have_documented_outcomes() {
