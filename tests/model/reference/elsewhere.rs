@@ -1,4 +1,4 @@
-//! Failures that may be the machine's fault (docs/jobs.md, It may be the machine).
+//! Failures that may be the machine's fault, as feature levels 7 to 10 handle them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Records attempts, enforces a job's size limit, and handles failed attempts (docs/jobs.md, Failures and retries).
+//! Records attempts, enforces a job's size limit, and handles failed attempts (docs/scheduling.md, Retries).
 
 use raftq_types::{
     command::FinishReport,

@@ -1,4 +1,4 @@
-//! Tests for jobs that lower-priority jobs would starve without a reservation (docs/jobs.md, Priority).
+//! Tests for jobs that lower-priority jobs would starve without a reservation (docs/scheduling.md, Order).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Handles a finish call that reports a failure. The failure reason determines whether the op is retried
-//! (docs/jobs.md, Failures and retries).
+//! (docs/scheduling.md, Retries).
 
 use raftq_types::{
     command::FailureDetails,
