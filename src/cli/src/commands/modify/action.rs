@@ -174,7 +174,7 @@ pub async fn count_matching(
 
 /// Sends one request per job.
 pub async fn apply_individually(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
-    let progress = context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), verb.name);
+    let progress = context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), verb.prompt);
     let mut answers = stream::iter(ids.iter().map(|id| async move { (*id, call(context, *id, verb).await) }))
         .buffered(CONCURRENT_CALLS_MAX);
     let (mut results, mut dependents) = (Vec::new(), Vec::new());
@@ -214,10 +214,8 @@ struct BatchOutcome {
 async fn apply_in_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
     let mut outcome = BatchOutcome::default();
     let stopped_by = call_in_chunks(context, ids, verb, &mut outcome).await.err();
-    let skipped: Vec<u64> = ids.iter().copied().filter(|id| !outcome.results.contains_key(id)).collect();
-    if verb.name == "unhold" && stopped_by.is_none() && !skipped.is_empty() {
-        let results = report::explain_not_on_hold(context, &skipped).await?;
-        outcome.results.extend(results.into_iter().map(|result| (result.id.0, result)));
+    if verb.name == "unhold" {
+        outcome.results.values_mut().for_each(report::reject_unhold_of_failed_job);
     }
     report_batch(context, ids, verb, outcome, stopped_by)
 }
@@ -262,7 +260,7 @@ async fn call_in_chunks(
     let mut remaining = ids.to_vec();
     remaining.sort_unstable();
     remaining.dedup();
-    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), verb.name);
+    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), verb.prompt);
     // A job cannot be deleted before its dependents. They usually have higher IDs, so start with those, and then retry
     // the blocked jobs in alternating directions until two passes in a row delete nothing.
     let mut idle_passes = 0;
@@ -320,7 +318,7 @@ fn is_job_error(code: &str) -> bool {
 
 /// Changes the selected jobs in chunks and reports each rejection that the responses list.
 async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> CliResult {
-    let progress = context.output.progress(None, verb.name);
+    let progress = context.output.progress(None, verb.prompt);
     let mut chunks = pin!(context.bulk(bulk_request(target, verb)));
     let mut total = BulkAnswer::default();
     while let Some(chunk) = chunks.try_next().await? {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use raftq_api::{BulkAnswer, BulkResult, ErrorBody, JobActionResponse, JobId, JobView};
+use raftq_api::{BulkAnswer, BulkResult, ErrorBody, JobActionResponse, JobId};
+use raftq_types::job::Status;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -55,21 +56,16 @@ fn state_after<'a>(verb: &JobAction, status: &'a str) -> &'a str {
     }
 }
 
-/// Returns results for the jobs that an unhold skipped. A job whose hold was already lifted is not an error, so that
-/// the command is safe to repeat.
-pub async fn explain_not_on_hold(context: &CliContext, ids: &[u64]) -> Result<Vec<BulkResult>, CliError> {
-    let selection = SelectorArgs { ids: ids.iter().copied().map(IdRange::single).collect(), ..SelectorArgs::default() };
-    let jobs: Vec<JobView> = resolve_selector::read_jobs(context, &selection, "id,status,version").await?;
-    let results = jobs.iter().map(|JobView { id, status, version, .. }| match status.as_deref() {
-        None | Some("buried" | "error") => {
-            let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {id}`");
-            json!({ "id": id, "ok": false, "error": ErrorBody::new("conflict", message) })
-        }
-        Some(status) => {
-            json!({ "id": id, "ok": true, "changed": false, "job": { "id": id, "status": status, "version": version } })
-        }
-    });
-    Ok(serde_json::from_value(results.collect()).map_err(anyhow::Error::from)?)
+/// Turns the result of an unhold that left a failed job unchanged into an error with a hint. A job whose hold was
+/// already lifted is not an error, so that the command is safe to repeat.
+pub fn reject_unhold_of_failed_job(result: &mut BulkResult) {
+    let has_failed = result.job.as_ref().is_some_and(|job| matches!(job.status.0, Status::Buried | Status::Error));
+    if has_failed && result.changed == Some(false) {
+        let id = result.id;
+        let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {}`", id.0);
+        let error = Some(ErrorBody::new("conflict", message));
+        *result = BulkResult { id, ok: false, changed: None, job: None, error };
+    }
 }
 
 /// Prints what follows the results of individual jobs: the document for `--json`, and the canceled dependents.
