@@ -258,10 +258,13 @@ fn history(world: &World) -> Vec<u64> {
     vec![done, archived, failed, buried, canceled, delayed, waiting, blocked]
 }
 
-/// Returns everything that the API shows for a job, except `held_by` and `ready_at`, which depend on other jobs.
+/// Returns everything that the API shows for a job, except why and until when the job waits. A restore pauses all
+/// queues, and delays do not advance while no cluster runs.
 fn seen(world: &World, id: u64) -> Value {
     let mut job = world.job(id);
-    job.as_object_mut().expect("a job").retain(|field, _| field != "held_by" && field != "ready_at");
+    job.as_object_mut()
+        .expect("a job")
+        .retain(|field, _| !["held_by", "wait_reasons", "ready_at"].contains(&field.as_str()));
     let log = world.get(&format!("/v1/jobs/{id}/log")).ok();
     let output = world.get(&format!("/v1/jobs/{id}/output")).ok();
     json!({ "job": job, "log": log, "output": output })

@@ -288,7 +288,7 @@ fn backup_without_leader_suggests_local_flag() {
     let (code, said) = Process::said(&cluster, &["--local", "cluster", "backup", "--out", file]);
     assert!(code == Some(0) && fs::exists(file).expect("readable"), "{said}");
     let (code, said) = Process::said(&cluster, &["cluster", "status"]);
-    assert!(code == Some(3) && said.contains("does not answer"), "{code:?}: {said}");
+    assert!(code == Some(3) && said.contains("is not responding"), "{code:?}: {said}");
 }
 
 #[test]

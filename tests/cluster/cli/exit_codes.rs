@@ -165,7 +165,7 @@ fn closed_output_preserves_exit_code() {
     for command in ["list", "wait 1", "--help", "completions fish"] {
         let full = typed(&cluster, &format!("raftq {command} > /dev/full"));
         assert_eq!((full.code, full.stderr.lines().count()), (1, 1), "{}", full.stderr);
-        assert!(full.stderr.contains("standard output can't be written"), "{}", full.stderr);
+        assert!(full.stderr.contains("cannot write to standard output"), "{}", full.stderr);
     }
 }
 

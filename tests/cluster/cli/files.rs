@@ -67,8 +67,8 @@ const TABLE: &[Typed] = &[
     typed("raftq submit -q hold 'hostname && pwd'", 0, 1, ""),
     typed("raftq submit -q hold ls", 0, 1, ""),
     // Text that is not UTF-8.
-    typed("raftq submit -q hold -- cat $'caf\\xe9'", 2, 0, "is not UTF-8"),
-    typed("env BAD=$'\\xe9' raftq submit -q hold --env-inherit -- true", 0, 1, "the variable BAD is not UTF-8"),
+    typed("raftq submit -q hold -- cat $'caf\\xe9'", 2, 0, "expected UTF-8"),
+    typed("env BAD=$'\\xe9' raftq submit -q hold --env-inherit -- true", 0, 1, "skipped the variable BAD"),
     // Backups.
     typed("raftq cluster backup --out b && raftq cluster verify <(cat b)", 0, 0, ""),
     typed("raftq cluster backup --out - | raftq cluster verify -", 0, 0, "verify"),
