@@ -30,6 +30,7 @@ func (s *session) newAttempt(g grant, claimedAt time.Time) *attempt {
 		lease:   &lease{batcher: s.leases, job: g.Job.ID, number: g.Lease, duration: fromMillis(g.LeaseMs), renewedAt: claimedAt},
 		task: &RawTask{
 			JobID: g.Job.ID, Kind: g.Op.Kind, Queue: g.Job.Queue, Attempt: g.Op.Attempts, Lease: g.Lease, Meta: g.Job.Meta,
+			Tenant: g.Job.Tenant, Failures: g.Job.Failures, Retries: g.Job.Retries, ScheduledAt: fromTimestamp(g.Job.ScheduledAt),
 			RawArgs: g.Op.Args, checkpoint: g.Job.Checkpoint, updated: make(chan struct{}, 1),
 		},
 	}
@@ -149,6 +150,14 @@ func (a *attempt) report(outcome leaseCall) error {
 	}
 	if outcome.Outcome == "failure" {
 		a.warn("raftq: job failed", errors.New(outcome.Error))
+	}
+	if outcome.DelayLimit != nil {
+		err := a.lease.sendAlone(a.session.reporting, a.session.client, outcome)
+		if err == nil {
+			return nil
+		}
+		a.warn("raftq: cannot delay the limit group; snoozing only the job", err)
+		outcome.DelayLimit = nil
 	}
 	item := a.lease.newItem(outcome)
 	item.freesSlot = len(item.body) <= maxBytesWithClaim

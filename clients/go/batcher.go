@@ -58,9 +58,11 @@ type batchResponse struct {
 type itemResult struct {
 	Error *Error `json:"error"`
 
-	ID      int64    `json:"id"`
-	Existed bool     `json:"existed"`
-	Differs []string `json:"differs"`
+	ID               int64             `json:"id"`
+	Existed          bool              `json:"existed"`
+	Differs          []string          `json:"differs"`
+	Outcome          SubmitOutcome     `json:"outcome"`
+	LimitDifferences []limitDifference `json:"limit_differences"`
 
 	Cancel  string `json:"cancel"`
 	LeaseMs int64  `json:"lease_ms"`

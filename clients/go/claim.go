@@ -1,8 +1,11 @@
 package raftq
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"time"
@@ -32,10 +35,14 @@ type workerIdentity struct {
 // A grant is a claimed job with its lease.
 type grant struct {
 	Job struct {
-		ID         int64
-		Queue      string
-		Meta       map[string]any
-		Checkpoint json.RawMessage
+		ID          int64
+		Queue       string
+		Meta        map[string]any
+		Checkpoint  json.RawMessage
+		Tenant      string
+		Failures    int
+		Retries     int
+		ScheduledAt int64 `json:"scheduled_at"`
 	}
 	Op struct {
 		Kind     string
@@ -88,9 +95,39 @@ func (s *session) poll(count int) ([]grant, error) {
 	poll := request{method: http.MethodPost, path: "/v1/claim", body: claim.encode(), longPoll: longPollDuration, persistent: true}
 	var response batchResponse
 	if err := s.client.transport.do(s.claiming, poll, &response); err != nil {
+		s.pollAborted = s.claiming.Err() != nil
 		return nil, err
 	}
 	return response.Jobs, nil
+}
+
+// releaseReserved releases the jobs that an aborted poll claimed just before its connection closed. Those jobs would
+// otherwise wait for their leases to expire.
+func (s *session) releaseReserved(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	var reserved struct {
+		Jobs []struct {
+			ID  int64
+			Ops []struct{ Lease int64 }
+		}
+	}
+	path := fmt.Sprintf("/v1/jobs?status=reserved&worker=%s&fields=id,ops&limit=%d", url.QueryEscape(s.config.ID), maxJobsPerClaim)
+	if err := s.client.Do(ctx, http.MethodGet, path, nil, &reserved); err != nil {
+		return err
+	}
+	var releases []leaseCall
+	for _, job := range reserved.Jobs {
+		release := leaseCall{Job: job.ID, Action: "release"}
+		for _, op := range job.Ops {
+			release.Lease = max(release.Lease, op.Lease)
+		}
+		releases = append(releases, release)
+	}
+	if len(releases) == 0 {
+		return nil
+	}
+	return s.client.Do(ctx, http.MethodPost, "/v1/leases", map[string]any{"items": releases}, nil)
 }
 
 // startReserved starts the jobs of a long poll with one request.

@@ -48,12 +48,14 @@ func onEachCluster(t *testing.T, test func(e environment)) {
 	t.Run("node", func(t *testing.T) { test(onNode(t)) })
 }
 
-func onNode(t *testing.T) environment {
+func onNode(t *testing.T) environment { return newEnvironment(t, nodeConfig(t)) }
+
+func nodeConfig(t *testing.T) raftq.Config {
 	server := os.Getenv("RAFTQ_TEST_SERVER")
 	if server == "" {
 		t.Skip("RAFTQ_TEST_SERVER is not set; ./check starts a node")
 	}
-	return newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience})
+	return raftq.Config{Servers: []string{server}, Timeout: patience}
 }
 
 func newEnvironment(t *testing.T, config raftq.Config) environment {

@@ -36,6 +36,8 @@ type Job[R any] struct {
 	ID int64
 	// Existed means that the submission matched an earlier job with the same [Unique] key.
 	Existed bool
+	// Outcome is empty for a handle that does not come from a submission.
+	Outcome SubmitOutcome
 
 	client *Client
 }

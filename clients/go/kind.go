@@ -42,7 +42,7 @@ func (k Kind[A, R]) Submit(ctx context.Context, client *Client, args A, options 
 	if err != nil {
 		return nil, err
 	}
-	return &Job[R]{ID: result.ID, Existed: result.Existed, client: client}, nil
+	return &Job[R]{ID: result.ID, Existed: result.Existed, Outcome: result.Outcome, client: client}, nil
 }
 
 // Job returns a handle for an existing job of this kind, without contacting the cluster.

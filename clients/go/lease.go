@@ -2,6 +2,7 @@ package raftq
 
 import (
 	"context"
+	"net/http"
 	"time"
 )
 
@@ -51,6 +52,17 @@ func (l *lease) sendWhileValid(ctx context.Context, item *batchItem) error {
 	ctx, cancel := context.WithDeadline(ctx, l.expiry())
 	defer cancel()
 	return l.send(ctx, item)
+}
+
+// sendAlone sends a call that a cluster at an older feature level rejects together with the rest of its request. The call
+// uses at most half of the remaining lease, which leaves time for an alternative.
+func (l *lease) sendAlone(ctx context.Context, client *Client, call leaseCall) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Until(l.expiry())/2)
+	defer cancel()
+	call.Job, call.Lease = l.job, l.number
+	var response struct{ Results [1]itemResult }
+	err := client.Do(ctx, http.MethodPost, "/v1/leases", map[string]any{"items": []leaseCall{call}}, &response)
+	return l.record(l.renewedAt, response.Results[0], err)
 }
 
 // record updates the lease from the result of a call, and returns the error of the request or the item.

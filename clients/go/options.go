@@ -47,6 +47,26 @@ func AtMostOnce() Option { return func(s *Spec) { s.AtMostOnce = true } }
 // Unique allows only one unfinished job with this key. A duplicate submission returns the existing job.
 func Unique(key string) Option { return func(s *Spec) { s.Unique = key } }
 
+// OnConflict sets what happens if another job has the [Unique] key. The default is [ConflictKeep].
+func OnConflict(policy ConflictPolicy) Option { return func(s *Spec) { s.OnConflict = policy } }
+
+// Tenant sets the party on whose behalf the job runs. In a fair queue, tenants take turns.
+func Tenant(name string) Option { return func(s *Spec) { s.Tenant = name } }
+
+// Resource requests an amount of a named resource, such as "gpu", with up to three decimals. Only a worker that offers the
+// resource receives the job, and a [Worker] offers no resources.
+func Resource(name string, amount float64) Option {
+	return func(s *Spec) { s.Resources = withEntry(s.Resources, name, amount) }
+}
+
+// MaxFails puts the job on hold once this many jobs of its [Group] have failed permanently.
+func MaxFails(count int) Option { return func(s *Spec) { s.MaxFails = count } }
+
+// RateLimit adds the job to a limit group, in which at most count jobs start in any period, across all workers.
+func RateLimit(group string, count int, period time.Duration) Option {
+	return func(s *Spec) { s.Limits = append(s.Limits, fmt.Sprintf("%s:%d/%dms", group, count, toMillis(period))) }
+}
+
 // Limit adds the job to a limit group, in which at most this many jobs run concurrently across all workers.
 func Limit(group string, concurrency int) Option {
 	return func(s *Spec) { s.Limits = append(s.Limits, fmt.Sprintf("%s:%d", group, concurrency)) }
@@ -63,7 +83,8 @@ func AfterLabel(label string, statuses ...Status) Option {
 	return dependOn(Dependency{Label: label, Statuses: orSuccess(statuses)})
 }
 
-// AfterGroup makes the job wait until the earlier jobs of a [Group] have finished.
+// AfterGroup makes the job wait until the earlier jobs of a [Group] have finished. With statuses, the job is canceled
+// unless the group has one of these outcomes. See [GroupInfo.Outcome].
 func AfterGroup(group string, statuses ...Status) Option {
 	return dependOn(Dependency{Group: group, Statuses: slices.Clone(statuses)})
 }
@@ -97,9 +118,9 @@ func orSuccess(statuses []Status) []Status {
 	return slices.Clone(statuses)
 }
 
-func withEntry(entries map[string]any, key string, value any) map[string]any {
+func withEntry[T any](entries map[string]T, key string, value T) map[string]T {
 	if entries == nil {
-		entries = map[string]any{}
+		entries = map[string]T{}
 	}
 	entries[key] = value
 	return entries

@@ -24,7 +24,10 @@ var (
 type PermanentError struct{ Err error }
 
 // A SnoozeError postpones a job. See [Snooze].
-type SnoozeError struct{ Delay time.Duration }
+type SnoozeError struct {
+	Delay time.Duration
+	limit *delayLimit
+}
 
 // A PanicError is the error that middleware receives after a handler panics.
 type PanicError struct {
@@ -42,6 +45,13 @@ func Permanent(err error) error {
 
 // Snooze returns an error that makes the job run again after the delay, without using a retry.
 func Snooze(delay time.Duration) error { return &SnoozeError{Delay: delay} }
+
+// SnoozeLimit is like [Snooze], but also keeps every worker from starting jobs of one of the job's limit groups during the
+// delay, for example after an HTTP 429. An empty name selects all of the job's limit groups. If the cluster cannot delay the
+// group, only this job is snoozed.
+func SnoozeLimit(group string, delay time.Duration) error {
+	return &SnoozeError{Delay: delay, limit: &delayLimit{Name: group, DelayMs: toMillis(max(delay, 0))}}
+}
 
 func (e *PermanentError) Error() string { return e.Err.Error() }
 func (e *PermanentError) Unwrap() error { return e.Err }
@@ -63,6 +73,12 @@ type leaseCall struct {
 	Error      string          `json:"error,omitempty"`
 	Retryable  *bool           `json:"retryable,omitempty"`
 	DelayMs    int64           `json:"delay_ms,omitempty"`
+	DelayLimit *delayLimit     `json:"delay_limit,omitempty"`
+}
+
+type delayLimit struct {
+	Name    string `json:"name,omitempty"`
+	DelayMs int64  `json:"delay_ms"`
 }
 
 // runHandler sends exactly one outcome, whatever the application's code does. That code includes middleware, and the
@@ -105,7 +121,7 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	case errors.As(err, &permanent) && !errors.Is(err, ctx.Err()):
 		return permanentFailureCall(err)
 	case errors.As(err, &snooze):
-		return leaseCall{Action: "release", DelayMs: toMillis(max(snooze.Delay, 0))}
+		return leaseCall{Action: "release", DelayMs: toMillis(max(snooze.Delay, 0)), DelayLimit: snooze.limit}
 	case errors.As(err, &panicked):
 		return failureCall("panic", err)
 	case ctx.Err() != nil:

@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	registrationTTL   = time.Minute
-	unregisterTimeout = 2 * time.Second
+	registrationTTL = time.Minute
+	// Cleanup is optional, so an outage must not delay a shutdown for long.
+	cleanupTimeout = 2 * time.Second
 )
 
 // A session is one call of Worker.Run.
@@ -26,6 +27,8 @@ type session struct {
 	claim    claimRequest
 	slots    *slotCounter
 	leases   *batcher
+	// pollAborted means that the cluster might have reserved jobs for a poll whose response never arrived.
+	pollAborted bool
 
 	// A shutdown cancels these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
 	claiming, handling, supervising, reporting context.Context
@@ -62,6 +65,11 @@ func (s *session) run(ctx context.Context) error {
 	abandonHandlers()
 	s.slots.waitUntilIdle(s.client.transport.timeout)
 	abandonReports()
+	if s.pollAborted {
+		if err := s.releaseReserved(detached); err != nil {
+			s.logger.Debug("raftq: cannot release reserved jobs; their leases will expire", "error", err)
+		}
+	}
 	<-unregistered
 	return err
 }
@@ -71,7 +79,8 @@ func (s *session) run(ctx context.Context) error {
 func (s *session) stayRegistered(ctx context.Context) {
 	path := "/v1/workers/" + url.PathEscape(s.config.ID)
 	registration := map[string]any{
-		"kind": "go", "host": s.claim.Worker.Host, "slots": s.config.Slots, "ttl_ms": registrationTTL.Milliseconds(),
+		"kind": "go", "host": s.claim.Worker.Host, "pid": s.claim.Worker.PID, "slots": s.config.Slots,
+		"ttl_ms": registrationTTL.Milliseconds(),
 	}
 	for ctx.Err() == nil {
 		if err := s.client.Do(ctx, http.MethodPut, path, registration, nil); err != nil && ctx.Err() == nil {
@@ -79,7 +88,7 @@ func (s *session) stayRegistered(ctx context.Context) {
 		}
 		sleep(ctx, registrationTTL/3)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unregisterTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if err := s.client.Do(ctx, http.MethodDelete, path, nil, nil); err != nil && !hasCode(err, ErrNotFound) {
 		s.logger.Warn("raftq: cannot unregister the worker; the registration will expire", "error", err)

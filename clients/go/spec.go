@@ -25,6 +25,10 @@ type Spec struct {
 	Lease        time.Duration
 	AtMostOnce   bool
 	Unique       string
+	OnConflict   ConflictPolicy
+	Tenant       string
+	Resources    map[string]float64
+	MaxFails     int
 	Limits       []string
 	Dependencies []Dependency
 	Label        string
@@ -35,6 +39,23 @@ type Spec struct {
 	IdempotencyKey string
 }
 
+// A ConflictPolicy decides what a submission does if another job has its [Unique] key.
+type ConflictPolicy string
+
+// The conflict policies.
+const (
+	// ConflictKeep returns the unfinished job that has the key.
+	ConflictKeep ConflictPolicy = "keep"
+	// ConflictRetryFailed also retries that job with the new spec if the job has failed.
+	ConflictRetryFailed ConflictPolicy = "retry_failed"
+	// ConflictSkipSucceeded is like ConflictRetryFailed, but also returns a job that has succeeded.
+	ConflictSkipSucceeded ConflictPolicy = "skip_succeeded"
+	// ConflictAddIfFailed creates a new job beside a failed job.
+	ConflictAddIfFailed ConflictPolicy = "add_if_failed"
+	// ConflictReplace gives the new spec and start time to a job that has not started. With a [Delay], this is a debounce.
+	ConflictReplace ConflictPolicy = "replace"
+)
+
 // A Dependency makes a job wait for other jobs. Set one of Job, Label and Group.
 type Dependency struct {
 	// Job is a job ID. In a [Batch], -1 is the previous job, -2 is the job before that, and so on.
@@ -43,7 +64,8 @@ type Dependency struct {
 	Label string
 	// Group selects the unfinished jobs of a group that were submitted earlier.
 	Group string
-	// Statuses lists the accepted outcomes. An empty list accepts [StatusSuccess] and [StatusError].
+	// Statuses lists the accepted outcomes. An empty list accepts [StatusSuccess] and [StatusError], or any outcome of a
+	// group.
 	Statuses []Status
 }
 
@@ -68,6 +90,9 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	setNonzero(fields, "retries", s.Retries)
 	setNonzero(fields, "lease_ms", toMillis(s.Lease))
 	setNonzero(fields, "unique", s.Unique)
+	setNonzero(fields, "on_conflict", s.OnConflict)
+	setNonzero(fields, "tenant", s.Tenant)
+	setNonzero(fields, "max_fails", s.MaxFails)
 	setNonzero(fields, "as", s.Label)
 	setNonempty(fields, "groups", s.Groups)
 	setNonempty(fields, "limits", s.Limits)
@@ -83,6 +108,9 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	if s.AtMostOnce {
 		fields["rerun_on_loss"] = false
 	}
+	if len(s.Resources) > 0 {
+		fields["resources"] = s.Resources
+	}
 	if len(s.Meta) > 0 {
 		fields["meta"] = s.Meta
 	}
@@ -92,10 +120,14 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 
 // isMergeable reports whether the spec means the same regardless of its neighbors in a request.
 func (s Spec) isMergeable() bool {
-	for _, field := range []string{"as", "depends", "ops"} {
+	for _, field := range []string{"as", "depends", "ops", "on_conflict"} {
 		if _, found := s.Fields[field]; found {
 			return false
 		}
+	}
+	// The cluster plans a request as a whole, so the other policies would not see the preceding jobs' effects.
+	if s.OnConflict != "" && s.OnConflict != ConflictKeep {
+		return false
 	}
 	return s.Label == "" && !slices.ContainsFunc(s.Dependencies, func(d Dependency) bool {
 		return d.Job <= 0 || d.Label != "" || d.Group != ""
@@ -105,7 +137,7 @@ func (s Spec) isMergeable() bool {
 // clone lets middleware change a spec without changing the caller's maps and slices.
 func (s Spec) clone() Spec {
 	s.Groups, s.Limits, s.Dependencies = slices.Clone(s.Groups), slices.Clone(s.Limits), slices.Clone(s.Dependencies)
-	s.Fields = maps.Clone(s.Fields)
+	s.Fields, s.Resources = maps.Clone(s.Fields), maps.Clone(s.Resources)
 	meta := make(map[string]any, len(s.Meta))
 	maps.Copy(meta, s.Meta)
 	s.Meta = meta

@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -19,11 +20,23 @@ type Batch struct {
 	IdempotencyKey string
 }
 
+// A SubmitOutcome tells what a submission did, which depends on its [ConflictPolicy].
+type SubmitOutcome string
+
+// The outcomes of a submission.
+const (
+	OutcomeCreated  SubmitOutcome = "created"  // A new job was created.
+	OutcomeExisting SubmitOutcome = "existing" // Another job has the unique key.
+	OutcomeRetried  SubmitOutcome = "retried"  // The job with the unique key had failed and was retried.
+	OutcomeReplaced SubmitOutcome = "replaced" // The job with the unique key took the new spec and start time.
+)
+
 // A SubmitResult is the outcome of submitting one job.
 type SubmitResult struct {
 	ID int64
 	// Existed means that ID belongs to an earlier job with the same [Unique] key.
 	Existed bool
+	Outcome SubmitOutcome
 	// Differs lists the fields in which that earlier job differs from the submitted job.
 	Differs []string
 	// Err is the reason why this job of a batch was rejected.
@@ -86,7 +99,7 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 	if err != nil {
 		return nil, err
 	}
-	return []SubmitResult{result.toSubmitResult()}, nil
+	return []SubmitResult{c.toSubmitResult(result)}, nil
 }
 
 func prepareMergedSubmission(items []*batchItem) (request, func(*batchResponse)) {
@@ -112,7 +125,7 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	}
 	results := make([]SubmitResult, len(response.Results))
 	for index, result := range response.Results {
-		results[index] = result.toSubmitResult()
+		results[index] = c.toSubmitResult(result)
 	}
 	if batch.Atomic {
 		return results, atomicFailure(results)
@@ -159,9 +172,17 @@ func atomicFailure(results []SubmitResult) error {
 	return results[0].Err
 }
 
-func (r itemResult) toSubmitResult() SubmitResult {
+func (c *Client) toSubmitResult(r itemResult) SubmitResult {
 	if r.Error != nil {
 		return SubmitResult{Err: r.Error}
 	}
-	return SubmitResult{ID: r.ID, Existed: r.Existed, Differs: r.Differs}
+	for _, difference := range r.LimitDifferences {
+		c.limitWarnings.log(c.transport.logger, difference)
+	}
+	// Older nodes report no outcome.
+	fallback := OutcomeCreated
+	if r.Existed {
+		fallback = OutcomeExisting
+	}
+	return SubmitResult{ID: r.ID, Existed: r.Existed, Outcome: cmp.Or(r.Outcome, fallback), Differs: r.Differs}
 }

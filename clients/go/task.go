@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"sync"
+	"time"
 )
 
 const (
@@ -28,6 +29,12 @@ type RawTask struct {
 	Queue string
 	// Attempt is 1 for the first run of a job. A snooze increments Attempt without using a retry.
 	Attempt int
+	// Failures is the number of retries that the job has used, and Retries is the limit. If they are equal, a failure is
+	// permanent. Older nodes report neither, so both are then zero.
+	Failures, Retries int
+	// ScheduledAt is when the job was meant to start: its schedule's occurrence, its start time or its submission.
+	ScheduledAt time.Time
+	Tenant      string
 	// Lease increases with every claim, so an external system can use the number as a fencing token.
 	Lease int64
 	// Meta holds the job's metadata, with numbers as [json.Number].

@@ -1,13 +1,16 @@
 // Package raftqtest runs code that uses raftq in unit tests, without a server or a network.
 //
 // A [Cluster] replaces only the server. The real client and worker run on top, so tests cover JSON encoding, middleware and
-// error handling. The cluster supports queues, priorities, delays, retries, unique keys, concurrency limits, dependencies,
-// cancellation and schedules. It ignores other job fields, enforces no size limits and never expires a lease.
+// error handling. The cluster supports queues, priorities, delays, retries, unique keys, conflict policies, concurrency and
+// rate limits, groups, dependencies, cancellation and schedules. As in a real cluster, a [raftq.Worker] never receives a job
+// that requests resources. Tenants do not take turns. The cluster ignores other job fields, enforces no size limits and never
+// expires a lease.
 package raftqtest
 
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -31,7 +34,7 @@ type Cluster struct {
 	now       time.Time
 	jobs      []*job
 	leases    int64
-	limits    map[string]int
+	limits    map[string]limitGroup
 	schedules map[string]*schedule
 	responses map[string]storedResponse
 	// changed is closed and replaced after every write, which wakes the long polls.
@@ -47,8 +50,10 @@ type Job[A any] struct {
 	Attempts int
 	Priority int64
 	// Delay is the time until the job is due, including a retry backoff or a snooze.
-	Delay time.Duration
-	Meta  map[string]any
+	Delay     time.Duration
+	Meta      map[string]any
+	Tenant    string
+	Resources map[string]float64
 }
 
 // idleCallbackKey is the context key for the function that a claim calls when Drain has nothing left to do.
@@ -58,7 +63,7 @@ type idleCallbackKey struct{}
 func New(t TestingT) *Cluster {
 	c := &Cluster{
 		t: t, now: time.Now(), changed: make(chan struct{}),
-		limits: map[string]int{}, schedules: map[string]*schedule{}, responses: map[string]storedResponse{},
+		limits: map[string]limitGroup{}, schedules: map[string]*schedule{}, responses: map[string]storedResponse{},
 	}
 	c.routes = c.newRoutes()
 	return c
@@ -119,7 +124,7 @@ func Jobs[A, R any](c *Cluster, kind raftq.Kind[A, R]) []Job[A] {
 		}
 		snapshot := Job[A]{
 			ID: j.id, Queue: j.Queue, Status: c.statusOf(j), Attempts: j.attempts, Priority: j.Priority,
-			Delay: max(j.dueAt.Sub(c.now), 0),
+			Delay: max(j.dueAt.Sub(c.now), 0), Tenant: j.Tenant, Resources: maps.Clone(j.Resources),
 		}
 		c.decode(j.Args, &snapshot.Args)
 		c.decode(j.Meta, &snapshot.Meta)

@@ -14,10 +14,14 @@ type job struct {
 	spec
 	id int64
 	// status is StatusQueued for every waiting job. Cluster.statusOf tells delayed and blocked jobs apart.
-	status        raftq.Status
-	dueAt         time.Time
-	prerequisites []prerequisite
-	limitGroups   []string
+	status             raftq.Status
+	dueAt              time.Time
+	prerequisites      []prerequisite
+	groupPrerequisites []groupPrerequisite
+	limitGroups        []string
+	scheduledAt        time.Time
+	// onHold distinguishes the two reasons for StatusBuried.
+	onHold bool
 
 	lease              int64
 	attempts, failures int
@@ -40,6 +44,8 @@ func (j *job) isFinished() bool {
 	return j.hasStatus(raftq.StatusSuccess, raftq.StatusError, raftq.StatusCanceled)
 }
 
+func (j *job) awaitsRetry() bool { return j.status == raftq.StatusBuried && !j.onHold }
+
 func (j *job) isClaimed() bool {
 	return j.hasStatus(raftq.StatusReserved, raftq.StatusRunning, raftq.StatusCanceling)
 }
@@ -55,7 +61,8 @@ func (c *Cluster) statusOf(j *job) raftq.Status {
 	switch {
 	case j.status != raftq.StatusQueued:
 		return j.status
-	case slices.ContainsFunc(j.prerequisites, func(p prerequisite) bool { return !p.isMet() }):
+	case slices.ContainsFunc(j.prerequisites, func(p prerequisite) bool { return !p.isMet() }),
+		slices.ContainsFunc(j.groupPrerequisites, func(p groupPrerequisite) bool { return !c.isGroupPrerequisiteMet(p) }):
 		return raftq.StatusBlocked
 	case j.dueAt.After(c.now):
 		return raftq.StatusDelayed
@@ -74,6 +81,11 @@ func (c *Cluster) failUnsatisfiable() {
 				j.status = raftq.StatusCanceled
 			default:
 				j.status, j.failReason = raftq.StatusError, "dependency"
+			}
+		}
+		for _, p := range j.groupPrerequisites {
+			if j.status == raftq.StatusQueued && allFinished(p.members) && !c.isGroupPrerequisiteMet(p) {
+				j.status = raftq.StatusCanceled
 			}
 		}
 	}
@@ -114,7 +126,7 @@ func (c *Cluster) retry(_ *http.Request, j *job) any {
 		return fail(raftq.ErrFinished, "cannot retry job %d: the job has succeeded", j.id)
 	}
 	if !j.isClaimed() {
-		j.status, j.dueAt, j.failures = raftq.StatusQueued, c.now, 0
+		j.status, j.dueAt, j.failures, j.onHold = raftq.StatusQueued, c.now, 0, false
 	}
 	return object{}
 }

@@ -35,6 +35,10 @@ type leaseCall struct {
 	Retryable                    *bool
 	FailReason                   string `json:"fail_reason"`
 	DelayMs                      int64  `json:"delay_ms"`
+	DelayLimit                   struct {
+		Name    string
+		DelayMs int64 `json:"delay_ms"`
+	} `json:"delay_limit"`
 }
 
 func (c *Cluster) poll(r *http.Request, request claim) any {
@@ -60,31 +64,26 @@ func (c *Cluster) claim(request claim) []object {
 		if len(grants) >= request.Max {
 			break
 		}
-		if slices.ContainsFunc(j.limitGroups, c.isFull) {
+		// A worker offers no resources.
+		if len(j.Resources) > 0 || slices.ContainsFunc(j.limitGroups, c.isFull) {
 			continue
 		}
+		c.recordClaim(j)
 		c.leases++
 		j.status, j.lease = raftq.StatusReserved, c.leases
 		if request.Start {
 			j.start()
 		}
 		grants = append(grants, object{
-			"job":   object{"id": j.id, "queue": j.Queue, "meta": j.Meta, "checkpoint": j.checkpoint},
+			"job": object{
+				"id": j.id, "queue": j.Queue, "meta": j.Meta, "checkpoint": j.checkpoint, "tenant": j.Tenant,
+				"failures": j.failures, "retries": j.Retries, "scheduled_at": j.scheduledAt.UnixMilli(),
+			},
 			"op":    object{"kind": j.Kind, "args": j.Args, "attempts": j.attempts},
 			"lease": j.lease, "lease_ms": j.LeaseMs,
 		})
 	}
 	return grants
-}
-
-func (c *Cluster) isFull(group string) bool {
-	free, limited := c.limits[group]
-	for _, j := range c.jobs {
-		if j.isClaimed() && slices.Contains(j.limitGroups, group) {
-			free--
-		}
-	}
-	return limited && free <= 0
 }
 
 func (c *Cluster) applyLeaseCalls(_ *http.Request, request leaseRequest) any {
@@ -114,6 +113,7 @@ func (c *Cluster) applyLeaseCall(j *job, call leaseCall) {
 		j.status = raftq.StatusCanceled
 	case call.Do == "release":
 		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(millis(call.DelayMs))
+		c.delayLimitGroups(j, call.DelayLimit.Name, millis(call.DelayLimit.DelayMs))
 	case call.Outcome == "success":
 		j.status, j.result, j.failReason = raftq.StatusSuccess, call.Result, ""
 	default:
@@ -121,6 +121,8 @@ func (c *Cluster) applyLeaseCall(j *job, call leaseCall) {
 		j.status, j.failReason, j.error = raftq.StatusBuried, call.FailReason, call.Error
 		if j.failures <= j.Retries && (call.Retryable == nil || *call.Retryable) {
 			j.status, j.dueAt = raftq.StatusQueued, c.now.Add(j.backoff())
+		} else {
+			c.applyMaxFails(j)
 		}
 	}
 }

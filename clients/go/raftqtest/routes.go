@@ -43,6 +43,7 @@ func (c *Cluster) newRoutes() *http.ServeMux {
 		"GET /v1/jobs/{id}/log":            c.withJob(readLog),
 		"POST /v1/jobs/{id}/cancel":        c.withJob(cancel),
 		"POST /v1/jobs/{id}/kick":          c.withJob(c.retry),
+		"GET /v1/groups/{name}":            c.describeGroup,
 		"POST /v1/claim":                   withBody(c.poll),
 		"POST /v1/leases":                  withBody(c.applyLeaseCalls),
 		"/v1/workers/{id}":                 func(*http.Request, []byte) any { return object{} },

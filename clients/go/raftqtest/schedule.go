@@ -56,12 +56,9 @@ func (c *Cluster) deleteSchedule(s *schedule) any {
 }
 
 func (c *Cluster) runSchedule(s *schedule) any {
-	j := c.duplicateOf(s.spec, batch{})
-	if j == nil {
-		var failure *apiError
-		if j, failure = c.submit(s.spec, nil); failure != nil {
-			return failure
-		}
+	j, _, failure := c.submit(s.spec, raftq.ConflictAddIfFailed, nil)
+	if failure != nil {
+		return failure
 	}
 	s.LastJob = j.id
 	return object{"id": j.id}

@@ -3,6 +3,7 @@ package raftqtest
 import (
 	"cmp"
 	"encoding/json"
+	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -24,6 +25,10 @@ type spec struct {
 	Groups, Limits                []string
 	Priority                      int64
 	Retries                       int
+	Tenant                        string
+	Resources                     map[string]float64
+	MaxFails                      int64                `json:"max_fails"`
+	OnConflict                    raftq.ConflictPolicy `json:"on_conflict"`
 	Depends                       []dependency
 	DelayMs                       int64 `json:"delay_ms"`
 	RunAtMs                       int64 `json:"run_at_ms"`
@@ -46,9 +51,6 @@ func (d *dependency) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &[]any{&target, &d.statuses}); err != nil {
 		return err
 	}
-	if len(d.statuses) == 0 {
-		d.statuses = []raftq.Status{raftq.StatusSuccess, raftq.StatusError}
-	}
 	if json.Unmarshal(target, &d.name) == nil {
 		return nil
 	}
@@ -57,25 +59,33 @@ func (d *dependency) UnmarshalJSON(data []byte) error {
 
 func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
 	jobsBefore, limitsBefore := len(c.jobs), maps.Clone(c.limits)
+	var statesBefore []job
+	if b.Atomic {
+		for _, j := range c.jobs {
+			statesBefore = append(statesBefore, *j)
+		}
+	}
+	policy := raftq.ConflictKeep
+	if b.Once {
+		policy = raftq.ConflictSkipSucceeded
+	}
 	results := make([]object, len(b.Jobs))
 	// earlier has an entry for each spec so far, which is nil if the spec was rejected.
 	var earlier []*job
 	for index, s := range b.Jobs {
-		var failure *apiError
-		j := c.duplicateOf(s, b)
-		existed := j != nil
-		if !existed {
-			j, failure = c.submit(s, earlier)
-		}
+		j, outcome, failure := c.submit(s, policy, earlier)
 		earlier = append(earlier, j)
 		if failure != nil {
 			results[index] = object{"ok": false, "error": failure}
 		} else {
-			results[index] = object{"ok": true, "id": j.id, "existed": existed}
+			results[index] = object{"ok": true, "id": j.id, "existed": outcome != raftq.OutcomeCreated, "outcome": outcome}
 		}
 	}
 	if b.Atomic && slices.Contains(earlier, nil) {
 		c.jobs, c.limits = c.jobs[:jobsBefore], limitsBefore
+		for index, state := range statesBefore {
+			*c.jobs[index] = state
+		}
 		for index, j := range earlier {
 			if j != nil {
 				results[index] = object{"ok": false, "error": fail(raftq.ErrAborted, "cannot submit the job: another job was rejected")}
@@ -85,66 +95,83 @@ func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
 	return object{"results": results}
 }
 
-func (c *Cluster) duplicateOf(s spec, b batch) *job {
-	if s.Unique == "" {
-		return nil
+func (c *Cluster) submit(s spec, defaultPolicy raftq.ConflictPolicy, earlier []*job) (*job, raftq.SubmitOutcome, *apiError) {
+	if s.Kind == "" {
+		return nil, "", fail(raftq.ErrInvalid, "cannot submit a job without a kind")
 	}
-	for _, j := range c.jobs {
-		if j.Unique == s.Unique && (!j.isFinished() || b.Once && j.status == raftq.StatusSuccess) {
-			return j
+	if len(s.Resources) > 0 {
+		slog.Warn("raftqtest: the job will not run, because a raftq.Worker offers no resources", "kind", s.Kind)
+	}
+	s.OnConflict = cmp.Or(s.OnConflict, defaultPolicy)
+	if index := slices.IndexFunc(c.jobs, func(j *job) bool { return j.holdsKeyOf(s) }); index >= 0 {
+		return c.jobs[index], c.resolveConflict(c.jobs[index], s), nil
+	}
+	j := &job{id: int64(len(c.jobs) + 1), status: raftq.StatusQueued}
+	for _, d := range s.Depends {
+		if group, isGroup := strings.CutPrefix(d.name, "group:"); isGroup {
+			j.groupPrerequisites = append(j.groupPrerequisites, groupPrerequisite{members: c.members(group), outcomes: d.statuses})
+			continue
 		}
+		target := c.resolve(d, earlier)
+		if target == nil {
+			return nil, "", fail(raftq.ErrInvalid, "cannot find the dependency %s", cmp.Or(d.name, strconv.FormatInt(d.id, 10)))
+		}
+		if len(d.statuses) == 0 {
+			d.statuses = []raftq.Status{raftq.StatusSuccess, raftq.StatusError}
+		}
+		j.prerequisites = append(j.prerequisites, prerequisite{job: target, statuses: d.statuses})
 	}
-	return nil
+	c.setSpec(j, s)
+	c.jobs = append(c.jobs, j)
+	return j, raftq.OutcomeCreated, nil
 }
 
-func (c *Cluster) submit(s spec, earlier []*job) (*job, *apiError) {
-	if s.Kind == "" {
-		return nil, fail(raftq.ErrInvalid, "cannot submit a job without a kind")
+func (j *job) holdsKeyOf(s spec) bool {
+	switch {
+	case s.Unique == "" || j.Unique != s.Unique:
+		return false
+	case j.isFinished():
+		return s.OnConflict == raftq.ConflictSkipSucceeded && j.status == raftq.StatusSuccess
+	case s.OnConflict == raftq.ConflictReplace:
+		return j.attempts == 0 && !j.isClaimed()
 	}
+	return s.OnConflict != raftq.ConflictAddIfFailed || !j.awaitsRetry()
+}
+
+func (c *Cluster) resolveConflict(holder *job, s spec) raftq.SubmitOutcome {
+	switch {
+	case s.OnConflict == raftq.ConflictReplace:
+		c.setSpec(holder, s)
+		return raftq.OutcomeReplaced
+	case s.OnConflict != raftq.ConflictKeep && holder.awaitsRetry():
+		holder.status, holder.failures = raftq.StatusQueued, 0
+		c.setSpec(holder, s)
+		return raftq.OutcomeRetried
+	}
+	return raftq.OutcomeExisting
+}
+
+func (c *Cluster) setSpec(j *job, s spec) {
 	s.Queue, s.LeaseMs = cmp.Or(s.Queue, "default"), cmp.Or(s.LeaseMs, time.Minute.Milliseconds())
-	j := &job{spec: s, id: int64(len(c.jobs) + 1), status: raftq.StatusQueued, dueAt: c.now.Add(millis(s.DelayMs))}
+	j.spec, j.dueAt = s, c.now.Add(millis(s.DelayMs))
 	if s.RunAtMs != 0 {
 		j.dueAt = time.UnixMilli(s.RunAtMs)
 	}
-	for _, d := range s.Depends {
-		targets := c.resolve(d, earlier)
-		if slices.Contains(targets, nil) {
-			return nil, fail(raftq.ErrInvalid, "cannot find the dependency %s", cmp.Or(d.name, strconv.FormatInt(d.id, 10)))
-		}
-		for _, target := range targets {
-			j.prerequisites = append(j.prerequisites, prerequisite{job: target, statuses: d.statuses})
-		}
-	}
-	for _, limit := range s.Limits {
-		group, size := limit, ""
-		if colon := strings.LastIndex(limit, ":"); colon >= 0 {
-			group, size = limit[:colon], limit[colon+1:]
-		}
-		j.limitGroups = append(j.limitGroups, group)
-		if _, exists := c.limits[group]; !exists {
-			if count, err := strconv.Atoi(size); err == nil {
-				c.limits[group] = count
-			}
-		}
-	}
-	c.jobs = append(c.jobs, j)
-	return j, nil
+	j.scheduledAt = j.dueAt
+	c.joinLimitGroups(j)
 }
 
-// resolve returns the jobs that a dependency refers to, with nil for a job that doesn't exist.
-func (c *Cluster) resolve(d dependency, earlier []*job) []*job {
-	if group, isGroup := strings.CutPrefix(d.name, "group:"); isGroup {
-		return slices.DeleteFunc(slices.Clone(c.jobs), func(j *job) bool { return j.isFinished() || !slices.Contains(j.Groups, group) })
-	}
+// resolve returns the job that a dependency refers to, or nil if that job doesn't exist.
+func (c *Cluster) resolve(d dependency, earlier []*job) *job {
 	if d.id > 0 {
-		return []*job{c.job(d.id)}
+		return c.job(d.id)
 	}
 	index := len(earlier) + int(d.id)
 	if d.name != "" {
 		index = slices.IndexFunc(earlier, func(j *job) bool { return j != nil && "@"+j.As == d.name })
 	}
 	if index < 0 || index >= len(earlier) {
-		return []*job{nil}
+		return nil
 	}
-	return []*job{earlier[index]}
+	return earlier[index]
 }

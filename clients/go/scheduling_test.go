@@ -1,0 +1,157 @@
+package raftq_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+// awaitFeatures waits until a new node has raised its feature level. The client retries `busy` until then.
+func (e environment) awaitFeatures() {
+	_, err := e.client.GroupInfo(e.ctx, "missing")
+	assertIs(e.T, err, raftq.ErrNotFound)
+}
+
+func failOnEmpty(_ context.Context, task *raftq.Task[string]) (string, error) {
+	if task.Args == "" {
+		return "", raftq.Permanent(errors.New("empty"))
+	}
+	return task.Args, nil
+}
+
+func TestSubmit_WithConflictPolicies_ReportsEachOutcome(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.awaitFeatures()
+		key := raftq.Unique(e.queue)
+		created, existing := e.submit("a", key), e.submit("b", key)
+		replaced := e.submit("", key, raftq.OnConflict(raftq.ConflictReplace))
+		e.work(failOnEmpty)
+		e.awaitFailure(created)
+		retried := e.submit("c", key, raftq.OnConflict(raftq.ConflictRetryFailed))
+		assertEqual(e.T, must(created.Wait(e.ctx)), "c")
+		assertEqual(e.T, []raftq.SubmitOutcome{created.Outcome, existing.Outcome, replaced.Outcome, retried.Outcome},
+			[]raftq.SubmitOutcome{raftq.OutcomeCreated, raftq.OutcomeExisting, raftq.OutcomeReplaced, raftq.OutcomeRetried})
+	})
+}
+
+func TestWaitGroup_MaxFailsReached_HoldsTheRestAndRunsTheErrorCallback(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.awaitFeatures()
+		e.submit("", raftq.Group(e.queue), raftq.MaxFails(1))
+		e.submit("later", raftq.Group(e.queue), raftq.MaxFails(1), raftq.Delay(time.Hour))
+		callback := e.submit("alert", raftq.AfterGroup(e.queue, raftq.StatusError))
+		e.work(failOnEmpty)
+		group := must(e.client.WaitGroup(e.ctx, e.queue))
+		assertEqual(e.T, group.Counts, raftq.GroupCounts{Failed: 1, OnHold: 1})
+		assertEqual(e.T, group.Outcome, raftq.StatusError)
+		assertEqual(e.T, must(callback.Wait(e.ctx)), "alert")
+	})
+}
+
+func TestWork_ClaimedJob_HasTenantRetriesAndScheduledTime(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.awaitFeatures()
+		start := time.UnixMilli(time.Now().Add(-time.Hour).UnixMilli())
+		gpu := e.submit("gpu", raftq.Resource("gpu", 0.5))
+		job := e.submit("a", raftq.Tenant("acme"), raftq.Retries(2), raftq.RunAt(start))
+		e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
+			assertEqual(e.T, []any{task.Failures, task.Retries, task.ScheduledAt.Equal(start)}, []any{0, 2, true})
+			return task.Tenant, nil
+		})
+		assertEqual(e.T, must(job.Wait(e.ctx)), "acme")
+		assertEqual(e.T, must(gpu.Info(e.ctx)).Attempts, 0)
+	})
+}
+
+func TestWork_SnoozeLimit_DelaysTheOtherJobsOfTheGroup(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.awaitFeatures()
+		limit := raftq.Limit(e.queue, 1)
+		e.submit("throttled", limit)
+		blocked, last := e.submit("blocked", limit), e.submit("last")
+		worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
+		echo.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
+			if task.Args == "throttled" {
+				return "", raftq.SnoozeLimit(e.queue, time.Hour)
+			}
+			return task.Args, nil
+		})
+		e.run(worker)
+		must(last.Wait(e.ctx))
+		assertEqual(e.T, must(blocked.Info(e.ctx)).Attempts, 0)
+	})
+}
+
+func TestWork_SnoozeLimitRejected_SnoozesOnlyTheJob(t *testing.T) {
+	e, cluster := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, "delay_limit") {
+			return reject("invalid")
+		}
+		return nil
+	})
+	job := e.submit("a")
+	worker := e.newWorker(raftq.WorkerConfig{})
+	echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
+		return "", raftq.SnoozeLimit("", time.Hour)
+	})
+	cluster.Drain(worker)
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusDelayed)
+}
+
+func TestDrain_WithRateLimit_RunsOnePeriodAtATime(t *testing.T) {
+	cluster := raftqtest.New(t)
+	e := newEnvironment(t, cluster.Config())
+	for range 3 {
+		e.submit("a", raftq.RateLimit("smtp", 2, time.Minute))
+	}
+	worker := e.newWorker(raftq.WorkerConfig{})
+	echo.Handle(worker, returnArgs)
+	cluster.Drain(worker)
+	assertEqual(t, raftqtest.Jobs(cluster, echo)[2].Status, raftq.StatusQueued)
+	cluster.Advance(time.Minute)
+	cluster.Drain(worker)
+	assertEqual(t, raftqtest.Jobs(cluster, echo)[2].Status, raftq.StatusSuccess)
+}
+
+func TestSubmit_LimitDiffers_LogsOneWarning(t *testing.T) {
+	var log strings.Builder
+	config := nodeConfig(t)
+	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	e := newEnvironment(t, config)
+	e.awaitFeatures()
+	for _, count := range []int{5, 6, 6} {
+		e.submit("a", raftq.RateLimit(e.queue, count, time.Second))
+	}
+	assertEqual(t, strings.Count(log.String(), "requested=6/s actual=5/s"), 1)
+}
+
+func TestRun_StoppedBeforeThePollResponds_ReleasesTheReservedJob(t *testing.T) {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	config := nodeConfig(t)
+	direct := &http.Transport{}
+	defer direct.CloseIdleConnections()
+	config.Transport = interceptingTransport{direct, func(r sentRequest) *http.Response {
+		if r.URL.Path == "/v1/claim" {
+			if response, err := direct.RoundTrip(r.Request); err == nil {
+				response.Body.Close()
+			}
+			stop()
+			<-r.Context().Done()
+		}
+		return nil
+	}}
+	e := newEnvironment(t, config)
+	job := e.submit("a", raftq.Lease(time.Hour))
+	worker := e.newWorker(raftq.WorkerConfig{})
+	echo.Handle(worker, returnArgs)
+	assertIs(t, worker.Run(ctx), nil)
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
+}
