@@ -1,6 +1,7 @@
 import { Api } from "./api.js";
 import { type Backend, createClusterBackend } from "./backend.js";
 import type { JobDefinition, JobOptions, JobRequest } from "./definition.js";
+import { Group } from "./group.js";
 import { Job } from "./job.js";
 import { Schedules } from "./schedules.js";
 import type { SubmitMiddleware } from "./submit/draft.js";
@@ -85,6 +86,12 @@ export class Raftq {
   job<Result = unknown>(id: number): Job<Result> {
     if (!Number.isSafeInteger(id) || id < 1) throw invalid("id", `expected a positive integer, but got ${String(id)}`);
     return new Job(this.#api, id);
+  }
+
+  /** Returns a handle to a group of jobs, without sending a request. */
+  group(name: string): Group {
+    if (typeof name !== "string" || name === "") throw invalid("name", "expected the name of a group");
+    return new Group(this.#api, name);
   }
 
   /** Creates a worker. Add handlers with `handle`, and then call `run`. */

@@ -13,7 +13,11 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
   "runAt",
   "unique",
   "uniqueUntil",
+  "onConflict",
   "limits",
+  "tenant",
+  "resources",
+  "maxFails",
   "groups",
   "dependsOn",
   "leaseMs",
@@ -24,10 +28,13 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
 
 export type FinalStatus = "success" | "error" | "canceled";
 
+/** What a submission does if another job has its unique key. */
+export type ConflictPolicy = "keep" | "retry_failed" | "skip_succeeded" | "add_if_failed" | "replace";
+
 /** A submitted job, its ID, or an earlier request in the same batch. */
 export type JobReference = Job | JobRequest | number;
 
-/** A job that must succeed first, a job with other accepted statuses, or a group whose jobs must finish first. */
+/** A job that must succeed first, a job with other accepted statuses, or a group with its accepted outcomes. */
 export type Dependency =
   | JobReference
   | { job: JobReference; statuses: readonly FinalStatus[] }
@@ -50,8 +57,16 @@ export interface JobOptions {
   unique?: string | undefined;
   /** With `start`, the unique key becomes free as soon as the job starts. */
   uniqueUntil?: "start" | "end" | undefined;
-  /** Limit groups that apply across all workers, such as `smtp:4` for four concurrent jobs. */
+  /** Defaults to `keep`. With `replace` and a `delayMs`, repeated submissions are debounced. */
+  onConflict?: ConflictPolicy | undefined;
+  /** Limit groups that apply across all workers: `smtp:4` for four concurrent jobs, or `smtp:5/s` for a rate. */
   limits?: readonly string[] | undefined;
+  /** The party on whose behalf the job runs. In a fair queue, tenants take turns. */
+  tenant?: string | undefined;
+  /** Named resources, such as `{ gpu: 0.5 }`. Such a job needs a `raftq worker` that offers them. */
+  resources?: Readonly<Record<string, number>> | undefined;
+  /** Puts the job on hold once this many jobs of one of its groups have failed permanently. */
+  maxFails?: number | undefined;
   groups?: readonly string[] | undefined;
   dependsOn?: readonly Dependency[] | undefined;
   /** How long a worker can be unresponsive before the job is requeued. Defaults to 60,000. */

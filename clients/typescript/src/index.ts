@@ -1,5 +1,6 @@
 export { type BatchOptions, Raftq, type SubmitOptions, type WriteOptions } from "./client.js";
 export {
+  type ConflictPolicy,
   defineJob,
   type Dependency,
   type FinalStatus,
@@ -10,11 +11,19 @@ export {
   type PayloadSchema,
 } from "./definition.js";
 export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from "./errors.js";
+export type { Group, GroupInfo } from "./group.js";
 export type { CancelOptions, Job, JobInfo, LogLine, ResultOptions } from "./job.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";
 export type { JobDraft, Submission, SubmitMiddleware } from "./submit/draft.js";
 export type { CallOptions, ClientOptions } from "./transport/options.js";
-export type { JobStatus } from "./wire.js";
+export type { JobStatus, SubmitOutcome } from "./wire.js";
 export type { ActiveJob, Handler, WorkerMiddleware } from "./worker/handler.js";
-export { type AbortCause, JobAbortedError, PermanentError, RetryError, Snooze } from "./worker/outcomes.js";
+export {
+  type AbortCause,
+  JobAbortedError,
+  PermanentError,
+  RetryError,
+  Snooze,
+  type SnoozeOptions,
+} from "./worker/outcomes.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";

@@ -8,7 +8,7 @@ import { withLinkedController } from "./signals.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, checkRange, MAX_TIMER_MS } from "./validate.js";
-import type { JobStatus, WireJob, WireLogLine } from "./wire.js";
+import type { JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine } from "./wire.js";
 
 const FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 /** Bounds how long a frozen node can delay a result. */
@@ -53,13 +53,16 @@ export class Job<Result = unknown> {
   readonly id: number;
   /** Whether the submission found this job by its unique key instead of creating the job. */
   readonly existed: boolean;
+  /** What the submission did. Undefined for a handle from `raftq.job`. */
+  readonly outcome: SubmitOutcome | undefined;
   readonly #api: Api;
 
   /** @internal */
-  constructor(api: Api, id: number, existed = false) {
+  constructor(api: Api, id: number, submitted?: Submitted) {
     this.#api = api;
     this.id = id;
-    this.existed = existed;
+    this.existed = submitted?.existed ?? false;
+    this.outcome = submitted && (submitted.outcome ?? (submitted.existed ? "existing" : "created"));
   }
 
   /** Waits for the job to succeed. Throws `JobFailedError` if the job fails after all retries or is canceled. */

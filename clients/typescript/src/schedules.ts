@@ -8,7 +8,7 @@ import type { Submitter } from "./submit/submitter.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, invalid } from "./validate.js";
-import type { WireSchedule } from "./wire.js";
+import type { Submitted, WireSchedule } from "./wire.js";
 
 export type ScheduleTiming =
   | { cron: string; timeZone?: string | undefined; everyMs?: never }
@@ -73,8 +73,8 @@ export class Schedules {
 
   /** Submits the schedule's job now. */
   async trigger(name: string, { signal }: CallOptions = {}): Promise<Job> {
-    const { id, existed } = await this.#api.send<{ id: number; existed: boolean }>(actionCall(name, "run"), signal);
-    return new Job(this.#api, id, existed);
+    const submitted = await this.#api.send<Submitted>(actionCall(name, "run"), signal);
+    return new Job(this.#api, submitted.id, submitted);
   }
 
   /** Deletes a schedule, but not the jobs that the schedule submitted. */

@@ -12,11 +12,37 @@ export interface WireError {
 }
 
 export type ItemResult<Fields> = ({ ok: true } & Fields) | { ok: false; error: WireError };
-export type SubmitResult = ItemResult<{ id: number; existed: boolean }>;
+export type SubmitOutcome = "created" | "existing" | "retried" | "replaced";
+
+export interface LimitDifference {
+  name: string;
+  requested: string;
+  actual: string | null;
+}
+
+export interface Submitted {
+  id: number;
+  existed: boolean;
+  /** Older nodes omit this field. */
+  outcome?: SubmitOutcome;
+  limit_differences?: LimitDifference[];
+}
+
+export type SubmitResult = ItemResult<Submitted>;
 export type LeaseResult = ItemResult<{ cancel?: string; lease_ms?: number }>;
 
 export interface Grant {
-  job: { id: number; queue: string; name: string | null; meta: Record<string, unknown> | null; checkpoint: unknown };
+  job: {
+    id: number;
+    queue: string;
+    name: string | null;
+    meta: Record<string, unknown> | null;
+    checkpoint: unknown;
+    tenant?: string | undefined;
+    failures?: number;
+    retries?: number;
+    scheduled_at?: number;
+  };
   op: { kind: string; args?: unknown; attempts: number };
   lease: number;
   lease_ms: number;
@@ -42,6 +68,18 @@ export interface WireJob {
   meta: Record<string, unknown> | null;
   progress: unknown;
   ops: WireOp[];
+}
+
+export interface WireGroup {
+  name: string;
+  total: number;
+  counts: Record<"waiting" | "running" | "succeeded" | "failed" | "on_hold" | "canceled", number>;
+  progress: number;
+  eta_ms: number | null;
+  started_at: number | null;
+  last_finished_at: number | null;
+  outcome: "success" | "error" | "canceled" | null;
+  settled: boolean;
 }
 
 export interface WireLogLine {

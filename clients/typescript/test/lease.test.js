@@ -44,3 +44,11 @@ test("reject_update_renews_immediately_without_the_update", () => {
   assert.deepEqual([lease.dueAt, lease.expiresAt], [0, 3_000]);
   assert.deepEqual(takeCall(lease), { job: 7, lease: 9, do: "touch" });
 });
+
+test("retry_failed_limit_delay_sends_a_plain_snooze", () => {
+  const lease = new Lease(1, { job: { id: 7 }, op: {}, lease: 9, lease_ms: 3_000 }, { timeoutMs: 10_000 }, 0);
+  lease.outcome = { type: "release", delayMs: 5, limit: true };
+  assert.deepEqual([lease.alone, lease.callDeadline(0), takeCall(lease).delay_limit], [true, 1_500, { delay_ms: 5 }]);
+  lease.retryLater();
+  assert.deepEqual([lease.alone, takeCall(lease)], [false, { job: 7, lease: 9, do: "release", delay_ms: 5 }]);
+});

@@ -61,7 +61,11 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     run_at_ms: draft.runAt === undefined ? undefined : encodeDate(draft.runAt),
     unique: draft.unique,
     unique_until: draft.uniqueUntil,
+    on_conflict: draft.onConflict,
     limits: draft.limits,
+    tenant: draft.tenant,
+    resources: draft.resources,
+    max_fails: draft.maxFails,
     groups: draft.groups,
     depends: draft.dependsOn?.map((dependency) => encodeDependency(dependency, offsetOf)),
     lease_ms: draft.leaseMs,
@@ -73,7 +77,9 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
 }
 
 /** Whether the job means the same next to the jobs of other callers. Names and group dependencies do not. */
-export function isMergeable({ dependsOn = [], spec }: JobDraft): boolean {
+export function isMergeable({ dependsOn = [], onConflict, spec }: JobDraft): boolean {
+  // The cluster plans a request as a whole, so the other policies would not see the preceding jobs' effects.
+  if ((spec?.on_conflict ?? onConflict ?? "keep") !== "keep") return false;
   if (spec && ("as" in spec || "depends" in spec || "ops" in spec)) return false;
   return !dependsOn.some((dependency) => isRecord(dependency) && "group" in dependency);
 }

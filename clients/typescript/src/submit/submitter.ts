@@ -5,7 +5,7 @@ import { type JobRequest, parsePayload } from "../definition.js";
 import { Job } from "../job.js";
 import { runMiddleware } from "../middleware.js";
 import { Call, resultsOf } from "../transport/call.js";
-import { errorFromWire, type SubmitResult } from "../wire.js";
+import { errorFromWire, type SubmitResult, type Submitted } from "../wire.js";
 import { SubmitBatcher } from "./batcher.js";
 import {
   createDraft,
@@ -15,6 +15,7 @@ import {
   type Submission,
   type SubmitMiddleware,
 } from "./draft.js";
+import { LimitWarnings } from "./limit-warnings.js";
 
 interface WriteSettings {
   idempotencyKey?: string | undefined;
@@ -36,6 +37,7 @@ interface BatchItem {
 export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
   readonly #batcher: SubmitBatcher;
+  readonly #limitWarnings = new LimitWarnings();
 
   constructor(private readonly api: Api) {
     this.#batcher = new SubmitBatcher(api.transport, api.timeoutMs);
@@ -50,7 +52,7 @@ export class Submitter {
           ? [await this.#batcher.submit(spec, settings.signal)]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
-      return new Job<Result>(this.api, result.id, result.existed);
+      return this.#toJob<Result>(result);
     });
   }
 
@@ -129,9 +131,14 @@ export class Submitter {
     return resultsOf(await this.api.transport.send(call, performance.now() + this.api.timeoutMs, signal), count);
   }
 
+  #toJob<Result>(submitted: Submitted): Job<Result> {
+    for (const difference of submitted.limit_differences ?? []) this.#limitWarnings.emit(difference);
+    return new Job(this.api, submitted.id, submitted);
+  }
+
   #toOutcome(result: SubmitResult): PromiseSettledResult<Job> {
     return result.ok
-      ? { status: "fulfilled", value: new Job(this.api, result.id, result.existed) }
+      ? { status: "fulfilled", value: this.#toJob(result) }
       : { status: "rejected", reason: errorFromWire(result.error) };
   }
 }

@@ -4,8 +4,10 @@ import { RaftqError } from "../errors.js";
 import { decodeJson, encodeJson } from "../json.js";
 import { onAbort } from "../signals.js";
 import type { Call, Transport } from "../transport/call.js";
-import type { ItemResult, SubmitResult, WireSchedule } from "../wire.js";
-import { type Claim, isActive, JobStore, type LeaseItem, type Spec, type StoredJob, toWireJob } from "./store.js";
+import type { ItemResult, SubmitResult, WireGroup, WireSchedule } from "../wire.js";
+import { toWireGroup } from "./groups.js";
+import { isActive, type Spec, type StoredJob, toWireJob } from "./job.js";
+import { type Claim, JobStore, type LeaseItem } from "./store.js";
 
 interface Batch {
   jobs: Spec[];
@@ -62,6 +64,10 @@ export class MemoryCluster implements Transport {
     if (resource === "claim") return this.#poll(body as Claim, signal);
     if (resource === "leases") return this.#applyLeases(body as { items: LeaseItem[]; claim?: Claim });
     if (resource === "workers") return {};
+    if (resource === "groups") {
+      const read = (): WireGroup => this.#readGroup(decodeURIComponent(name ?? ""));
+      return call.settings.waitMs ? this.#until(() => (read().settled ? read() : undefined), signal) : read();
+    }
     if (resource === "schedules") {
       return name === undefined
         ? { schedules: [...this.#schedules.values()] }
@@ -93,6 +99,12 @@ export class MemoryCluster implements Transport {
     return toWireJob(job);
   }
 
+  #readGroup(name: string): WireGroup {
+    const members = this.store.members(name);
+    if (members.length > 0) return toWireGroup(name, members);
+    throw new RaftqError("not_found", `cannot find the group "${name}"`, { details: { name } });
+  }
+
   #routeSchedule(name: string, verb: string, body: unknown): unknown {
     if (verb === "PUT") {
       const { paused = false, last_job = null } = this.#schedules.get(name) ?? {};
@@ -103,23 +115,23 @@ export class MemoryCluster implements Transport {
     if (verb === "DELETE") this.#schedules.delete(name);
     if (verb === "pause" || verb === "resume") schedule.paused = verb === "pause";
     if (verb !== "run") return schedule;
-    const { job, existed } = this.store.submit(schedule.spec, []);
-    schedule.last_job = job.id;
-    return { id: job.id, existed };
+    const submitted = this.store.submit(schedule.spec, [], "add_if_failed");
+    schedule.last_job = submitted.id;
+    return submitted;
   }
 
   #submit({ jobs, atomic, once = false }: Batch): SubmitResult[] {
+    // A conflict policy can change an existing job, which a rejected batch has to undo.
+    const originals = atomic ? [...this.store.jobs.values()].map((job) => ({ ...job })) : [];
     const earlier: (StoredJob | undefined)[] = [];
     const results = jobs.map((spec) => {
-      const result = toItemResult(() => {
-        const { job, existed } = this.store.submit(spec, earlier, { once });
-        return { id: job.id, existed };
-      });
+      const result = toItemResult(() => this.store.submit(spec, earlier, once ? "skip_succeeded" : "keep"));
       earlier.push(result.ok ? this.store.get(result.id) : undefined);
       return result;
     });
     if (!atomic || results.every((result) => result.ok)) return results;
     for (const result of results) if (result.ok && !result.existed) this.store.jobs.delete(result.id);
+    for (const original of originals) Object.assign(this.store.get(original.id), original);
     const aborted = {
       ok: false,
       error: { code: "aborted", message: "another job of the batch was rejected" },

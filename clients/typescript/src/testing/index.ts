@@ -7,7 +7,7 @@ import { checkRange } from "../validate.js";
 import { LeaseKeeper } from "../worker/keeper.js";
 import type { Worker } from "../worker/worker.js";
 import { MemoryCluster } from "./cluster.js";
-import { toWireJob } from "./store.js";
+import { toWireJob } from "./job.js";
 
 /** Lets a handler see a cancellation almost immediately. */
 const HEARTBEAT_MS = 10;

@@ -1,52 +1,17 @@
 /** The job lifecycle of a cluster, in memory and on a simulated clock. */
 
+import type { ConflictPolicy } from "../definition.js";
 import { RaftqError } from "../errors.js";
 import { invalid } from "../validate.js";
-import type { Grant, JobStatus, WireJob, WireLogLine } from "../wire.js";
+import type { Grant, JobStatus, SubmitOutcome, Submitted } from "../wire.js";
+import { countMembers, isGroupDependencyMet } from "./groups.js";
+import { awaitsRetry, isActive, isFinal, isWaiting, type Spec, type StoredJob } from "./job.js";
+import { LimitGroups } from "./limits.js";
 
 const NAMED_PRIORITIES: Record<string, number> = { "very-high": -20, high: -10, normal: 0, low: 10, "very-low": 20 };
-const FINAL_STATUSES: JobStatus[] = ["success", "error", "canceled"];
-const ACTIVE_STATUSES: JobStatus[] = ["reserved", "running", "canceling"];
 const QUEUE_NAME = /^(?!-)[\w+/;.$()-]{1,200}$/;
 /** The longest lease, so that a paused debugger does not cost a lease. */
 const LEASE_MS = 86_400_000;
-
-export interface Spec {
-  kind: string;
-  args: unknown;
-  queue?: string;
-  name?: string;
-  priority?: number | string;
-  retries?: number;
-  backoff?: { base_ms?: number; cap_ms?: number };
-  delay_ms?: number;
-  run_at_ms?: number;
-  unique?: string;
-  unique_until?: string;
-  limits?: string[];
-  groups?: string[];
-  depends?: [number | string, JobStatus[]][];
-  meta?: Record<string, unknown>;
-}
-
-export interface StoredJob {
-  id: number;
-  spec: Spec;
-  queue: string;
-  status: JobStatus;
-  version: number;
-  readyAt: number;
-  dependencies: { job: StoredJob; statuses: JobStatus[] }[];
-  attempts: number;
-  failures: number;
-  lease?: number;
-  result?: unknown;
-  failReason?: string | undefined;
-  error?: string | undefined;
-  progress?: unknown;
-  checkpoint?: unknown;
-  log: WireLogLine[];
-}
 
 export interface Claim {
   worker: { id: string };
@@ -67,6 +32,7 @@ export interface LeaseItem {
   error?: string;
   retryable?: boolean;
   delay_ms?: number;
+  delay_limit?: { name?: string; delay_ms: number };
   progress?: unknown;
   checkpoint?: unknown;
   log?: { text: string }[];
@@ -74,6 +40,7 @@ export interface LeaseItem {
 
 export class JobStore {
   readonly jobs = new Map<number, StoredJob>();
+  readonly #limits = new LimitGroups();
   /** Milliseconds of simulated time. */
   #clock = 0;
   #nextId = 1;
@@ -86,29 +53,43 @@ export class JobStore {
   }
 
   /** `earlier` holds the preceding jobs of the batch, with `undefined` for each rejected job. */
-  submit(spec: Spec, earlier: (StoredJob | undefined)[], { once = false } = {}): { job: StoredJob; existed: boolean } {
+  submit(spec: Spec, earlier: (StoredJob | undefined)[], defaultPolicy: ConflictPolicy): Submitted {
     const queue = spec.queue ?? "default";
     if (!QUEUE_NAME.test(queue)) throw invalid("queue", "expected A-Z a-z 0-9 - + / ; . $ _ ( ), with no leading -");
-    const holder = spec.unique === undefined ? undefined : this.#where((job) => holdsKey(job, spec.unique, once))[0];
-    if (holder) return { job: holder, existed: true };
+    if (needsResources(spec)) {
+      const message = `a job of kind '${spec.kind}' will not run, because a TypeScript worker offers no resources`;
+      process.emitWarning(message, { type: "RaftqWarning", code: "no_resources" });
+    }
+    const policy = spec.on_conflict ?? defaultPolicy;
+    const [holder] = spec.unique === undefined ? [] : this.#where((job) => holdsKey(job, spec.unique, policy));
+    if (holder) return { id: holder.id, existed: true, outcome: this.#resolveConflict(holder, spec, policy) };
 
-    const delayMs = spec.run_at_ms === undefined ? (spec.delay_ms ?? 0) : spec.run_at_ms - this.#wallClock();
-    const dependencies = (spec.depends ?? []).flatMap(([target, statuses]) => this.#resolve(target, statuses, earlier));
     const job: StoredJob = {
-      id: this.#nextId++,
+      id: this.#nextId,
       spec,
       queue,
       status: "blocked",
       version: 1,
-      readyAt: this.#clock + delayMs,
-      dependencies,
+      readyAt: 0,
+      scheduledAt: 0,
+      dependencies: [],
+      awaitedGroups: [],
+      onHold: false,
       attempts: 0,
       failures: 0,
       log: [],
     };
-    this.jobs.set(job.id, job);
-    this.#updateWaiting(job);
-    return { job, existed: false };
+    for (const [target, statuses] of spec.depends ?? []) {
+      if (typeof target === "number") job.dependencies.push(this.#resolve(target, statuses, earlier));
+      else job.awaitedGroups.push({ members: this.members(target.replace(/^group:/, "")), outcomes: statuses });
+    }
+    this.jobs.set(this.#nextId++, job);
+    this.#setSpec(job, spec);
+    return { id: job.id, existed: false, outcome: "created" };
+  }
+
+  members(group: string): StoredJob[] {
+    return this.#where((job) => job.spec.groups?.includes(group) ?? false);
   }
 
   claim({ queues, kinds, max, start }: Claim): Grant[] {
@@ -118,13 +99,15 @@ export class JobStore {
     const grants: Grant[] = [];
     for (const job of ready.sort((a, b) => priorityOf(a) - priorityOf(b))) {
       if (grants.length === max) break;
-      if (!this.#fitsLimits(job)) continue;
+      if (needsResources(job.spec) || !this.#limits.allows(job, this.#where(isActive), this.#clock)) continue;
+      this.#limits.recordClaim(job, this.#clock);
       job.lease = this.#nextLease++;
       if (start) job.attempts += 1;
       this.#setStatus(job, start ? "running" : "reserved");
-      const { name = null, meta = null, kind, args } = job.spec;
+      const { name = null, meta = null, kind, args, tenant, retries = 0 } = job.spec;
+      const { id, queue, checkpoint, failures, scheduledAt } = job;
       grants.push({
-        job: { id: job.id, queue: job.queue, name, meta, checkpoint: job.checkpoint },
+        job: { id, queue, name, meta, checkpoint, tenant, failures, retries, scheduled_at: scheduledAt },
         op: { kind, args, attempts: job.attempts },
         lease: job.lease,
         lease_ms: LEASE_MS,
@@ -159,6 +142,7 @@ export class JobStore {
     if (job.status === "success") throw new RaftqError("finished", `cannot retry job ${job.id}: it has succeeded`);
     if (isActive(job)) return;
     job.failures = 0;
+    job.onHold = false;
     this.#requeue(job, 0);
   }
 
@@ -178,29 +162,39 @@ export class JobStore {
   }
 
   #resolve(
-    target: number | string,
+    target: number,
     statuses: JobStatus[],
     earlier: (StoredJob | undefined)[],
-  ): StoredJob["dependencies"] {
-    if (typeof target === "string") {
-      const members = this.#where(
-        (job) => !isFinal(job) && (job.spec.groups ?? []).some((group) => target === `group:${group}`),
-      );
-      return members.map((job) => ({ job, statuses: statuses.length > 0 ? statuses : FINAL_STATUSES }));
-    }
+  ): StoredJob["dependencies"][number] {
     const job = target < 0 ? earlier.at(target) : this.jobs.get(target);
     if (!job) throw invalid("depends", `cannot find job ${target}`);
-    return [{ job, statuses: statuses.length > 0 ? statuses : ["success", "error"] }];
+    return { job, statuses: statuses.length > 0 ? statuses : ["success", "error"] };
   }
 
-  #fitsLimits(job: StoredJob): boolean {
-    return (job.spec.limits ?? []).every((limit) => {
-      const [name, max] = parseLimit(limit);
-      const members = this.#where(
-        (other) => isActive(other) && (other.spec.limits ?? []).some((entry) => parseLimit(entry)[0] === name),
-      );
-      return members.length < max;
-    });
+  #resolveConflict(holder: StoredJob, spec: Spec, policy: ConflictPolicy): SubmitOutcome {
+    if (policy !== "replace" && (policy === "keep" || !awaitsRetry(holder))) return "existing";
+    holder.failures = 0;
+    this.#setSpec(holder, spec);
+    return policy === "replace" ? "replaced" : "retried";
+  }
+
+  #setSpec(job: StoredJob, spec: Spec): void {
+    const now = this.#wallClock();
+    job.spec = spec;
+    job.queue = spec.queue ?? "default";
+    job.scheduledAt = spec.run_at_ms ?? now + (spec.delay_ms ?? 0);
+    job.readyAt = this.#clock + job.scheduledAt - now;
+    this.#limits.define(job);
+    if (!job.onHold) this.#updateWaiting(job);
+  }
+
+  #applyMaxFails(group: string): void {
+    const members = this.members(group);
+    const { failed } = countMembers(members);
+    for (const job of members.filter((member) => isWaiting(member) && failed >= (member.spec.max_fails ?? Infinity))) {
+      job.onHold = true;
+      this.#setStatus(job, "buried");
+    }
   }
 
   #touch(job: StoredJob, { progress, checkpoint, log = [] }: LeaseItem): void {
@@ -216,6 +210,7 @@ export class JobStore {
       this.#setStatus(job, "canceled");
     } else if (item.do === "release") {
       this.#requeue(job, item.delay_ms ?? 0);
+      if (item.delay_limit) this.#limits.delay(job, item.delay_limit.name, this.#clock + item.delay_limit.delay_ms);
     } else {
       job.result = item.result;
       job.failReason = item.fail_reason;
@@ -232,6 +227,7 @@ export class JobStore {
     job.failures += 1;
     if (item.retryable === false || job.failures > retries) this.#setStatus(job, "buried");
     else this.#requeue(job, item.delay_ms ?? Math.min(base_ms * 2 ** (job.failures - 1), cap_ms));
+    if (awaitsRetry(job)) for (const group of job.spec.groups ?? []) this.#applyMaxFails(group);
   }
 
   #requeue(job: StoredJob, delayMs: number): void {
@@ -242,10 +238,12 @@ export class JobStore {
   #updateWaiting(job: StoredJob): void {
     const unmet = job.dependencies.filter((dependency) => !isMet(dependency));
     const failed = unmet.find((dependency) => isFinal(dependency.job));
+    const unmetGroups = job.awaitedGroups.filter((group) => !isGroupDependencyMet(group));
     if (failed) {
       job.failReason = "dependency";
       this.#setStatus(job, failed.job.status === "canceled" ? "canceled" : "error");
-    } else if (unmet.length > 0) this.#setStatus(job, "blocked");
+    } else if (unmetGroups.some(({ members }) => members.every(isFinal))) this.#setStatus(job, "canceled");
+    else if (unmet.length + unmetGroups.length > 0) this.#setStatus(job, "blocked");
     else this.#setStatus(job, job.readyAt > this.#clock ? "delayed" : "queued");
   }
 
@@ -253,21 +251,6 @@ export class JobStore {
     if (job.status !== status) job.version += 1;
     job.status = status;
   }
-}
-
-export function isActive(job: StoredJob): boolean {
-  return ACTIVE_STATUSES.includes(job.status);
-}
-
-export function toWireJob(job: StoredJob): WireJob {
-  const { id, queue, status, version, attempts, progress, result, spec } = job;
-  const { kind, args, name = null, meta = null } = spec;
-  const ops = [{ kind, args, result, history: [{ error: job.error ?? null }] }];
-  return { id, queue, kind, name, status, version, attempts, fail_reason: job.failReason ?? null, meta, progress, ops };
-}
-
-function isFinal(job: StoredJob): boolean {
-  return FINAL_STATUSES.includes(job.status);
 }
 
 /** A job that accepts only failures also runs after its dependency is buried. */
@@ -278,9 +261,11 @@ function isMet({ job, statuses }: StoredJob["dependencies"][number]): boolean {
   );
 }
 
-function holdsKey(job: StoredJob, key: string | undefined, once: boolean): boolean {
+function holdsKey(job: StoredJob, key: string | undefined, policy: ConflictPolicy): boolean {
   if (job.spec.unique !== key) return false;
-  if (isFinal(job)) return once && job.status === "success";
+  if (isFinal(job)) return policy === "skip_succeeded" && job.status === "success";
+  if (policy === "replace") return job.attempts === 0 && !isActive(job);
+  if (policy === "add_if_failed" && awaitsRetry(job)) return false;
   return job.spec.unique_until !== "start" || !isActive(job);
 }
 
@@ -288,7 +273,6 @@ function priorityOf({ spec: { priority = 0 } }: StoredJob): number {
   return typeof priority === "number" ? priority : (NAMED_PRIORITIES[priority] ?? 0);
 }
 
-function parseLimit(limit: string): [name: string, max: number] {
-  const [, name, max] = /^(.*):(\d+)$/.exec(limit) ?? [];
-  return name === undefined ? [limit, Infinity] : [name, Number(max)];
+function needsResources({ resources = {} }: Spec): boolean {
+  return Object.values(resources).some((amount) => amount > 0);
 }

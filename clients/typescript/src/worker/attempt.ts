@@ -31,6 +31,10 @@ export class Attempt implements ActiveJob {
   readonly name: string | null;
   payload: unknown;
   readonly meta: Record<string, unknown>;
+  readonly failures: number | null;
+  readonly retries: number | null;
+  readonly scheduledAt: Date | null;
+  readonly tenant: string | null;
   readonly lease: number;
   readonly checkpoint: unknown;
   readonly #slot: number;
@@ -52,6 +56,10 @@ export class Attempt implements ActiveJob {
     this.name = job.name;
     this.payload = op.args ?? null;
     this.meta = job.meta ?? {};
+    this.failures = job.failures ?? null;
+    this.retries = job.retries ?? null;
+    this.scheduledAt = job.scheduled_at === undefined ? null : new Date(job.scheduled_at);
+    this.tenant = job.tenant ?? null;
     this.lease = lease;
     this.checkpoint = job.checkpoint ?? null;
     this.#slot = slot;
@@ -107,7 +115,7 @@ export class Attempt implements ActiveJob {
   }
 
   #toFailure(error: unknown): Outcome {
-    if (error instanceof Snooze) return { type: "release", delayMs: error.delayMs };
+    if (error instanceof Snooze) return { type: "release", delayMs: error.delayMs, limit: error.limit };
     const failure = { type: "failure", reason: "error", error: describeError(error), retryable: true } as const;
     if (error instanceof PermanentError) return { ...failure, retryable: false };
     if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };

@@ -11,6 +11,13 @@ export interface ActiveJob<Payload = unknown> {
   readonly meta: Record<string, unknown>;
   /** Starts at 1, and also increases after a snooze or a shutdown. */
   readonly attempt: number;
+  /** The retries that the job has used. If this equals `retries`, a failure is permanent. Null with older nodes. */
+  readonly failures: number | null;
+  /** The retry limit. Null with older nodes. */
+  readonly retries: number | null;
+  /** When the job was meant to start: its schedule's occurrence, its start time or its submission. Null with older nodes. */
+  readonly scheduledAt: Date | null;
+  readonly tenant: string | null;
   /** Increases with every claim, so that an external system can use the number as a fencing token. */
   readonly lease: number;
   /** The last value that an earlier attempt passed to `saveCheckpoint`, or `null`. */

@@ -175,7 +175,7 @@ export class LeaseKeeper {
     const claimCount = canClaim ? Math.max(0, Math.min(freedSlots + this.#claimableSlots(), MAX_CLAIM_JOBS)) : 0;
     // The finishing leases keep their slots until the response arrives, so only the additional slots are counted.
     const additionalSlots = Math.max(0, claimCount - freedSlots);
-    const deadline = Math.max(...batch.map((lease) => lease.expiresAt));
+    const deadline = Math.max(...batch.map((lease) => lease.callDeadline(sentAt)));
     const shortestIntervalMs = Math.min(...batch.map((lease) => lease.grant.lease_ms / 3));
     const firstTryMs = Math.max(MIN_FIRST_TRY_MS, Math.min(shortestIntervalMs, FIRST_TRY_MS));
 
@@ -206,7 +206,7 @@ export class LeaseKeeper {
     } else {
       for (const lease of batch) {
         lease.inFlight = undefined;
-        lease.alone = true;
+        lease.isSuspect = true;
       }
     }
   }

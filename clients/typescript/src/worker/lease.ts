@@ -30,7 +30,7 @@ export class Lease {
   /** The call that awaits its result. A lease has at most one call in flight, which keeps its calls in order. */
   inFlight: Verb | undefined;
   /** Set after a merged request was rejected as a whole, to find the call at fault. */
-  alone = false;
+  isSuspect = false;
 
   #started: boolean;
   #leaseMs: number;
@@ -65,6 +65,17 @@ export class Lease {
 
   get renewalDueAt(): number {
     return this.#renewedAt + this.renewalIntervalMs;
+  }
+
+  /** Whether the next call needs its own request. An older cluster rejects a whole request that delays a limit group. */
+  get alone(): boolean {
+    return this.isSuspect || this.#delaysLimit();
+  }
+
+  /** When to give up on the next call. A delay of a limit group leaves time for a plain snooze. */
+  callDeadline(now: number): number {
+    if (!this.#delaysLimit()) return this.expiresAt;
+    return now + Math.min((this.expiresAt - now) / 2, this.settings.timeoutMs);
   }
 
   /** When the next call should be sent. */
@@ -119,7 +130,7 @@ export class Lease {
   applyResult(result: LeaseResult, sentAt: number): LeaseEvent {
     const verb = this.inFlight;
     this.inFlight = undefined;
-    this.alone = false;
+    this.isSuspect = false;
     if (!result.ok) return this.#applyError(result.error, verb);
     if (verb === "outcome") return { type: "done" };
     this.#started = true;
@@ -133,12 +144,14 @@ export class Lease {
 
   /** Schedules a retry of a call that got no result. */
   retryLater(): void {
+    this.#dropLimitDelay(this.inFlight);
     this.inFlight = undefined;
     this.#notBefore = performance.now() + Math.min(RETRY_DELAY_MS, this.#leaseMs / 10);
   }
 
   #applyError(error: WireError, verb: Verb | undefined): LeaseEvent {
     if (LOST_CODES.includes(error.code)) return { type: "lost" };
+    this.#dropLimitDelay(verb);
     const isRejected = REJECTED_CODES.includes(error.code);
     if (isRejected && this.#unconfirmedUpdate !== undefined) {
       // The rejected touch renewed nothing, so an empty update makes a plain touch due immediately.
@@ -151,6 +164,14 @@ export class Lease {
       this.retryLater();
     }
     return { type: "rejected", error };
+  }
+
+  #delaysLimit(): boolean {
+    return this.outcome?.type === "release" && Boolean(this.outcome.limit);
+  }
+
+  #dropLimitDelay(failed: Verb | undefined): void {
+    if (failed === "outcome" && this.outcome?.type === "release") this.outcome = { ...this.outcome, limit: false };
   }
 
   #hasUpdate(): boolean {
@@ -179,7 +200,7 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings): s
   }
   const fields =
     outcome.type === "release"
-      ? { do: "release" }
+      ? { do: "release", delay_limit: encodeLimitDelay(outcome) }
       : {
           do: "finish",
           outcome: "failure",
@@ -188,4 +209,8 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings): s
           retryable: outcome.retryable,
         };
   return JSON.stringify({ ...fields, delay_ms: outcome.delayMs }).slice(1, -1);
+}
+
+function encodeLimitDelay({ limit, delayMs }: Extract<Outcome, { type: "release" }>): object | undefined {
+  return limit ? { name: limit === true ? undefined : limit, delay_ms: delayMs } : undefined;
 }

@@ -1,6 +1,6 @@
 /** The errors with which a handler chooses its job's outcome, and the error with which the worker aborts a handler. */
 
-import { checkRange } from "../validate.js";
+import { checkOptionNames, checkRange } from "../validate.js";
 
 /** Ten years, which is the server's limit. */
 const MAX_DELAY_MS = 316_224_000_000;
@@ -29,13 +29,24 @@ export class RetryError extends Error {
   }
 }
 
+export interface SnoozeOptions {
+  /**
+   * Also delays this limit group of the job on all workers, for example after an HTTP 429. `true` delays all of the job's
+   * limit groups. If the cluster cannot delay the group, only the job is snoozed.
+   */
+  limit?: string | boolean | undefined;
+}
+
 /** Runs the job again after `delayMs`. A snooze is not a failure and uses no retry. */
 export class Snooze extends Error {
   override name = "Snooze";
   readonly delayMs: number;
+  readonly limit: string | boolean;
 
-  constructor(delayMs: number) {
+  constructor(delayMs: number, options: SnoozeOptions = {}) {
     super(`the job was snoozed for ${delayMs} ms`);
+    checkOptionNames(options, ["limit"]);
+    this.limit = options.limit ?? false;
     this.delayMs = checkDelay(delayMs);
   }
 }

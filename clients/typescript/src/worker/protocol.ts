@@ -30,7 +30,7 @@ export interface ThreadData {
 export type Outcome =
   | { type: "success"; resultJson: string }
   | { type: "failure"; reason: string; error: string; retryable: boolean; delayMs?: number }
-  | { type: "release"; delayMs?: number };
+  | { type: "release"; delayMs?: number; limit?: string | boolean };
 
 export type SessionMessage =
   | { type: "progress" | "checkpoint"; slot: number; json: string }

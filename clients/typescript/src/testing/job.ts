@@ -1,0 +1,77 @@
+/** A job of the in-memory cluster. */
+
+import type { ConflictPolicy } from "../definition.js";
+import type { JobStatus, WireJob, WireLogLine } from "../wire.js";
+
+const FINAL_STATUSES: JobStatus[] = ["success", "error", "canceled"];
+const ACTIVE_STATUSES: JobStatus[] = ["reserved", "running", "canceling"];
+const WAITING_STATUSES: JobStatus[] = ["queued", "delayed", "blocked"];
+
+export interface Spec {
+  kind: string;
+  args: unknown;
+  queue?: string;
+  name?: string;
+  priority?: number | string;
+  retries?: number;
+  backoff?: { base_ms?: number; cap_ms?: number };
+  delay_ms?: number;
+  run_at_ms?: number;
+  unique?: string;
+  unique_until?: string;
+  on_conflict?: ConflictPolicy;
+  tenant?: string;
+  resources?: Record<string, number>;
+  max_fails?: number;
+  limits?: string[];
+  groups?: string[];
+  depends?: [number | string, JobStatus[]][];
+  meta?: Record<string, unknown>;
+}
+
+export interface StoredJob {
+  id: number;
+  spec: Spec;
+  queue: string;
+  status: JobStatus;
+  version: number;
+  readyAt: number;
+  dependencies: { job: StoredJob; statuses: JobStatus[] }[];
+  /** The members of each awaited group at the time of the submission. An empty `outcomes` accepts any outcome. */
+  awaitedGroups: { members: StoredJob[]; outcomes: JobStatus[] }[];
+  scheduledAt: number;
+  /** Distinguishes the two reasons for the status `buried`. */
+  onHold: boolean;
+  attempts: number;
+  failures: number;
+  lease?: number;
+  result?: unknown;
+  failReason?: string | undefined;
+  error?: string | undefined;
+  progress?: unknown;
+  checkpoint?: unknown;
+  log: WireLogLine[];
+}
+
+export function isActive(job: StoredJob): boolean {
+  return ACTIVE_STATUSES.includes(job.status);
+}
+
+export function toWireJob(job: StoredJob): WireJob {
+  const { id, queue, status, version, attempts, progress, result, spec } = job;
+  const { kind, args, name = null, meta = null } = spec;
+  const ops = [{ kind, args, result, history: [{ error: job.error ?? null }] }];
+  return { id, queue, kind, name, status, version, attempts, fail_reason: job.failReason ?? null, meta, progress, ops };
+}
+
+export function isFinal(job: StoredJob): boolean {
+  return FINAL_STATUSES.includes(job.status);
+}
+
+export function isWaiting(job: StoredJob): boolean {
+  return WAITING_STATUSES.includes(job.status);
+}
+
+export function awaitsRetry(job: StoredJob): boolean {
+  return job.status === "buried" && !job.onHold;
+}
