@@ -31,14 +31,17 @@ fn scenario_46_restart_after_crash_of_all_nodes_preserves_state() {
     let delayed = world.submit(&world.task_with(1, json!({"delay_ms": 3_600_000})));
     let queued = world.submit(&world.task_with(1, json!({"priority": -3, "name": "kept"})));
     let ids = [success, buried, running, reserved, delayed, queued];
-    // The cluster clock stops while there is no leader. The wall-clock times `ready_at` and `heard_at` therefore shift
-    // by the duration of the outage.
+    // The cluster clock stops while there is no leader. The wall-clock times `ready_at`, `until` and `heard_at`
+    // therefore shift by the duration of the outage.
     let job = |id: u64| {
         let mut job = world.job(id);
         for op in job["ops"].as_array_mut().expect("ops") {
             op.as_object_mut().expect("an op").remove("heard_at");
         }
         let ready_at = job.as_object_mut().expect("a job").remove("ready_at");
+        for reason in job.get_mut("wait_reasons").and_then(Value::as_array_mut).into_iter().flatten() {
+            assert_eq!(reason.as_object_mut().expect("a reason").remove("until"), ready_at);
+        }
         (job, ready_at.and_then(|at| at.as_u64()))
     };
     let before: Vec<_> = ids.iter().map(|id| job(*id)).collect();
