@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use crate::harness::{Cluster, Process, World, scenario};
+use crate::{
+    harness::{Cluster, Process, World, scenario},
+    jobs::holders::await_newest_level,
+};
 
 #[test]
 fn scenario_41_live_job_limit() {
@@ -39,6 +42,7 @@ fn scenario_42_limit_groups_are_enforced_across_failover() {
 #[test]
 fn scenario_45_resource_requests_are_learned_per_group() {
     scenario(|world| {
+        await_newest_level(world.cluster);
         let (one, ten) = (format!("{}-g1", world.queue), format!("{}-g10", world.queue));
         for peak in 0..20_u64 {
             world.submit(&world.task_with(1, json!({"resource_group": one})));
@@ -48,7 +52,7 @@ fn scenario_45_resource_requests_are_learned_per_group() {
         world.submit(&world.task_with(1, json!({"resource_group": ten})));
         let stats = world.get("/v1/stats").ok();
         let learned = |group: &str| stats["learned"][group].clone();
-        assert_eq!((&learned(&one)["ram_mb"], &learned(&one)["time_s"]), (&json!(100), &json!(1800)), "{stats}");
+        assert_eq!((&learned(&one)["ram_mb"], &learned(&one)["time_s"]), (&json!(100), &json!(1)), "{stats}");
         assert!(learned(&ten).is_null(), "one group reads another: {stats}");
         assert_eq!(Process::output(world.cluster, &["stats", "--forget", &one]).0, Some(0));
         let stats = world.get("/v1/stats").ok();

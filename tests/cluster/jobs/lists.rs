@@ -45,7 +45,8 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
         assert_eq!(world.status(id), "blocked");
         world.succeed(&world.take(), json!(1));
         assert_eq!((world.status(id), world.status(later)), ("queued".into(), "queued".into()));
-        let with_statuses = json!({"kind": "task", "depends": [[format!("group:{group}"), ["success"]]]});
-        world.post("/v1/jobs", &with_statuses).refused(400, "invalid");
+        let accepting = |status: &str| world.task_with(1, json!({"depends": [[format!("group:{group}"), [status]]]}));
+        assert_eq!(world.status(world.submit(&accepting("success"))), "blocked");
+        world.post("/v1/jobs", &accepting("running")).refused(400, "invalid");
     });
 }

@@ -155,7 +155,7 @@ fn list_to_pipe_prints_all_jobs() {
         ("raftq list --json -o id | python3 -c 'import json, sys; print(len(json.load(sys.stdin)[\"jobs\"]))'", "2500"),
         ("raftq list 1-2500 -o id | cmp - ids && echo same", "same"),
         ("raftq list $(cat ids) -o id | wc -l", "2500"),
-        ("raftq list --limit 1200 2> more | wc -l; grep -c 'there are more' more", "1200\n1"),
+        ("raftq list --limit 1200 2> more | wc -l; grep -c 'more jobs match' more", "1200\n1"),
         ("raftq list --limit 1000 | wc -l", "1000"),
         ("raftq list | head -1 | cut -f 1", "1"),
         ("raftq list --json -q none", r#"{"jobs":[],"next":null}"#),
