@@ -309,10 +309,11 @@ fn first_signal_to_stopping_worker_preserves_grace_period() {
 fn hang_up_worker_releases_its_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
-    let id = command(&world, "sleep 300", json!({}));
+    let id = command(&world, "touch started; sleep 300", json!({"cwd": cluster.directory()}));
     // The test runner might ignore SIGHUP, and the worker would inherit that.
     let worker = start_with_hangup_action(&cluster, "DEFAULT");
-    world.wait_status(id, "running");
+    // The status `running` does not show that the worker has received the response to its claim.
+    eventually("the command runs", SETTLE, || cluster.directory().join("started").exists().then_some(()));
     worker.hang_up();
     assert_eq!(worker.end_with(Signal::SIGHUP, SETTLE), Some(0));
     let job = world.job(id);
