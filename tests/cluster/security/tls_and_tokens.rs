@@ -73,5 +73,5 @@ fn commands_of_a_worker_get_no_token() {
     let (code, said) = guarded.run(&submit);
     assert!(code == Some(0) && said.contains("RAFTQ_CA=") && !said.contains("RAFTQ_TOKEN"), "{code:?} {said}");
     let told = fs::read_to_string(cluster.directory().join("worker.log")).expect("written");
-    assert_eq!(told.matches("ends on").count(), 1, "its token ends soon: {told}");
+    assert_eq!(told.matches("expires on").count(), 1, "the token expires soon: {told}");
 }
