@@ -88,7 +88,7 @@ fn graceful_stop_copies_output_that_finishes_during_it() {
     let cluster = Cluster::start();
     let (world, leader) = (World::new(&cluster, "default"), cluster.leader());
     let line = format!(
-        "touch started; until grep -q 'stopping in order' {}; do sleep 0.05; done; seq {LINES}",
+        "touch started; until grep -q 'stopping gracefully' {}; do sleep 0.05; done; seq {LINES}",
         leader.log_path().display()
     );
     world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
