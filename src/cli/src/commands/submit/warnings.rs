@@ -77,7 +77,8 @@ impl References {
     /// Prints warnings after job `id` is submitted. Ignores read errors.
     pub async fn warn(&self, context: &CliContext, id: u64) {
         let mut remarks = Vec::new();
-        let groups: Vec<&str> = self.depends.iter().filter_map(dependency_group).collect();
+        let groups: Vec<(&str, FinalStatuses)> =
+            self.depends.iter().filter_map(|depends| Some((dependency_group(depends)?, depends.accept))).collect();
         if !groups.is_empty()
             && let Ok(job) = context
                 .read::<JobJson>(&format!("/v1/jobs/{id}"), &[("fields", "status,wait_reasons".to_owned())])
@@ -144,14 +145,24 @@ fn limit_warnings(named: &BTreeSet<Box<str>>, known: &LimitListResponse) -> Vec<
     unknown.map(|name| remark(name)).collect()
 }
 
-fn group_warnings(job: &JobJson, groups: &[&str]) -> Vec<String> {
+fn group_warnings(job: &JobJson, groups: &[(&str, FinalStatuses)]) -> Vec<String> {
     // The dependencies of a delayed job are checked later.
     if job.status() == "delayed" {
         return Vec::new();
     }
     let awaited = job.awaited_groups();
-    let empty = groups.iter().filter(|group| !awaited.contains(group));
-    empty.map(|group| format!("group `{group}` has no unfinished job, so the new job does not wait for it")).collect()
+    let settled = groups.iter().filter(|(group, _)| !awaited.contains(group));
+    settled.map(|(group, accept)| settled_group_warning(group, *accept)).collect()
+}
+
+fn settled_group_warning(group: &str, accept: FinalStatuses) -> String {
+    // A failed job that awaits a retry is unfinished, but can decide a dependency on the group's outcome.
+    if !accept.is_empty() {
+        return format!("group `{group}` has no waiting or running job, so the new job does not wait for it");
+    }
+    // A group's name can contain a colon, so a misspelled status becomes part of the name.
+    let hint = if group.contains(':') { "; to require an outcome, use success, error or canceled" } else { "" };
+    format!("group `{group}` has no unfinished job, so the new job does not wait for it{hint}")
 }
 
 /// The settings of a submission that had no effect.
@@ -204,7 +215,7 @@ mod tests {
 
     #[test]
     fn groups_without_live_jobs_are_reported() {
-        let groups = ["night", "nihgt"];
+        let groups = ["night", "nihgt"].map(|group| (group, FinalStatuses::default()));
         let job = |status: &str| -> JobJson {
             sample(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }))
         };
@@ -213,6 +224,16 @@ mod tests {
             ["group `nihgt` has no unfinished job, so the new job does not wait for it"]
         );
         assert!(group_warnings(&job("delayed"), &groups).is_empty());
+    }
+
+    #[test]
+    fn warn_about_group_with_status_describes_its_outcome() {
+        let any = FinalStatuses::default();
+        assert!(
+            settled_group_warning("night", FinalStatuses { success: true, ..any })
+                .contains("no waiting or running job")
+        );
+        assert!(settled_group_warning("night:sucess", any).ends_with("use success, error or canceled"));
     }
 
     #[test]
