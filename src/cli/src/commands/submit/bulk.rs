@@ -48,6 +48,8 @@ const ERRORS_REPORTED_MAX: usize = 20;
 #[derive(Default)]
 struct SubmitProgress {
     ids: Vec<u64>,
+    /// The first and the last job that the submission created.
+    created: Option<(u64, u64)>,
     existed: u64,
     refused: u64,
     kept: IgnoredSettings,
@@ -294,7 +296,11 @@ impl SubmitProgress {
         for (line, result) in lines.iter().zip(results) {
             if let Some(id) = result.id {
                 self.ids.push(id.0);
-                self.existed += u64::from(result.existed == Some(true));
+                if result.existed == Some(true) {
+                    self.existed += 1;
+                } else {
+                    self.created = Some((self.created.map_or(id.0, |(first, _)| first), id.0));
+                }
                 self.kept.add(&result);
             }
             if let Some(error) = &result.error {
@@ -333,10 +339,10 @@ impl SubmitProgress {
         if !context.output.is_terminal() {
             return Ok(());
         }
-        let range = match (self.ids.first(), self.ids.last()) {
-            (Some(first), Some(last)) if first != last => format!(", {first} to {last}"),
-            (Some(first), _) => format!(", job {first}"),
-            _ => String::new(),
+        let range = match self.created {
+            Some((first, last)) if first != last => format!(", {first} to {last}"),
+            Some((only, _)) => format!(", job {only}"),
+            None => String::new(),
         };
         let new = self.ids.len() as u64 - self.existed;
         let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|(many, _)| *many > 0);
