@@ -1,6 +1,6 @@
 //! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
 
-use raftq_api::WhyResponse;
+use raftq_api::{WaitCause, WhyResponse};
 
 use crate::{
     commands::{list::table::state_of, wait::blockers},
@@ -118,9 +118,23 @@ fn render(subject: &str, response: &WhyResponse, state: &str, look: RenderContex
     let state = Style::for_status(state).paint(&sanitize_line(state), look.color);
     // Older nodes send only `why`.
     let reasons = if response.explanation.is_empty() { &response.why } else { &response.explanation };
-    let start = response.ready_at.map(|at| format!("starts at {}", humanize::timestamp(at, look.now)));
+    let start = describe_start(response, look);
     let lines: String = reasons.iter().chain(&start).map(|line| format!("  {}\n", sanitize_line(line))).collect();
     format!("{subject} {} {verb}{state}\n{lines}", response.id)
+}
+
+/// Describes the earliest start of a job that waits for a delay or a rate limit.
+fn describe_start(response: &WhyResponse, look: RenderContext) -> Option<String> {
+    let limited_until = response.wait_reasons.iter().filter_map(|reason| match reason.cause {
+        WaitCause::RateLimited { until, .. } => Some(until),
+        _ => None,
+    });
+    let limited_until = limited_until.max();
+    let (event, at) = match response.ready_at {
+        Some(ready_at) if Some(ready_at) >= limited_until => ("starts", ready_at),
+        _ => ("the limit allows the next start", limited_until?),
+    };
+    Some(format!("{event} at {}", humanize::timestamp(at, look.now)))
 }
 
 #[cfg(test)]
@@ -134,6 +148,14 @@ mod tests {
         let (why, explanation) = (vec!["released text".to_owned()], vec!["error: \x1b[2J".to_owned()]);
         let response = WhyResponse { id: 17, why, explanation, ..WhyResponse::default() };
         assert_eq!(render("Job", &response, "failed", LOOK), "Job 17 failed\n  error: \\x1b[2J\n");
+    }
+
+    #[test]
+    fn render_rate_limited_job_shows_the_next_start() {
+        let cause = WaitCause::RateLimited { limit: "smtp".to_owned(), rate: None, until: 18_001_000 };
+        let response = WhyResponse { id: 17, wait_reasons: vec![cause.into()], ..WhyResponse::default() };
+        let text = render("Job", &response, "waiting", LOOK);
+        assert!(text.contains("the limit allows the next start at ") && text.ends_with("(in 5 h)\n"), "{text}");
     }
 
     #[test]
