@@ -3,13 +3,13 @@
 //! Otherwise, the jobs stay `running` until their leases expire, which can take a day. If the worker is still alive,
 //! its commands would run concurrently with the retries, so the cluster requires `--force` for a recently active worker.
 
-use raftq_api::{EvictRequest, EvictResponse};
+use raftq_api::{ErrorBody, EvictRequest, EvictResponse};
 use raftq_client::{Method, path_segment};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     context::CliContext,
-    error::{CliResult, ExitKind},
+    error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     requests::legacy,
 };
@@ -17,7 +17,9 @@ use crate::{
 pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> CliResult {
     let (lost, removed) = if legacy::cluster_rules(context).await?.worker_controls {
         let path = format!("/v1/workers/{}/evict", path_segment(worker));
-        let response: EvictResponse = context.write(Method::POST, &path, &EvictRequest { force }).await?;
+        let response: Result<EvictResponse, CliError> =
+            context.write(Method::POST, &path, &EvictRequest { force }).await;
+        let response = response.map_err(|failure| with_force_hint(worker, failure))?;
         (response.lost, response.removed)
     } else {
         legacy::evict_worker::evict(context, worker, force).await?
@@ -30,4 +32,14 @@ pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> Cl
     }
     context.output.outcome(&format!("Removed worker {worker}."), &document)?;
     Ok(ExitKind::Ok)
+}
+
+/// Rewords the rejection for a recently active worker, which mentions the API's field instead of the flag.
+fn with_force_hint(worker: &str, failure: CliError) -> CliError {
+    let Some(error) = failure.rejection().filter(|error| error.details.contains_key("held")) else { return failure };
+    let Some(wait_ms) = error.details.get("wait_ms").and_then(Value::as_u64) else { return failure };
+    let wait_s = wait_ms.div_ceil(1000);
+    let message =
+        format!("cannot evict worker {worker}: it holds jobs and may be alive; retry in {wait_s} s, or use --force");
+    CliError::Rejected(ErrorBody { message, ..error.clone() })
 }

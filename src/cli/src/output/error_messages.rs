@@ -16,7 +16,7 @@ enum Unit {
 }
 
 /// Fields whose flags have other names.
-const FLAGS: [(&str, &str, Unit); 11] = [
+const FLAGS: [(&str, &str, Unit); 14] = [
     ("needs.cores", "cores", Unit::Plain),
     ("needs.ram_mb", "ram", Unit::Megabytes),
     ("needs.disk_mb", "disk", Unit::Megabytes),
@@ -28,6 +28,9 @@ const FLAGS: [(&str, &str, Unit); 11] = [
     ("backoff.cap_ms", "backoff", Unit::Milliseconds),
     ("retries", "retries", Unit::Plain),
     ("lost_limit", "lost-limit", Unit::Plain),
+    ("resources.gpu", "gpus", Unit::Plain),
+    ("max_fails", "max-fails", Unit::Plain),
+    ("tenant", "tenant", Unit::Plain),
 ];
 
 impl CliError {
@@ -118,6 +121,7 @@ mod tests {
             ("spec.lease_ms", "must be from 1000 to 86400000", "--lease: must be from 1s to 1d"),
             ("delete_after_ms", "must be from 0 to 316224000000", "--delete-after: must be from 0 to 3660d"),
             ("timeout_s", "must be from 0.001 to 316224000", "--time-limit: must be from 1ms to 3660d"),
+            ("resources.gpu", "expected a whole number", "--gpus: expected a whole number"),
             ("every_ms", "must be at least a second", "--every: must be at least a second"),
             ("delay_ms", "give it as run_at_ms", "--delay: give it as --run-at"),
         ] {

@@ -12,9 +12,12 @@ use crate::{
 
 /// Describes the job's outcome, including the cause if its command did not start.
 pub fn describe_outcome(job: &JobJson) -> String {
-    // Logs keep the API's status, which scripts search for.
-    let is_for_people = io::stdout().is_terminal() || io::stderr().is_terminal();
-    describe_with_status(job, if is_for_people { vocabulary::state_name(job.status(), None) } else { job.status() })
+    describe_with_status(job, if is_for_people() { vocabulary::state_name(job.status(), None) } else { job.status() })
+}
+
+/// Logs keep the API's values, which scripts search for.
+fn is_for_people() -> bool {
+    io::stdout().is_terminal() || io::stderr().is_terminal()
 }
 
 fn describe_with_status(job: &JobJson, status: &str) -> String {
@@ -65,6 +68,8 @@ fn failure_reason(job: &JobJson) -> Option<String> {
     let code = code.or_else(|| job.signal().map(|signal| format!("signal {signal}")));
     match (job.fail_reason()?, code) {
         ("exit_nonzero" | "signal", Some(code)) => Some(code),
+        // At a limit, the signal only tells how raftq stopped the command.
+        (limit @ ("time" | "ram"), _) if is_for_people() => Some(vocabulary::describe_failure(Some(limit), None, None)),
         (reason, Some(code)) => Some(format!("{reason}, {code}")),
         (reason, None) => Some(reason.to_owned()),
     }
