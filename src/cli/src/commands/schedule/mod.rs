@@ -11,7 +11,7 @@ use raftq_api::{
 use raftq_client::{ClientError, Method, path_segment};
 use serde_json::{Value, json};
 
-use super::submit::spec_args::SpecArgs;
+use super::submit::{conflict_args::PolicyArg, spec_args::SpecArgs};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -98,6 +98,9 @@ struct AddArgs {
     /// With `skip`, skip a run while the previous job is waiting or running. A failed job does not cause a skip
     #[arg(help_heading = "Schedule", long, value_name = "allow|skip", default_value = "allow")]
     overlap: OverlapArg,
+    /// What to do if a job with the same --unique key exists, as in `raftq submit` [default: add-if-failed]
+    #[arg(help_heading = "Schedule", long, value_name = "POLICY", hide_possible_values = true)]
+    on_conflict: Option<PolicyArg>,
     /// Create the schedule paused, until `raftq schedule resume`
     #[arg(help_heading = "Schedule", long)]
     paused: bool,
@@ -122,6 +125,8 @@ enum OverlapArg {
 
 impl AddArgs {
     fn into_request(self) -> Result<ScheduleRequest, CliError> {
+        let mut spec = self.spec.into_spec()?;
+        spec.on_conflict = self.on_conflict.map(Into::into);
         Ok(ScheduleRequest {
             cron: self.cron.map(Into::into),
             time_zone: self.time_zone.map(Into::into),
@@ -136,7 +141,7 @@ impl AddArgs {
             },
             paused: self.paused.then_some(true),
             if_absent: !self.replace,
-            spec: Some(Box::new(self.spec.into_spec()?)),
+            spec: Some(Box::new(spec)),
         })
     }
 }
@@ -314,6 +319,13 @@ mod tests {
                 r#"{"cron":"@daily","time_zone":"Europe/Berlin","missed":"skip","overlap":"allow","if_absent":false,"spec":{"sleep":1}}"#
             )
         );
+    }
+
+    #[test]
+    fn add_with_conflict_policy_sets_it_in_the_spec() {
+        let request =
+            request("poll --every 5m --unique poll --on-conflict retry-failed --sleep 1").expect("valid flags");
+        assert!(request.contains(r#""on_conflict":"retry_failed""#), "{request}");
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub struct ConflictArgs {
 
 /// The aliases are the API's spellings.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum PolicyArg {
+pub enum PolicyArg {
     Keep,
     #[value(alias = "retry_failed")]
     RetryFailed,
@@ -43,17 +43,22 @@ enum PolicyArg {
     Replace,
 }
 
+impl From<PolicyArg> for OnConflict {
+    fn from(policy: PolicyArg) -> Self {
+        match policy {
+            PolicyArg::Keep => Self::Keep,
+            PolicyArg::RetryFailed => Self::RetryFailed,
+            PolicyArg::SkipSucceeded => Self::SkipSucceeded,
+            PolicyArg::AddIfFailed => Self::AddIfFailed,
+            PolicyArg::Replace => Self::Replace,
+        }
+    }
+}
+
 impl ConflictArgs {
     /// Returns the policy that the user chose.
     pub fn policy(self) -> Option<OnConflict> {
-        let chosen = self.on_conflict.map(|policy| match policy {
-            PolicyArg::Keep => OnConflict::Keep,
-            PolicyArg::RetryFailed => OnConflict::RetryFailed,
-            PolicyArg::SkipSucceeded => OnConflict::SkipSucceeded,
-            PolicyArg::AddIfFailed => OnConflict::AddIfFailed,
-            PolicyArg::Replace => OnConflict::Replace,
-        });
-        chosen.or(self.debounce.map(|_| OnConflict::Replace))
+        self.on_conflict.map(OnConflict::from).or(self.debounce.map(|_| OnConflict::Replace))
     }
 
     /// Returns whether these flags need a unique key.

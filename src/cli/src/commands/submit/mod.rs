@@ -3,7 +3,7 @@
 mod array;
 mod batch_deps;
 mod bulk;
-mod conflict_args;
+pub mod conflict_args;
 mod cwd;
 mod job_reader;
 mod json_splitter;
