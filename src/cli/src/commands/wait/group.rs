@@ -17,9 +17,16 @@ use crate::{
 /// Waits for the group `name`. `selection` has no IDs or statuses, but can select a part of the group.
 pub async fn wait_for_group(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
     if !legacy::cluster_rules(context).await?.group_outcomes {
-        return wait_for_selected(context, &legacy::group::jobs_to_await(context, selection).await?).await;
+        return wait_without_totals(context, selection).await;
     }
-    let Some(group) = read_group(context, name).await? else { return wait_for_selected(context, &[]).await };
+    let group = match read_group(context, name).await {
+        // The totals include every user's jobs, so a token that can read only its own jobs has no access to them.
+        Err(failure) if failure.rejection().is_some_and(|error| error.code == "forbidden") => {
+            return wait_without_totals(context, selection).await;
+        }
+        response => response?,
+    };
+    let Some(group) = group else { return wait_for_selected(context, &[]).await };
     let is_whole_group = selection.properties().len() == 1;
     let finished = if is_whole_group { "error" } else { "error,canceled" };
     let mut ids = resolve_selector::resolve_live_ids(context, selection).await?;
@@ -38,6 +45,11 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         false => context.output.note(&describe_totals(&group)),
     }
     Ok(ExitKind::ok_if(group.outcome == Some(StatusName(Status::Success))))
+}
+
+/// Waits for the visible members, and derives the outcome from them.
+async fn wait_without_totals(context: &CliContext, selection: &SelectorArgs) -> CliResult {
+    wait_for_selected(context, &legacy::group::jobs_to_await(context, selection).await?).await
 }
 
 /// Waits for `ids`, and then for the members that were submitted or retried in the meantime.
