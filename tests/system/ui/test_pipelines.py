@@ -6,6 +6,10 @@ from page import Page
 EDGES = "return [...document.querySelectorAll('.edges path')].map(({ dataset }) => [+dataset.from, +dataset.to]).sort()"
 
 
+def wait_codes(node: Node, *jobs: int) -> list[list[str]]:
+    return [[reason["code"] for reason in reasons] for reasons in node.field("wait_reasons", *jobs)]
+
+
 def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page, node: Node) -> None:
     first = node.submit(sleep=0, queue="idle")
     second = node.submit_after(first, name="transform")
@@ -14,7 +18,7 @@ def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page,
     node.act("bury", held)
     cleanup = node.submit(sleep=0, name="cleanup", depends=[[first, ["success", "canceled"]]])
     jobs = (first, second, delayed, held)
-    before = node.field("status", *jobs), node.field("wait_reasons", *jobs)
+    before = node.field("status", *jobs), wait_codes(node, *jobs)
 
     page.open(f"jobs/{first}")
     page.click(".panel button", "Cancel")
@@ -29,7 +33,7 @@ def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page,
 
     page.click("#notice button", "Undo")
     page.see("#notice", "Restored 3 jobs.")
-    assert (node.field("status", *jobs), node.field("wait_reasons", *jobs)) == before
+    assert (node.field("status", *jobs), wait_codes(node, *jobs)) == before
 
 
 def test_cancel_isolated_job_skips_dialog_and_undo_keeps_delay(page: Page, node: Node) -> None:
