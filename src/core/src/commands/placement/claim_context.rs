@@ -57,10 +57,11 @@ impl<'a> ClaimContext<'a> {
 }
 
 /// Returns whether a job can be prefetched. The job must need nothing but a slot. It must also be safe to rerun,
-/// because it is unknown whether the job ran if the pool is lost.
+/// because it is unknown whether the job ran if the pool is lost. A failure limit could not put a prefetched job on
+/// hold.
 pub fn can_prefetch(step: &ApplyContext, id: JobId) -> bool {
     let job = step.live_job(id).expect("a ready job is live");
     let needs_only_a_slot =
         job.limits().is_empty() && job.shape.resources.is_empty() && step.state.needs(job) == Needs::default();
-    needs_only_a_slot && job.policy.rerun_on_loss
+    needs_only_a_slot && job.policy.rerun_on_loss && job.policy.max_fails.is_none()
 }
