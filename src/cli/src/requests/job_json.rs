@@ -6,6 +6,8 @@ use raftq_api::{
 
 use super::{decoded::Decoded, legacy::sentences};
 
+const SIGKILL: i32 = 9;
+
 /// A job's typed fields, together with the JSON that `--json` and `--fields` print.
 pub type JobJson = Decoded<JobView>;
 
@@ -49,7 +51,9 @@ impl JobJson {
     /// Returns the signal that terminated the command, if known.
     pub fn signal(&self) -> Option<u8> {
         let attempt = self.last_attempt().filter(|attempt| attempt.exit_code.is_none())?;
-        u8::try_from(attempt.terminating_signal()?).ok()
+        // Older workers do not report the signal of a command that they killed for using too much memory.
+        let killed = (attempt.fail_reason.as_deref() == Some("ram")).then_some(SIGKILL);
+        u8::try_from(attempt.terminating_signal().or(killed)?).ok()
     }
 
     /// Returns the worker's description of the last failure: why the command did not start, or why its result is
