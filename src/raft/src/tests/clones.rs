@@ -45,6 +45,8 @@ async fn listener() -> (TcpListener, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cloned_node_yields_to_reachable_original() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    // Bootstrapping needs only a majority, and a copy of a node that has not joined yet would never contact the others.
+    cluster.wait_for_convergence().await;
     for id in 1..=3 {
         cluster.halt(id).await;
     }
