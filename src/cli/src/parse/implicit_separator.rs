@@ -76,6 +76,6 @@ mod tests {
     #[test]
     fn invalid_value_before_command_is_reported() {
         let error = read("submit --time-limit soon ls -l").expect_err("no time");
-        assert!(error.to_string().contains("unknown duration soon"), "{error}");
+        assert!(error.to_string().contains("invalid duration 'soon'"), "{error}");
     }
 }

@@ -156,7 +156,7 @@ mod tests {
         stopping.cancel();
         let sent: io::Result<Vec<Bytes>> =
             chunks(TaskTracker::new(), stopping, STALL_TIMEOUT, written).try_collect().await;
-        assert_eq!(sent.expect_err("the node stops").to_string(), "the node stops");
+        assert_eq!(sent.expect_err("the node is stopping").to_string(), "the node is stopping");
     }
 
     #[tokio::test]

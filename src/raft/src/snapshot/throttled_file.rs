@@ -83,7 +83,7 @@ mod tests {
         let file = ThrottledFile::new(tempfile::tempfile().expect("a file"), stopping.clone());
         let file = file.write_chunk(Bytes::from_static(b"begun")).await.expect("written");
         stopping.cancel();
-        let error = file.write_chunk(Bytes::from_static(b"more")).await.err().expect("the node stops");
-        assert_eq!(error.to_string(), "the node stops");
+        let error = file.write_chunk(Bytes::from_static(b"more")).await.err().expect("the node is stopping");
+        assert_eq!(error.to_string(), "the node is stopping");
     }
 }

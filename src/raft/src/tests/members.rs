@@ -342,7 +342,7 @@ async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_bac
         };
         wait_until("the node names the voter that it waits for", waits).await;
     }
-    let advice = format!("Start node {down} again");
+    let advice = format!("Restart node {down}");
     wait_until("the problem says what to do", async || {
         leader.problem().is_some_and(|problem| problem.contains(&advice))
     })

@@ -182,7 +182,7 @@ async fn snapshot_in_progress_at_shutdown_is_cleaned_up() {
     wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
     cluster.halt(1).await;
     let given_up = writing.await.expect("no panic").expect_err("the node stopped");
-    assert_eq!(given_up.to_string(), "the node stops");
+    assert_eq!(given_up.to_string(), "the node is stopping");
     wait_until("nothing is left of it", async || files().count() == 0).await;
     cluster.restart(1).await;
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");

@@ -54,7 +54,7 @@ async fn advance_on_signals(mut ending: TerminationSignals, phase: watch::Sender
         phase.send_modify(|phase| *phase = phase.next());
         match *phase.borrow() {
             ShutdownPhase::Graceful => {
-                tracing::info!(signal = name, "stopping gracefully; send the signal again to stop immediately")
+                tracing::info!(signal = name, "stopping gracefully; send the signal again to stop immediately");
             }
             ShutdownPhase::Immediate | ShutdownPhase::Serving => tracing::warn!(signal = name, "stopping immediately"),
         }

@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn read_rejects_invalid_scratch_files() {
         for (result, jobs, because) in [
-            (&b"{"[..], &b""[..], "result file: line 1: this is not JSON: it ends too early"),
+            (&b"{"[..], &b""[..], "result file: line 1: this is not JSON: unexpected end of input"),
             (b"1e400", b"", "result file: number out of range"),
             (b"\xff", b"", "result file: byte 0xff"),
             (&[b'1'; RESULT_BYTES_MAX as usize + 1], b"", "result file: over"),

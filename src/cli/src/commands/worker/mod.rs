@@ -162,7 +162,7 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     let working = async {
         let observer = ProgressPrinter::new(context.output);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
-        let ended = remote::run(worker, &config, supervisor).await;
+        let ended = Box::pin(remote::run(worker, &config, supervisor)).await;
         if args.exit_when_idle {
             idle_exit_warning::warn_waiting_jobs(&context, &args.queue).await;
         }
