@@ -564,7 +564,7 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     assert_eq!(typed(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
     let said = typed(&cluster, &list("echo part >> ran")).stdout;
     assert!(
-        said.starts_with("3\n4\n") && said.contains("blocks group `p`") && said.contains("`raftq cancel 1`"),
+        said.starts_with("3\n4\n") && said.contains("blocks group `p`") && said.contains("`raftq delete 1`"),
         "{said}"
     );
     let live = typed(&cluster, "raftq kick 2 2>&1");

@@ -51,11 +51,11 @@ impl SubmittedGroups {
         Some(match left.len() - 1 {
             0 => format!(
                 "job {first} has failed and is not in this list, but blocks group `{group}`; if you fixed its line, \
-                 discard it: `raftq cancel {ids}`"
+                 discard it: `raftq delete {ids}`"
             ),
             more => format!(
                 "job {first} of group `{group}` and {more} more have failed and are not in this list, but block their \
-                 groups; if you fixed their lines, discard them: `raftq cancel {ids}`{}",
+                 groups; if you fixed their lines, discard them: `raftq delete {ids}`{}",
                 if more < BURIED_LISTED_MAX { "" } else { ", and so on" }
             ),
         })
@@ -79,7 +79,7 @@ mod tests {
         let aside = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
         assert_eq!(told(vec![job(7, "parts"), job(6, "other"), aside]), "");
         let two = told(vec![job(4, "parts"), job(2, "parts")]);
-        assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.ends_with("`raftq cancel 2 4`"), "{two}");
+        assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.ends_with("`raftq delete 2 4`"), "{two}");
         assert!(told((10..99).map(|id| job(id, "parts")).collect()).ends_with(" 28 29`, and so on"));
     }
 }
