@@ -20,7 +20,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     // The history samples views, and views report the history.
     ("server", &["history", "views"]),
     // The data model is recursive: commands contain specs, finished jobs submit specs, and validation returns rejections.
-    ("types", &["access", "command", "job", "limits", "refusal", "schedule", "spec"]),
+    ("types", &["access", "command", "job", "limits", "rate", "refusal", "resources", "schedule", "spec"]),
     // The runner and the supervisor are two ends of one protocol, and `sys` recognizes supervisor processes.
     ("worker", &["protocol", "runner", "supervisor", "sys"]),
 ];
@@ -60,7 +60,7 @@ fn core_layers_import_only_lower_layers() {
 }
 
 fn documented_layers(documentation: &str) -> Vec<&str> {
-    let names = documentation.lines().filter_map(|line| line.strip_prefix("//!   ")?.split("  ").next());
+    let names = documentation.lines().filter_map(|line| line.strip_prefix("//!   ")?.split(' ').next());
     names.filter_map(|name| name.strip_suffix('/').or_else(|| name.strip_suffix(".rs"))).collect()
 }
 

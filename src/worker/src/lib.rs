@@ -34,6 +34,7 @@
 
 pub mod autoscaler;
 pub mod leases;
+mod older_nodes;
 mod protocol;
 mod registration;
 pub mod remote;

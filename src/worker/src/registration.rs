@@ -6,7 +6,7 @@ use raftq_client::{Call, Client, ClientError, Method, path_segment};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::remote::rejects_field;
+use crate::older_nodes::rejects_field;
 
 /// The fields that releases before feature level 11 reject. No job in such a cluster depends on them.
 const NEWER_FIELDS: [&str; 2] = ["instance", "named_resources"];

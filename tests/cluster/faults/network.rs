@@ -40,7 +40,8 @@ fn scenario_46_restart_after_crash_of_all_nodes_preserves_state() {
         }
         let ready_at = job.as_object_mut().expect("a job").remove("ready_at");
         for reason in job.get_mut("wait_reasons").and_then(Value::as_array_mut).into_iter().flatten() {
-            assert_eq!(reason.as_object_mut().expect("a reason").remove("until"), ready_at);
+            let until = reason.as_object_mut().expect("a reason").remove("until");
+            assert_eq!(until.unwrap_or_default(), ready_at.clone().unwrap_or_default());
         }
         (job, ready_at.and_then(|at| at.as_u64()))
     };

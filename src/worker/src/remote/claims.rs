@@ -9,8 +9,9 @@ use raftq_common::clock::boottime::Boottime;
 use raftq_types::job::Needs;
 use tokio::time::Instant;
 
-use super::{CLAIM_TIMEOUT, RemoteWorker, SHUTDOWN_GRACE, lease_requests::rejects_field, task_input};
+use super::{CLAIM_TIMEOUT, RemoteWorker, SHUTDOWN_GRACE, task_input};
 use crate::leases::{LeaseGrant, actions};
+use crate::older_nodes::rejects_field;
 
 /// The long-poll duration of a claim. A worker that is shutting down must wait for the response, because the leases in
 /// a dropped response are treated as lost.

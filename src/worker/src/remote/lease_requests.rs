@@ -14,12 +14,6 @@ pub fn to_lease_item(call: LeaseCall, live: &mut LiveOutputCollector) -> LeaseIt
     LeaseItem { job, lease, output, jobs, ..action.into() }
 }
 
-/// Whether the error rejects a field with this name, as an older release does with fields that it does not know.
-pub fn rejects_field(error: &ErrorBody, name: &str) -> bool {
-    let field = error.details.get("field").and_then(|field| field.as_str());
-    &*error.code == "invalid" && field.and_then(|field| field.rsplit('.').next()) == Some(name)
-}
-
 /// Wraps a line that is not JSON in a string. The cluster then rejects the invalid spec, as it does for the pool.
 fn child_spec_json(line: &str) -> Option<Box<RawValue>> {
     let string = || serde_json::value::to_raw_value(line).ok();
@@ -66,12 +60,6 @@ mod tests {
                     "checkpoint": "c",
                     "log": [{ "type": "message", "text": "... 2 lines dropped ..." }, { "type": "message", "text": "b" }] })
         );
-    }
-
-    #[test]
-    fn rejects_field_matches_nested_field_by_name() {
-        let error = ErrorBody::new("invalid", "unknown field").with("field", "claim.largest_first");
-        assert!(rejects_field(&error, "largest_first") && !rejects_field(&error, "first"));
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod task_input;
 
 pub use config::{Observer, RemoteWorkerConfig, SLOTS_MAX, WorkerContext};
 pub use heartbeat::TTL_MS;
-pub(crate) use lease_requests::rejects_field;
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
