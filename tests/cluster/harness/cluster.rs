@@ -2,6 +2,7 @@
 
 use std::{fmt::Write, fs, path::Path, time::Duration};
 
+use raftq_types::feature_level::FeatureLevel;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -61,8 +62,19 @@ impl Builder {
         Self { host: Some(host), ..self }
     }
 
-    /// Starts the cluster and waits until every node is ready.
+    /// Starts the cluster and waits until every node is ready and has the newest feature level.
     pub fn start(self) -> Cluster {
+        let cluster = self.start_on_free_ports();
+        // A new cluster is ready before it raises its level, and it cannot raise its level while a member is down.
+        for node in &cluster.nodes {
+            eventually(&format!("node {} has the newest feature level", node.id), SETTLE, || {
+                status(node).filter(|view| view["feature_level"] == FeatureLevel::NEWEST.0)
+            });
+        }
+        cluster
+    }
+
+    fn start_on_free_ports(&self) -> Cluster {
         for _ in 1..START_ATTEMPTS {
             let cluster = self.lay_out();
             cluster.start_all();

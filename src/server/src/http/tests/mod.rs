@@ -149,7 +149,7 @@ impl TestCluster {
         Self { nodes, client, _directory: directory }
     }
 
-    /// Forms the cluster through the API and waits for a leader.
+    /// Forms the cluster through the API, and waits until every node is ready and has the newest feature level.
     async fn formed(size: u64) -> Self {
         let stage = Self::of(size).await;
         let (formed, ()) = tokio::join!(stage.post(0, "/v1/cluster/init", ""), stage.give_settings());
@@ -163,6 +163,9 @@ impl TestCluster {
                 all
             })
             .await;
+        for node in stage.nodes.iter().filter_map(|member| member.node.as_ref()) {
+            stage.until("the newest level", async || node.feature_level() == raftq_raft::FeatureLevel::NEWEST).await;
+        }
         stage
     }
 
