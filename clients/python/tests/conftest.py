@@ -29,17 +29,14 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One cluster for all tests. Each test uses separate queues."""
+    """One cluster for all tests, at the newest feature level. Each test uses separate queues."""
     started = Cluster(tmp_path_factory.mktemp("cluster"))
-    yield started
-    started.stop()
-
-
-@pytest.fixture(scope="session")
-def upgraded(cluster: Cluster) -> None:
-    """Waits until the cluster has reached the feature level of groups, tenants and named resources."""
-    with raftq.Client(cluster.servers) as client:
-        eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 11)
+    try:
+        with raftq.Client(started.servers) as client:
+            eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 11)
+        yield started
+    finally:
+        started.stop()
 
 
 @pytest.fixture

@@ -15,8 +15,6 @@ from fake_node import Mock
 import raftq
 import raftq.aio
 
-pytestmark = pytest.mark.usefixtures("upgraded")
-
 
 def fail_next(client: raftq.Client, queue: str, kind: str = "body") -> None:
     with client.worker(queue, kind) as worker:

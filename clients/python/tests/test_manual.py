@@ -126,7 +126,6 @@ def test_quick_start_prints_documented_output(manual: pathlib.Path, environment:
     assert run("sh", "-c", script, cwd=manual, env=installed) == "".join(line for line in lines if not line.startswith("$ "))
 
 
-@pytest.mark.usefixtures("upgraded")
 def test_programs_of_the_manual_run(
     client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
 ) -> None:

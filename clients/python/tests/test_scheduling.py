@@ -16,8 +16,6 @@ import raftq.aio
 from raftq.__main__ import main
 from raftq.worker.resources import device_ids
 
-pytestmark = pytest.mark.usefixtures("upgraded")
-
 GPU_MODULE = """
 import os, signal, raftq
 client = raftq.Client()
