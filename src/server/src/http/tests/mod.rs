@@ -21,6 +21,7 @@ mod metrics;
 mod middleware;
 mod output;
 mod pipelines;
+mod reruns;
 mod revalidation;
 mod schedules;
 mod scheduling_options;
