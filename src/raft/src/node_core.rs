@@ -227,8 +227,12 @@ impl NodeCore {
     ) -> Result<CommittedResponse, ProposeError> {
         match self.propose(request.clone(), deadline).await {
             Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                // The leader may run an older version.
-                request.command.downgrade(self.replica.summary().feature_level.rules());
+                // The leader may run an older version, which cannot decode newer jobs and so cannot reject them.
+                let level = self.replica.summary().feature_level;
+                if level < self.replica.knows {
+                    request.command.downgrade(level.rules());
+                    request.command.refuse_newer(level);
+                }
                 // Check the size locally, because the leader could only report a generic failure.
                 let (request, _) = handle::encode(request).await?;
                 let within = deadline.saturating_duration_since(Instant::now());
