@@ -95,6 +95,10 @@ fn update(step: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal>
     if *old != spec {
         edit::edit_one(step, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
     }
+    // The edit finishes a job whose dependency failed while a delay still protected the job, before feature level 7.
+    if step.live_job(id).is_none() {
+        return Ok(());
+    }
     step.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
     let (stored, _) = step.spec(id).expect("a job has a spec");
     let submitted_at = step.submitted_at();
