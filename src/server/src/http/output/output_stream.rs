@@ -126,7 +126,7 @@ impl OutputReader {
     pub async fn extent(&mut self, from: u64) -> Extent {
         let (mut extent, mut moved_at) = (self.current_extent(from).await, Instant::now());
         while !self.is_running
-            && extent.begins > from
+            && self.needs_more_file_data(extent, from)
             && moved_at.elapsed() < LAST_BYTES_TIMEOUT
             && (extent.is_open || self.has_just_finished())
         {
@@ -137,6 +137,11 @@ impl OutputReader {
             }
         }
         extent
+    }
+
+    /// Returns whether only a file can supply the missing bytes, or the original bytes of an inexact record.
+    fn needs_more_file_data(&self, extent: Extent, from: u64) -> bool {
+        extent.begins > from || (self.texts.is_lossy && extent.kept < extent.end)
     }
 
     fn has_just_finished(&self) -> bool {
@@ -236,6 +241,8 @@ struct InlineOutput {
     total: Option<u64>,
     /// Whether the stream is finished and `parts` contains all of it.
     is_whole: bool,
+    /// Whether `parts` has question marks in place of bytes that are not valid UTF-8.
+    is_lossy: bool,
 }
 
 impl InlineOutput {
@@ -247,11 +254,13 @@ impl InlineOutput {
         // Without an exit code, the command's exit was not observed, so missing text does not imply empty output.
         let Some(text) = text else {
             let is_whole = record.exit_code.is_some();
-            return Self { parts: Vec::new(), total: is_whole.then_some(0), is_whole };
+            return Self { total: is_whole.then_some(0), is_whole, ..Self::default() };
         };
         let (written, total) = (Written::kept(text), Written::total_of_kept(text));
-        let is_whole = written.is_whole() && total.is_some() && !text.contains(REPLACEMENT_CHARACTER);
-        Self { parts: written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into(), total, is_whole }
+        let is_lossy = text.contains(REPLACEMENT_CHARACTER);
+        let is_whole = written.is_whole() && total.is_some() && !is_lossy;
+        let parts = written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into();
+        Self { parts, total, is_whole, is_lossy }
     }
 
     async fn from_live_output(http: &HttpState, run: AttemptId, stream: Stream) -> Self {
@@ -265,7 +274,7 @@ impl InlineOutput {
         Self {
             parts: vec![(begins, to_original_bytes(known))],
             total: Some(begins + known.len() as u64),
-            is_whole: false,
+            ..Self::default()
         }
     }
 
