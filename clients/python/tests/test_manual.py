@@ -1,4 +1,4 @@
-"""Runs the examples in docs/python.md."""
+"""Runs the examples in docs/python.md, and the Python example in docs/workers.md."""
 
 from __future__ import annotations
 
@@ -137,6 +137,17 @@ def test_programs_of_the_manual_run(
     with start("-m", "raftq", "worker", "tasks") as process:
         assert run(sys.executable, "call.py", cwd=manual, env=environment) == documented_output(manual, "call.py")
         end(process)
+
+
+def test_worker_without_client_library_runs_job(client: raftq.Client, manual: pathlib.Path, queue: str, start: Start) -> None:
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/workers.md").read_text(), re.DOTALL)
+    (manual / "mailer.py").write_text(program.replace('"queues": ["mail"]', f'"queues": ["{queue}"]'))
+    with start("mailer.py") as process:
+        try:
+            assert client.submit(queue=queue, kind="mail", body="to ann").wait(60).result == {"sent": True}
+        finally:
+            process.kill()
+        assert process.communicate()[0] == "sending to ann\n"
 
 
 def test_tracing_example_continues_trace_in_worker(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
