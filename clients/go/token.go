@@ -1,9 +1,11 @@
 package raftq
 
 import (
+	"encoding/binary"
 	"os"
 	"strings"
 	"sync"
+	"unicode/utf16"
 )
 
 // A tokenSource provides the current bearer token, which is empty if the client has no token.
@@ -43,11 +45,27 @@ func readTokenFile(path string) (string, error) {
 	if err != nil {
 		return "", newError(ErrInvalid, "cannot read the token file: %w; check Config.TokenFile or RAFTQ_TOKEN_FILE", err)
 	}
-	token, err := parseToken(string(content))
+	token, err := parseToken(decodeText(content))
 	if err == nil && token == "" {
 		return "", newError(ErrInvalid, "cannot use the token file %s: the file is empty; see `raftq token --help`", path)
 	}
 	return token, err
+}
+
+// decodeText decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. It removes the byte order mark.
+func decodeText(content []byte) string {
+	const byteOrderMark = '\uFEFF'
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(content) < 2 || order.Uint16(content) != byteOrderMark {
+			continue
+		}
+		var units []uint16
+		for rest := content[2:]; len(rest) >= 2; rest = rest[2:] {
+			units = append(units, order.Uint16(rest))
+		}
+		return string(utf16.Decode(units))
+	}
+	return strings.TrimPrefix(string(content), string(byteOrderMark))
 }
 
 func parseToken(text string) (string, error) {

@@ -45,7 +45,14 @@ func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
 		authorization.Store(r.Header.Get("Authorization"))
 	}))
 	e := newEnvironment(t, raftq.Config{Timeout: patience})
-	for _, step := range [][2]string{{"one\n", "Bearer one"}, {"two\n", "Bearer two"}, {"", "Bearer two"}} {
+	for _, step := range [][2]string{
+		{"one\n", "Bearer one"},
+		{"two\n", "Bearer two"},
+		{"", "Bearer two"},
+		{"\xef\xbb\xbfmarked\r\n", "Bearer marked"},
+		{"\xff\xfel\x00e\x00\n\x00", "Bearer le"},
+		{"\xfe\xff\x00b\x00e\x00\n", "Bearer be"},
+	} {
 		writeFile(t, path, step[0])
 		assertIs(t, e.client.Do(e.ctx, "GET", "/v1/auth", nil, nil), nil)
 		assertEqual(t, authorization.Load(), any(step[1]))

@@ -45,6 +45,17 @@ test("read_token_file_during_rotation_keeps_the_previous_token", (t) => {
   assert.equal(source.current(), "new");
 });
 
+test("read_token_file_with_byte_order_mark_decodes_the_token", (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "raftq-token-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const tokenFile = join(directory, "token");
+  const text = "\ufeffsecret\r\n";
+  for (const content of [Buffer.from(text), Buffer.from(text, "utf16le"), Buffer.from(text, "utf16le").swap16()]) {
+    writeFileSync(tokenFile, content);
+    assert.equal(new TokenSource({ tokenFile }).current(), "secret");
+  }
+});
+
 test("check_malformed_token_does_not_reveal_the_token", () => {
   assert.throws(
     () => new TokenSource({ token: "top\nsecret" }),

@@ -41,9 +41,17 @@ export function resolveConfig(options: ClientOptions, env: NodeJS.ProcessEnv = p
   };
 }
 
+const UTF16_BYTE_ORDER_MARKS = new Map([
+  ["fffe", "utf-16le"],
+  ["feff", "utf-16be"],
+]);
+
+/** Reads UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. */
 export function readTextFile(field: string, path: string): string {
   try {
-    return readFileSync(path, "utf8");
+    const content = readFileSync(path);
+    const encoding = UTF16_BYTE_ORDER_MARKS.get(content.toString("hex", 0, 2)) ?? "utf-8";
+    return new TextDecoder(encoding).decode(content);
   } catch (error) {
     throw invalid(field, `cannot read ${path}: ${messageOf(error)}; check the path and its permissions`, error);
   }
