@@ -9,7 +9,7 @@
 #       static_configs: [{ targets: ["10.0.0.1:7401", "10.0.0.2:7401", "10.0.0.3:7401"] }]
 #
 # The user of Prometheus must be able to read the token: raftq token create prometheus --role read > raftq-token
-# The token ends after a year; RaftqTokenEnds says so two weeks before.
+# The token expires after a year, and RaftqTokenEnds fires two weeks earlier.
 #
 # The rules take all series of the name for one cluster. With several clusters in one Prometheus, give each a copy of the
 # rules that selects its own job.

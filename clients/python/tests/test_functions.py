@@ -338,7 +338,7 @@ def test_threads_have_no_time_limit_and_say_so(module: Module) -> None:
     worker = module.worker("--threads")
     assert module.add.delay(1).get(60) == 2
     worker.terminate()
-    assert "these have no time limit: functions_" in worker.communicate(timeout=20)[1]
+    assert "these functions have no time limit: functions_" in worker.communicate(timeout=20)[1]
 
 
 def test_function_that_looks_whether_it_is_canceled_ends_in_order(module: Module, tmp_path: pathlib.Path) -> None:
@@ -444,7 +444,7 @@ def test_result_that_can_not_be_kept_does_not_repeat_the_work(module: Module) ->
     module.worker()
     done = module.odd.delay("date")
     assert done.get(60) is None
-    assert any("not kept" in line["text"] for line in done.job.log())
+    assert any("was discarded" in line["text"] for line in done.job.log())
 
 
 def test_result_that_a_job_has_no_room_for_is_a_failure(module: Module) -> None:

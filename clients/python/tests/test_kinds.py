@@ -141,12 +141,12 @@ def test_functions_to_which_a_decorator_gives_one_name_are_told_apart() -> None:
 
 @pytest.mark.parametrize("limit", [0, -1, "soon"])
 def test_time_limit_has_to_be_seconds(limit: Any) -> None:
-    with pytest.raises(ValueError, match="give seconds"):
+    with pytest.raises(ValueError, match="expected a number of seconds"):
         raftq.Client().task(timeout_s=limit)(print)
 
 
 def test_body_that_is_json_is_refused_with_the_right_field() -> None:
-    with pytest.raises(TypeError, match="give JSON as `args`"):
+    with pytest.raises(TypeError, match="pass JSON as `args`"):
         raftq.Client().submit(body={"to": "ann"})  # type: ignore[arg-type]
 
 

@@ -105,5 +105,5 @@ def test_worker_finds_functions_at_any_depth_of_a_package(tmp_path: pathlib.Path
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     )
     assert done.stdout == "python python:app.jobs.mail:send python:app.jobs.without_init.sms:send python:app.top:send\n"
-    assert "app.jobs.broken can't be imported" in done.stderr
+    assert "cannot import app.jobs.broken" in done.stderr
     assert "use another client" in done.stderr

@@ -192,7 +192,7 @@ def test_reloader_ends_after_its_worker(run: Run, tmp_path: pathlib.Path, number
 @pytest.mark.parametrize("options", [(), ("--threads",)])
 def test_module_that_is_not_there_is_named(run: Run, options: tuple[str, ...]) -> None:
     _, errors = run("-m", "raftq", "worker", "shop.tasks", *options).communicate(timeout=60)
-    assert "there is no module shop, neither in" in errors
+    assert "cannot find the module shop in" in errors
     assert "Traceback" not in errors
 
 

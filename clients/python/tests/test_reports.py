@@ -155,7 +155,7 @@ def test_worker_ends_though_a_task_tells_something_after_its_end(mock: Mock, cap
     thread.join(10)
     assert not thread.is_alive()
     assert [item["do"] for item in queue.calls] == ["finish"]
-    assert "job 1 has ended, so its log is not kept" in caplog.text
+    assert "job 1 has finished, so its log was discarded" in caplog.text
 
 
 def test_refused_claim_leaves_running_tasks_their_time(mock: Mock) -> None:
@@ -183,7 +183,7 @@ def test_error_after_the_end_of_a_task_is_logged(mock: Mock, caplog: pytest.LogC
         task.succeed()
         raise ValueError("too late")
     assert queue.ends() == [(1, "success")]
-    assert "job 1 had ended before this error: ValueError('too late')" in caplog.text
+    assert "job 1 had already finished before this error: ValueError('too late')" in caplog.text
 
 
 def test_loop_that_ends_no_task_is_told_so(mock: Mock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -143,9 +143,9 @@ def test_only_errors_that_may_pass_are_tried_again(client: raftq.Client) -> None
     ]
     listed = client.task(retry_on=[ConnectionError, TimeoutError])(print)
     assert listed.options["retry_on"] == function.options["retry_on"]
-    with pytest.raises(TypeError, match="give exceptions"):
+    with pytest.raises(TypeError, match="expected exceptions"):
         client.task(retry_on="ConnectionError")(print)  # type: ignore[call-overload]
-    with pytest.raises(TypeError, match="from the decorator"):
+    with pytest.raises(TypeError, match="in the decorator"):
         function.using(retry_on=ConnectionError)
 
 
@@ -217,7 +217,7 @@ def test_chain_does_not_go_on_without_a_result() -> None:
         return f"got {value}"
 
     with client.testing() as jobs:
-        with pytest.raises(raftq.JobFailed, match="the next function can't get this result"):
+        with pytest.raises(raftq.JobFailed, match="cannot pass this result to the next function"):
             client.chain(day.spec(), text).get()
         assert day.delay().get() is None
     assert jobs[0].fields["ops"][1]["attempts"] == 0
@@ -271,7 +271,7 @@ def test_job_that_deletes_itself_is_not_found(client: raftq.Client) -> None:
 
 
 def test_moment_is_no_span(client: raftq.Client) -> None:
-    with pytest.raises(TypeError, match="expire_ms is how long, and not when"):
+    with pytest.raises(TypeError, match="invalid expire_ms: expected a duration"):
         client.task(expire_ms=datetime.datetime.now(datetime.timezone.utc))(print)  # type: ignore[call-overload]
 
 
@@ -302,5 +302,5 @@ def test_generator_that_a_decorator_runs_is_a_function(client: raftq.Client) -> 
 def test_worker_refuses_a_handler_that_would_not_run(client: raftq.Client, handle: Callable[..., Any]) -> None:
     worker = client.worker()
     worker.stop()
-    with pytest.raises(TypeError, match="would run none of its code"):
+    with pytest.raises(TypeError, match="its code would never run"):
         worker.run(handle)

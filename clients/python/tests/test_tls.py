@@ -23,7 +23,7 @@ import raftq
 import raftq.aio
 from raftq._transport.nodes import NodeSelector
 
-UNTRUSTED = "not signed by any CA that is trusted here; give the cluster's api-ca.pem as `ca`, or name it in RAFTQ_CA"
+UNTRUSTED = "not signed by any CA that is trusted here; use the cluster's api-ca.pem as `ca`, or name it in RAFTQ_CA"
 
 
 @pytest.fixture(scope="module")
@@ -147,9 +147,9 @@ def test_node_that_does_not_greet_has_got_no_write(secure: Cluster, queue: str) 
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         silent = f"127.0.0.1:{frozen.getsockname()[1]}"
         raftq.Client(f"{silent},{secure.servers}", ca=secure.ca).submit(queue=queue, body="x")
-        with pytest.raises(raftq.Unreachable, match="no TLS connection came about in time"):
+        with pytest.raises(raftq.Unreachable, match="the TLS connection timed out"):
             raftq.Client(silent, ca=secure.ca, timeout=1).submit(queue=queue, body="x")
-        with pytest.raises(raftq.Unreachable, match="no connection came about in time"):
+        with pytest.raises(raftq.Unreachable, match="the connection timed out"):
             asyncio.run(submit(silent))
 
 
@@ -206,10 +206,10 @@ def test_tls_is_spoken_with_all_servers_or_with_none(other_ca: pathlib.Path, tmp
     assert NodeSelector("a:1, b:2", other_ca).named == "https://a:1,https://b:2"
     assert NodeSelector(["https://a:1/", "b:2"]).named == "https://a:1,https://b:2"
     assert NodeSelector("http://a:1,b:2", other_ca).named == "a:1,b:2"
-    with pytest.raises(ValueError, match="name all in the same way"):
+    with pytest.raises(ValueError, match="use the same scheme"):
         NodeSelector("http://a:1,https://b:2")
     with pytest.raises(ValueError, match="No such file"):
         NodeSelector("a:1", tmp_path / "none.pem")
     (tmp_path / "empty.pem").touch()
-    with pytest.raises(ValueError, match=r"give the cluster's api-ca\.pem"):
+    with pytest.raises(ValueError, match=r"use the cluster's api-ca\.pem"):
         NodeSelector("a:1", tmp_path / "empty.pem")

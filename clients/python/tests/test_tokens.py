@@ -18,6 +18,7 @@ from package import PACKAGE
 
 import raftq
 import raftq.aio
+from raftq._transport.credentials import Credentials
 
 TOKEN = "raftq_k3f9x2ab_secret"
 
@@ -136,7 +137,7 @@ def test_token_that_ends_soon_is_told_once(guarded: Guarded, caplog: pytest.LogC
         client = raftq.Client(guarded.servers, ca=guarded.cluster.ca, token_file=token)
         for _ in range(2):
             client.request("GET", "/v1/cluster")
-    assert [record.message.split(" on ")[0] for record in caplog.records] == ["this token ends"]
+    assert [record.message.split(" on ")[0] for record in caplog.records] == ["this token expires"]
 
 
 def test_explicit_token_comes_first_then_the_file_then_the_variable(
@@ -157,12 +158,20 @@ def test_explicit_token_comes_first_then_the_file_then_the_variable(
 
 
 def test_faulty_token_is_not_told(tmp_path: pathlib.Path) -> None:
-    with pytest.raises(ValueError, match=r"^what stands in `token` is no raftq token$"):
+    with pytest.raises(
+        ValueError, match=r"^invalid token in `token`: expected one word of printable ASCII; copy the token again$"
+    ):
         raftq.Client("a:1", token=f"{TOKEN}\r\nhost: b")
     with pytest.raises(ValueError, match="No such file"):
         raftq.Client("a:1", token_file=tmp_path / "none")
     with pytest.raises(ValueError, match="either"):
         raftq.Client("a:1", token=TOKEN, token_file=tmp_path / "none")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_token_file_with_byte_order_mark_is_decoded(tmp_path: pathlib.Path, encoding: str) -> None:
+    (tmp_path / "token").write_bytes(f"\ufeff{TOKEN}\r\n".encode(encoding))
+    assert Credentials(None, tmp_path / "token").token == TOKEN
 
 
 def test_file_that_was_replaced_is_read_again(mock: Mock, tmp_path: pathlib.Path) -> None:
@@ -191,4 +200,4 @@ def test_file_that_others_can_read_is_told_once(
         file.parent.chmod(of_directory)
         for _ in range(2):
             raftq.Client("127.0.0.1:1", token_file=file)
-    assert caplog.text.count(f"others on this machine can read the token in {file}: chmod go-rwx {file}") == warnings
+    assert caplog.text.count(f"other users can read the token in {file}; run chmod go-rwx {file}") == warnings

@@ -47,7 +47,7 @@ def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> 
     assert jobs[0].wait(10).result == 3
     done = jobs.pop().wait(10)
     assert done.result is None
-    assert any("no JSON" in line["text"] for line in done.log()), "the work has been done, so it must not be done again"
+    assert any("not valid JSON" in line["text"] for line in done.log()), "the work has been done, so it must not be done again"
     reasons = []
     for job in jobs[1:]:
         with pytest.raises(raftq.JobFailed) as raised:
@@ -137,8 +137,8 @@ def test_value_that_a_node_would_refuse_is_dropped_alone(
         task.succeed()
     assert task.job["checkpoint"] == (most if name == "checkpoint" else {"row": 17})
     lines = [line["text"].split(":")[0] for line in job.log()]
-    assert (lines.count("x"), lines.count(f"a {name} was not kept")) == (1, 1)
-    assert caplog.text.count("was not kept") == 1
+    assert (lines.count("x"), lines.count(f"cannot store the {name}")) == (1, 1)
+    assert caplog.text.count("cannot store the") == 1
 
 
 def test_long_reason_for_burying_is_cut(client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture) -> None:

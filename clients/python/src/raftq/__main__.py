@@ -103,7 +103,7 @@ def _run_in_threads(args: argparse.Namespace) -> int:
     log_setup.set_default_levels()
     functions = client.functions
     if functions.limits:
-        log.warning("a thread can't be stopped, so these have no time limit: %s", ", ".join(functions.limits))
+        log.warning("cannot stop a thread, so these functions have no time limit: %s", ", ".join(functions.limits))
     if args.gpus:
         log.warning("threads share one device list, so each function must use only the devices in raftq.current_task().gpus")
     with _worker(client, args, functions.queues, functions.kinds) as worker:

@@ -52,7 +52,7 @@ async def _connect(nodes: NodeSelector, node: str, seconds: float) -> _Streams:
     try:
         return await asyncio.wait_for(asyncio.open_connection(host, port, ssl=context), longest)
     except asyncio.TimeoutError:
-        raise ConnectionError("no connection came about in time") from None
+        raise ConnectionError("the connection timed out") from None
     except OSError as error:
         raise explain_tls_error(error, host) from None
 

@@ -161,7 +161,7 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     if isinstance(body, (bytes, bytearray)):
         sent["body"] = {"base64": b64encode(body).decode()}
     elif isinstance(body, (dict, list)) and "base64" not in body:
-        raise TypeError("`body` is text or bytes; give JSON as `args`, with a `kind`")
+        raise TypeError("invalid `body`: expected text or bytes; pass JSON as `args`, with a `kind`")
     if sent.get("ops"):
         sent["ops"] = [serialize_spec(op) for op in sent["ops"]]
     return sent
@@ -198,7 +198,7 @@ def times_to_ms(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the fields with each `timedelta` and `datetime` converted to milliseconds."""
     for name, value in fields.items():
         if isinstance(value, datetime) and name.endswith("_ms") and name != "run_at_ms":
-            raise TypeError(f"{name} is how long, and not when: give a timedelta or milliseconds")
+            raise TypeError(f"invalid {name}: expected a duration; pass a timedelta or milliseconds")
     return {name: _ms(value) if isinstance(value, (timedelta, datetime)) else value for name, value in fields.items()}
 
 

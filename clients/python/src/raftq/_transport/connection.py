@@ -75,7 +75,7 @@ def _connect(node: str, security: TlsConfig, seconds: float) -> socket.socket:
         return security.context.wrap_socket(opened, server_hostname=host)
     except socket.timeout:
         opened.close()
-        raise ConnectionError("no TLS connection came about in time") from None
+        raise ConnectionError("the TLS connection timed out") from None
     except OSError as error:
         opened.close()
         raise explain_tls_error(error, host) from None

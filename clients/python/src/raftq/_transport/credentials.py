@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import functools
 import logging
@@ -68,7 +69,7 @@ class Credentials:
         if ends.isdecimal() and (self._reminded_at is None or now() - self._reminded_at > REMIND_S):
             self._reminded_at = now()
             at = time.strftime("%Y-%m-%d %H:%M", time.localtime(int(ends) / 1000))
-            log.warning("this token ends on %s; an administrator makes a new one with `raftq token renew`", at)
+            log.warning("this token expires on %s; ask an administrator to run `raftq token renew`", at)
 
 
 def _version(file: str | None) -> tuple[int, int] | None:
@@ -84,7 +85,7 @@ def _checked(text: str, source: str) -> str:
     token = text.strip()
     if token and not TOKEN.fullmatch(token):
         # The message omits the text, which must not appear in logs.
-        raise ValueError(f"what stands in {source} is no raftq token")
+        raise ValueError(f"invalid token in {source}: expected one word of printable ASCII; copy the token again")
     return token
 
 
@@ -102,15 +103,17 @@ def _is_world_readable(file: Path) -> bool:
 @functools.cache
 def _warn_once(file: str) -> None:
     """Warns once per file, because a program may create a client for each request."""
-    log.warning("others on this machine can read the token in %s: chmod go-rwx %s", file, file)
+    log.warning("other users can read the token in %s; run chmod go-rwx %s", file, file)
 
 
 def _read(file: Path) -> str:
     if _is_world_readable(file):
         _warn_once(os.path.abspath(file))
     try:
-        return pathlib.Path(file).read_text("utf-8")
+        content = pathlib.Path(file).read_bytes()
+        # Windows programs add a byte order mark, and PowerShell writes UTF-16.
+        return content.decode("utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
     except UnicodeDecodeError:
-        raise ValueError(f"what stands in {file} is no raftq token") from None
+        raise ValueError(f"invalid token file {file}: expected UTF-8 text; save the token again") from None
     except OSError as error:
         raise ValueError(f"cannot read the token file {file}: {error.strerror}") from None

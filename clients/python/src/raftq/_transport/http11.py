@@ -53,7 +53,7 @@ class ResponseHead(NamedTuple):
     def length(self) -> int:
         length = self.headers.get("content-length", "0")
         if not length.isdecimal():
-            raise BadAnswer(f"content-length is {length!r}")
+            raise BadAnswer(f"cannot parse the response: invalid content-length {length!r}")
         return int(length)
 
 

@@ -39,7 +39,7 @@ class TlsConfig:
         named = [server.strip() for server in servers]
         plain, secure = (any(server.startswith(scheme) for server in named) for scheme in (HTTP, HTTPS))
         if plain and secure:
-            raise ValueError("some servers are named with http:// and some with https://; name all in the same way")
+            raise ValueError("cannot mix http:// and https:// servers: use the same scheme for every server")
         file = ca or os.environ.get("RAFTQ_CA")
         #: The CA file. The path is absolute, so that processes in other directories can use it.
         self.ca = os.path.abspath(file) if file and not plain else None
@@ -65,7 +65,7 @@ def _context(ca: str | None) -> ssl.SSLContext:
     try:
         context.load_verify_locations(ca)
     except ssl.SSLError:
-        raise ValueError(f"{ca} has no certificate in PEM form; give the cluster's api-ca.pem") from None
+        raise ValueError(f"invalid CA file {ca}: expected a PEM certificate; use the cluster's api-ca.pem") from None
     except OSError as error:
         raise ValueError(f"cannot read the CA file {ca}: {error.strerror}") from None
     return context

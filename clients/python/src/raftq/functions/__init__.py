@@ -168,7 +168,7 @@ class Function(Generic[P, T]):
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
         """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
         if "retry_on" in options:
-            raise TypeError("the worker reads retry_on from the decorator: @client.task(retry_on=...)")
+            raise TypeError("cannot set retry_on for one call: declare it in the decorator, as in @client.task(retry_on=...)")
         return type(self)(self.client, self.name, self.body, {**self.options, **options}, (self, options))
 
     @functools.cached_property
@@ -344,7 +344,7 @@ class FunctionRegistry:
     def kinds(self) -> list[str]:
         """The job kinds that a worker claims for these functions."""
         if len(self._known) > FUNCTIONS_MAX:
-            raise ValueError(f"a worker runs at most {FUNCTIONS_MAX} functions; start several with fewer modules each")
+            raise ValueError(f"a worker runs at most {FUNCTIONS_MAX} functions; divide the modules among several workers")
         return [GENERIC_KIND, *sorted(map(kind_of, self._known))]
 
     @property
@@ -381,7 +381,7 @@ class FunctionRegistry:
             return self.plain(result)
         except Exception as error:
             if "hands_on" in call:  # The next chain step must not run without this result.
-                raise Fail("result", f"the next function can't get this result: {error}", retryable=False) from error
+                raise Fail("result", f"cannot pass this result to the next function: {error}", retryable=False) from error
             return result  # The task logs the serialization error.
 
     def _defer_unknown(self, task: Task, name: str) -> None:

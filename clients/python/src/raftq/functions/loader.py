@@ -47,7 +47,7 @@ def load(names: Iterable[str]) -> Client:
             _import_optional(name)
     found = found or clients_with_functions()
     if clients_with_functions() - known - found:
-        log.warning("some functions below %s use another client, and don't run here: start a worker for each", ", ".join(names))
+        log.warning("skipping functions in %s that use another client: start one worker per client", ", ".join(names))
     if len(found) == 1:
         return found.pop()
     why = "use several clients; start a worker for each" if found else "decorate no function with @client.task"
@@ -60,9 +60,9 @@ def _import_required(name: str) -> ModuleType:
     except ModuleNotFoundError as error:
         if error.name is None or not f"{name}.".startswith(f"{error.name}."):
             raise  # The module exists, but one of its imports is missing.
-        where = f"neither in {os.getcwd()} nor where Python looks for others"
+        where = f"{os.getcwd()} or on the Python path"
         advice = "start the worker in the directory of your program, or set PYTHONPATH"
-        raise LoadError(f"there is no module {error.name}, {where}: {advice}") from None
+        raise LoadError(f"cannot find the module {error.name} in {where}; {advice}") from None
 
 
 def _clients(module: ModuleType) -> set[Client]:
@@ -94,4 +94,4 @@ def _import_optional(name: str) -> None:
     try:
         importlib.import_module(name)
     except (Exception, SystemExit):
-        log.exception("%s can't be imported, so its functions don't run here", name)
+        log.exception("cannot import %s, so this worker skips its functions", name)

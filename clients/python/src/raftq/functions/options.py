@@ -30,13 +30,15 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     own = expand_shorthands(copy.deepcopy(times_to_ms(options)))
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
-        raise ValueError(f"timeout_s is {limit!r}; give seconds")
+        raise ValueError(f"invalid timeout_s {limit!r}: expected a number of seconds")
     if isinstance(own.get("retry_on"), list):
         own["retry_on"] = tuple(own["retry_on"])
     try:
         isinstance(None, own.get("retry_on", ()))
     except TypeError:
-        raise TypeError(f"retry_on is {own['retry_on']!r}; give exceptions: retry_on=(ConnectionError, TimeoutError)") from None
+        raise TypeError(
+            f"invalid retry_on {own['retry_on']!r}: expected exceptions, such as (ConnectionError, TimeoutError)"
+        ) from None
     return own
 
 

@@ -108,7 +108,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             # Job details often contain values that `json` rejects, such as times, UUIDs and sets.
             args = json.loads(jsonutils.dumps(posting))
         except (TypeError, ValueError) as error:
-            raise exceptions.JobFailure(f"the details of job {name} can't be written as JSON: {error}") from error
+            raise exceptions.JobFailure(f"cannot serialize the details of job {name} as JSON: {error}") from error
         spec = {
             "queue": self.queue,
             "kind": KIND,

@@ -92,7 +92,7 @@ class FakeCluster:
         else:
             found = self._settings.respond(call.method, route, rest, body)
         if found is None:
-            raise NotImplementedError(f"{call.method} {path} needs a cluster, and this is a test without one")
+            raise NotImplementedError(f"cannot send {call.method} {path} in test mode: this request needs a cluster")
         return found
 
     @property
@@ -246,7 +246,7 @@ def _replace_spec(job: Fields, old_spec: Fields, new: Fields) -> None:
 def _matches(job: Fields, select: Fields) -> bool:
     for name, wanted in select.items():
         if name not in ("ids", "group", "queue", "status", "name", "tenant"):
-            raise NotImplementedError(f"the filter {name} needs a cluster, and this is a test without one")
+            raise NotImplementedError(f"cannot use the filter {name} in test mode: this filter needs a cluster")
         values = (job.get("groups") or ()) if name == "group" else [job.get("id" if name == "ids" else name)]
         if set(values).isdisjoint(wanted if isinstance(wanted, list) else [wanted]):
             return False

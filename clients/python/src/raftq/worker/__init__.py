@@ -197,7 +197,7 @@ class Worker:
         The handler's return value becomes the job's result.
         """
         if is_generator_function(handle) or inspect.iscoroutinefunction(handle):
-            raise TypeError(f"a call of {handle!r} would run none of its code: give a function without `yield` and `async`")
+            raise TypeError(f"cannot use {handle!r} as a handler: its code would never run; remove `async` and `yield`")
 
         def execute(task: Task) -> None:
             with task:

@@ -271,7 +271,7 @@ class LeaseKeeper:
             if b'"delay_limit":' in call.item:
                 log.warning("cannot delay the limit group of job %s, so only this job waits: %s", task.id, error["message"])
             return self._outbox.append(LeaseCall(task, simpler, True, 0))
-        log.error("the cluster refuses a report of job %s: %s", task.id, error["message"])
+        log.error("the cluster rejected a report for job %s: %s", task.id, error["message"])
         if not call.ends:
             # The log lines, progress or checkpoint were rejected, so the lease was not renewed. Renew without them.
             if not task.ended:

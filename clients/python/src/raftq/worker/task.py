@@ -43,7 +43,7 @@ LEVELS_MAX = 100
 #: The leading members of every lease call that reports a success.
 SUCCESS = '"do":"finish","outcome":"success"'
 
-NEVER_RUNS = "has a `yield`, so a call would run none of its code: return a list instead"
+NEVER_RUNS = "has a `yield`, so its code would never run; return a list instead"
 DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `delay`"
 
 
@@ -267,8 +267,8 @@ class Task:
             return self.tell(name, text.decode())
         if name not in self._dropped:
             self._dropped += (name,)
-            log.warning("a %s of job %s was not kept: %s", name, self.id, why)
-            self.log(f"a {name} was not kept: {why}")
+            log.warning("cannot store the %s of job %s: %s", name, self.id, why)
+            self.log(f"cannot store the {name}: {why}")
         return None
 
     def log(self, text: object) -> None:
@@ -324,7 +324,7 @@ class Task:
         ends = error is not None and _is_shutdown(error)
         if self.ended:
             if error is not None and not ends:
-                log.warning("job %s had ended before this error: %r", self.id, error, exc_info=error)
+                log.warning("job %s had already finished before this error: %r", self.id, error, exc_info=error)
         elif error is None:
             self._succeed()
         elif ends:
@@ -340,8 +340,8 @@ class Task:
             self.succeed(self.result, remove=self.is_removed)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
             # The work is done, and reporting a failure would repeat it.
-            log.warning("job %s has succeeded, but its result is no JSON and not kept: %s", self.id, cause)
-            self.log(f"the result is no JSON, and was not kept: {cause}")
+            log.warning("job %s succeeded, but its result is not valid JSON and was discarded: %s", self.id, cause)
+            self.log(f"the result is not valid JSON and was discarded: {cause}")
             self.succeed(remove=self.is_removed)
 
     def _fail(self, error: BaseException) -> None:
@@ -399,7 +399,7 @@ class Task:
         """Queues an update for the next renewal. `text` is JSON-encoded."""
         if self.ended:
             if not self.has_warned:
-                log.warning("job %s has ended, so its %s is not kept", self.id, name)
+                log.warning("job %s has finished, so its %s was discarded", self.id, name)
             self.has_warned = True
             return
         self._news.append((name, text))

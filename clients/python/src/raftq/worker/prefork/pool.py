@@ -78,7 +78,7 @@ class ChildProcess:
                     raise LoadError("the worker is stopping")
                 message = self.receive(POLL_INTERVAL_S)
         except EOFError:
-            raise LoadError("the modules can't be imported") from None
+            raise LoadError("cannot import the modules") from None
         verb, payload = message
         if verb != "ready":
             raise LoadError(payload)
