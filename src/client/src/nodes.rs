@@ -37,7 +37,7 @@ impl NodeSelector {
         let mut known = Vec::new();
         for server in servers.iter().flat_map(|list| list.split(',')).filter(|server| !server.trim().is_empty()) {
             let authority = Authority::parse(server)
-                .ok_or_else(|| ClientError::Usage(format!("`{server}` is no server address; write host:port")))?;
+                .ok_or_else(|| ClientError::Usage(format!("invalid server address '{server}': expected host:port")))?;
             if !known.contains(&authority) {
                 known.push(authority);
             }

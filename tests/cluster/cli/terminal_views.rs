@@ -80,6 +80,27 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
 }
 
 #[test]
+fn select_jobs_on_hold_omits_failed_jobs() {
+    let cluster = start_cluster_with_pipeline();
+
+    assert_eq!(piped(&cluster, "list --status on-hold -o id"), "5\n");
+    assert_eq!(piped(&cluster, "list --status on-hold,succeeded -o id"), "4\n5\n");
+    assert_eq!(piped(&cluster, "list --status on-hold,failed -o id"), "1\n5\n6\n7\n");
+    piped(&cluster, "cancel --status on-hold");
+    assert_eq!(piped(&cluster, "list --status canceled -o id"), "5\n");
+}
+
+#[test]
+fn cancel_selection_on_terminal_prints_summary() {
+    let cluster = start_cluster();
+    piped(&cluster, "submit -q idle --array 1-3 -- true");
+
+    // Standard error has the progress counter, which uses escape sequences.
+    assert_view(&cluster, "cancel -q idle --dry-run 2>/dev/null", &["Would cancel 3 jobs."]);
+    assert_view(&cluster, "cancel -q idle 2>/dev/null", &["Canceled 3 jobs."]);
+}
+
+#[test]
 fn list_failures_puts_the_blocking_failure_first() {
     let cluster = start_cluster_with_pipeline();
 

@@ -2,11 +2,16 @@
 
 use std::collections::HashSet;
 
+use raftq_api::statuses_meant;
+use raftq_types::job::Status;
+
 use super::units::IdRange;
 
 /// The help heading. Each flag sets the heading individually, because a struct-level heading would also apply to the
 /// command's own flags that follow.
 const HELP_HEADING: &str = "Job selection";
+
+const ON_HOLD: &str = "on-hold";
 
 /// The selection that `raftq list` and the bulk commands share.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -14,8 +19,9 @@ pub struct SelectorArgs {
     /// Job IDs or ranges, such as `17 20-29`
     #[arg(value_name = "ID")]
     pub ids: Vec<IdRange>,
-    /// Select jobs by status, separated by commas: waiting, running, succeeded, failed (including jobs on hold) or
-    /// canceled. The API statuses queued, delayed, blocked, buried, reserved, canceling, success and error also work
+    /// Select jobs by status, separated by commas: waiting, running, succeeded, failed (including jobs on hold),
+    /// on-hold or canceled. The API statuses queued, delayed, blocked, buried, reserved, canceling, success and error
+    /// also work
     #[arg(help_heading = HELP_HEADING, long, value_name = "STATUS,...", hide_possible_values = true)]
     pub status: Option<String>,
     /// Select jobs in this queue
@@ -64,12 +70,21 @@ impl SelectorArgs {
     }
 
     pub fn properties(&self) -> Vec<(&'static str, String)> {
-        let values = [&self.status, &self.queue, &self.group, &self.name, &self.worker, &self.unique, &self.filter];
-        Self::PROPERTIES
-            .into_iter()
-            .zip(values)
-            .filter_map(|(name, value)| value.clone().map(|value| (name, value)))
-            .collect()
+        let Self { status, queue, group, name, worker, unique, filter, ids: _ } = self.clone().with_api_statuses();
+        let values = [status, queue, group, name, worker, unique, filter];
+        Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+
+    /// Translates `on-hold`. In the API, jobs on hold share the status `buried` with failed jobs.
+    fn with_api_statuses(self) -> Self {
+        let words: Vec<&str> = self.status.iter().flat_map(|status| status.split(',')).collect();
+        if !words.contains(&ON_HOLD) {
+            return self;
+        }
+        let includes_failed = words.iter().any(|word| statuses_meant(word).contains(&Status::Buried));
+        let statuses: Vec<&str> = words.iter().map(|&word| if word == ON_HOLD { "buried" } else { word }).collect();
+        let status = Some(statuses.join(","));
+        Self { status, ..self }.and_filter((!includes_failed).then(|| "not (suspended = failed)".to_owned()))
     }
 
     /// Narrows the selection to the jobs that also match all of `conditions`.

@@ -46,7 +46,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
 const FOREIGN_COMMANDS: [(&str, &str); 17] = [
     ("sbatch", "use `raftq submit job.sh`"),
     ("srun", "use `raftq run COMMAND`"),
-    ("squeue", "use `raftq list`, and `raftq list --pending` shows only waiting jobs"),
+    ("squeue", "use `raftq list`, and `raftq list --waiting` shows only waiting jobs"),
     ("scancel", "use `raftq cancel ID...`, and `raftq kill ID...` for running jobs"),
     ("sacct", "use `raftq list --since today`"),
     ("sinfo", "use `raftq workers`"),

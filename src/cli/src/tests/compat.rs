@@ -40,7 +40,9 @@ fn describe(path: &str, command: &Command, facts: &mut CliSurface) {
     let is_own = |flag: &&Arg| path == "raftq" || !flag.is_global_set();
     for flag in flags.into_iter().filter(is_own).filter(|flag| flag.get_long() != Some("help")) {
         let name = flag.get_long().expect("each flag has a long name");
-        facts.insert(format!("{path} --{name}"), describe_argument(flag).collect());
+        for name in flag.get_all_aliases().unwrap_or_default().into_iter().chain([name]) {
+            facts.insert(format!("{path} --{name}"), describe_argument(flag).collect());
+        }
     }
     for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
         describe(&format!("{path} {}", below.get_name()), below, facts);

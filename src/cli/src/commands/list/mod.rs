@@ -64,8 +64,8 @@ pub struct ListArgs {
     /// Show only waiting jobs
     #[arg(
         help_heading = "Job selection",
-        long,
-        visible_alias = "waiting",
+        long = "waiting",
+        alias = "pending",
         conflicts_with_all = ["running", "error", "finished"]
     )]
     pending: bool,
@@ -73,7 +73,7 @@ pub struct ListArgs {
     #[arg(help_heading = "Job selection", long, conflicts_with_all = ["error", "finished"])]
     running: bool,
     /// Show only jobs that failed or are on hold
-    #[arg(help_heading = "Job selection", long, visible_alias = "failed", conflicts_with = "finished")]
+    #[arg(help_heading = "Job selection", long = "failed", alias = "error", conflicts_with = "finished")]
     error: bool,
     /// Show only finished jobs, with the API status success, error or canceled
     #[arg(help_heading = "Job selection", long)]

@@ -33,9 +33,10 @@ pub struct RetryArgs {
     #[command(flatten)]
     select: RequiredSelector,
     /// Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24
+    /// [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
     since: Option<u64>,
-    /// Select jobs that failed before this time, in the same forms as --since
+    /// Select jobs that failed before this time, in the same forms as --since [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
 }
