@@ -84,7 +84,7 @@ def _explain_certificate(error: ssl.SSLCertVerificationError, host: str) -> str:
     if error.verify_code in UNKNOWN_CA:
         return (
             "its certificate is not signed by any CA that is trusted here; "
-            "give the cluster's api-ca.pem as `ca`, or name it in RAFTQ_CA"
+            "use the cluster's api-ca.pem as `ca`, or name it in RAFTQ_CA"
         )
     if error.verify_code in OTHER_HOST:
         return f"its certificate is not for {host}; ask by a name that it has, or make one with --host {host}"
