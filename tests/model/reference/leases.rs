@@ -241,7 +241,7 @@ impl Model {
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
         let counts = is_128 && failure.retryable != Some(false) && self.level.rules().exit_128_is_retried;
         let rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
-        // An interrupted op that must not run twice counts as lost, and a lost op counts as an attempt.
+        // An interrupted op that must not run twice is recorded as lost, and each loss uses an attempt.
         let lost = matches!(rule.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;
         if rule.counts_as_attempt {
             self.count_start(id, op);
@@ -348,7 +348,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// Requeues the job without using a retry. A started op that must not run twice counts as lost instead.
+    /// Requeues the job without using a retry. A started op that must not run twice is recorded as lost instead.
     fn release(&mut self, id: JobId, op: usize, lease: &Lease, back: &Return<'_>) {
         let is_lost = !self.jobs[&id].spec.policy.rerun_on_loss;
         self.remember_started(id, op, if is_lost { "lost_contact" } else { back.reason }, back.report);
@@ -384,7 +384,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// Finishing a reserved op also counts as a start.
+    /// Finishing a reserved op also records a start.
     fn count_start(&mut self, id: JobId, op: usize) {
         let wall = self.now.wall;
         let job = self.jobs.get_mut(&id).expect("its lease was found");
@@ -420,7 +420,7 @@ impl Model {
     }
 }
 
-/// How a lease ends without an outcome.
+/// How a lease is released without an outcome.
 struct Return<'a> {
     delay_ms: u64,
     how: LeaseEnd,

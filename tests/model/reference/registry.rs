@@ -22,7 +22,7 @@ const TTL_MS_MAX_AND_MORE: u64 = 86_400_001;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Worker {
-    /// `None` for a member's pool, which stays registered until it is removed.
+    /// `None` for a member's pool, which stays registered until the member is removed.
     pub expires: Option<ClusterMs>,
     /// `None`: the worker does not report its resources.
     pub has: Option<Free>,
@@ -38,7 +38,7 @@ impl Worker {
         self.expires.is_none()
     }
 
-    /// Whether the worker serves this job, judging by the queues that it reports.
+    /// Whether the worker serves this job, based on the reported queues.
     fn serves(&self, job: &Job) -> bool {
         let kind = &*job.spec.ops[job.current()].kind;
         self.queues.is_empty()
@@ -113,7 +113,7 @@ impl Model {
         }
     }
 
-    /// A worker's previous resources count for five more minutes. A member's pool is removed only with the member.
+    /// A worker's previous resources apply for five more minutes. A member's pool is removed only with the member.
     fn note_gone(&mut self, worker: &Worker) {
         if self.level.rules().workers_declare_queues && !worker.is_pool() {
             self.gone.push((worker.clone(), self.now.cluster.after(300_000)));
@@ -181,7 +181,7 @@ impl Model {
         found
     }
 
-    /// A job is never unschedulable unless a known worker serves it. A pool that serves the job counts as unknown if
+    /// A job is never unschedulable unless a known worker serves the job. A pool is treated as unknown if
     /// its node has never been the leader.
     fn is_impossible(&self, job: &Job) -> bool {
         let has_slots = self.is_for_pool(job) && self.pool.size > 0;
@@ -204,7 +204,7 @@ impl Model {
         self.workers.values().filter(move |worker| if worker.is_pool() { with_pool } else { worker.serves(job) })
     }
 
-    /// Returns the obstacles that prevent a live job from running, except for the lack of a worker.
+    /// Returns the obstacles that prevent a live job from running, other than a missing worker.
     pub fn held_by(&self, job: &Job) -> Vec<WaitReason> {
         if let Some((_, lease)) = job.held() {
             return vec![WaitReason::Worker(lease.worker.clone())];

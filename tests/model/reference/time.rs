@@ -1,4 +1,4 @@
-//! Expiry of leases, delays and idempotency names. Only a tick expires anything. Other entries only set the clocks, so
+//! Expiry of leases, delays and idempotency keys. Only a tick expires anything. Other entries only set the clocks, so
 //! a request that arrived before a deadline is applied before that deadline takes effect.
 
 use raftq_types::{
@@ -78,7 +78,7 @@ impl Model {
             self.changed(id);
             self.settle(id);
         } else if let Hold::Next(_) = job.hold.hold {
-            // This does not count as a change to the job.
+            // The job's version does not change.
             job.hold = Lasting::exactly(Hold::None);
         }
     }
@@ -114,10 +114,10 @@ impl Model {
         }
     }
 
-    /// A reserved job is requeued without changing its counters. A started job counts as lost, and is rerun or fails
+    /// A reserved job is requeued without changing its counters. A started job is marked lost, and is rerun or fails
     /// according to its spec.
     pub(super) fn lose(&mut self, id: JobId, op: usize, lease: &Lease) {
-        // A job that a pool prefetched counts as reserved.
+        // A job that a pool prefetched is treated as reserved.
         if self.level.rules().prefetch && lease.leader_term.is_some() && lease.pid == 0 {
             let of = &mut self.jobs.get_mut(&id).expect("its lease was found").ops[op];
             if matches!(of.status, OpStatus::Running(_)) {

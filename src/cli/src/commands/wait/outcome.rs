@@ -1,4 +1,4 @@
-//! Describes how a job ended, and maps its outcome to an exit code.
+//! Describes a job's outcome, and maps the outcome to an exit code.
 
 use std::io::{self, IsTerminal};
 
@@ -10,7 +10,7 @@ use crate::{
     requests::job_json::{self, JobJson},
 };
 
-/// Describes the job's outcome, including the cause if its command did not start.
+/// Describes the job's outcome, including the cause if the command did not start.
 pub fn describe_outcome(job: &JobJson) -> String {
     describe_with_status(job, if is_for_people() { vocabulary::state_name(job.status(), None) } else { job.status() })
 }
@@ -44,7 +44,7 @@ fn next_step_hint(job: &JobJson) -> String {
 
 /// The maximum length of the last output line that a message quotes.
 const LAST_LINE_MAX: usize = 200;
-/// The maximum length of a worker's error, which is longer because it contains paths and ends with a hint.
+/// The maximum length of a worker's error, which needs extra space for paths and a hint.
 const ERROR_MAX: usize = 600;
 
 /// Describes the failure, the command's last line on standard error, and where to find the full output.
@@ -62,25 +62,25 @@ pub fn describe_failure(job: &JobJson) -> String {
     format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", next_step_hint(job))
 }
 
-/// `exit code 3`, `signal 9`, `time`.
+/// Returns a short cause, such as `exit code 3`, `signal 9` or `time`.
 fn failure_reason(job: &JobJson) -> Option<String> {
     let code = job.exit_code().filter(|code| *code != 0).map(|code| format!("exit code {code}"));
     let code = code.or_else(|| job.signal().map(|signal| format!("signal {signal}")));
     match (job.fail_reason()?, code) {
         ("exit_nonzero" | "signal", Some(code)) => Some(code),
-        // At a limit, the signal only tells how raftq stopped the command.
+        // If a limit was exceeded, the signal only indicates how raftq stopped the command.
         (limit @ ("time" | "ram"), _) if is_for_people() => Some(vocabulary::describe_failure(Some(limit), None, None)),
         (reason, Some(code)) => Some(format!("{reason}, {code}")),
         (reason, None) => Some(reason.to_owned()),
     }
 }
 
-/// The exit code of `timeout` for a command that it had to stop.
+/// The exit code that the `timeout` utility uses when a command times out.
 const TIMED_OUT: u8 = 124;
-/// Shells add this to the number of the signal by which a command died.
+/// Shells add this offset to the number of the signal that killed a command.
 const SIGNAL_EXIT_BASE: u8 = 128;
 
-/// The exit code for a job. If the job has a single command, it is that command's exit code, as a shell would give it.
+/// Returns the exit code for a job. A job with a single command uses that command's exit code, as in a shell.
 pub fn command_exit(job: &JobJson) -> ExitKind {
     match job.ops.as_slice() {
         _ if job.succeeded() => ExitKind::Ok,

@@ -38,7 +38,7 @@ pub fn change_limit(step: &mut ApplyContext, name: &Arc<str>, change: &LimitChan
         }
         // No tick expires old claims during a delay, and a shorter period also makes claims obsolete.
         group.expire(now);
-        // A group that exists only for a delay disappears by itself, and a delay alone does not pin a group.
+        // A group that exists only for a delay is removed automatically, because a delay does not pin a group.
         group.is_implicit = !group.is_defined() || (group.is_implicit && (change.max, change.rate) == (None, None));
     });
     if step.state.limit(name) != before {
@@ -101,7 +101,7 @@ pub fn record_claim(step: &mut ApplyContext, shape: &JobShape) {
     }
 }
 
-/// Returns the groups that a lease holder asks to delay. A holder can delay only the groups of its own job.
+/// Returns the groups to delay for a lease holder. A holder can delay only the leased job's groups.
 pub fn groups_to_delay(shape: &JobShape, name: Option<&Arc<str>>) -> Result<Vec<Arc<str>>, Refusal> {
     let groups: Vec<Arc<str>> =
         shape.limits.iter().filter(|own| name.is_none_or(|name| name == *own)).cloned().collect();

@@ -1,4 +1,4 @@
-//! Follows dependencies downstream: which jobs a cancel ends too, and how many jobs a failure blocks.
+//! Follows dependencies downstream: which jobs a cancellation cascades to, and how many jobs a failure blocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,10 +24,10 @@ struct CancelCascade<'a> {
     canceled_members: BTreeMap<Arc<str>, u64>,
 }
 
-/// Returns the other jobs that end if these jobs are canceled, in ascending order. Jobs that the token cannot see are
+/// Returns the other jobs that finish if these jobs are canceled, in ascending order. Jobs that the token cannot see are
 /// omitted. `rows` must match `state`.
 ///
-/// A suspended dependent is not listed, because it keeps its status until a user retries it.
+/// A suspended dependent is not listed, because its status does not change until a retry.
 pub fn canceled_with(
     state: &State,
     rows: &dyn RowReader,
@@ -86,7 +86,7 @@ fn is_canceled_by(job: &Job, how: CancelHow) -> bool {
 }
 
 impl CancelCascade<'_> {
-    /// Marks and returns the jobs that end because this job is canceled.
+    /// Marks and returns the jobs that finish because this job is canceled.
     fn cancel_dependents_of(&mut self, id: JobId) -> Vec<JobId> {
         let state = self.state;
         let rejects_cancel = |dependency: &Dependency| dependency.on == id && !dependency.accepts(Status::Canceled);
@@ -97,7 +97,7 @@ impl CancelCascade<'_> {
         ended
     }
 
-    /// Counts a canceled member in its groups, and returns the jobs that reject the outcome of such a group.
+    /// Counts a canceled member in its groups, and returns the jobs that reject the outcome of those groups.
     fn cancel_group_member(&mut self, id: JobId) -> Vec<JobId> {
         let state = self.state;
         let waiters: Vec<JobId> =
@@ -129,7 +129,7 @@ impl CancelCascade<'_> {
         !(can_fail && accept.error || can_be_canceled && accept.canceled)
     }
 
-    /// Returns the unresolved dependencies whose outcome would end the job immediately.
+    /// Returns the unresolved dependencies whose outcome would finish the job immediately.
     fn pending_dependencies(&self, id: JobId) -> impl Iterator<Item = &Dependency> {
         let job = self.state.job(id).filter(|job| job.lease().is_none() && job.wait.suspension.is_none());
         let current = job.map(Job::current);
@@ -150,7 +150,7 @@ mod tests {
         json!({ "kind": "x", "depends": [[on.into(), accept]] })
     }
 
-    /// Cancels the job, and checks that the prediction lists exactly the other jobs that ended.
+    /// Cancels the job, and checks that the prediction lists exactly the other jobs that finished.
     fn cancel(queue: &mut TestQueue, id: JobId) -> Vec<JobId> {
         let predicted = canceled_with(queue.state(), queue.rows(), &[id], CancelHow::Waiting, &Redaction::default());
         let mut ended: Vec<JobId> = queue.state().jobs_after(JobId(0)).map(|job| job.id).collect();

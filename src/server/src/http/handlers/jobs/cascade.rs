@@ -1,8 +1,8 @@
-//! Reports the dependents that a cancel ends too.
+//! Reports the dependents that a cancellation cascades to.
 //!
 //! The list must be computed before the cancel, because the state forgets the dependents of a finished job. A retried
 //! request can no longer compute the list, so the handler appends it to the IDs of a [`Command::Chunk`], which the state
-//! machine stores with the response. The appended IDs get no result, and the command does not act on them.
+//! machine stores with the response. The command ignores the appended IDs.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ pub struct Cascade {
 }
 
 impl Cascade {
-    /// Predicts the dependents. The list is empty for other commands than a cancel.
+    /// Predicts the dependents. The list is empty unless the command is a cancel.
     pub async fn predict(call: &ApiRequest, command: &Command) -> Result<Self, ApiError> {
         let Command::Cancel { ids, how, .. } = command else { return Ok(Self::default()) };
         let dependents = read_dependents(call, ids.clone(), *how).await?;

@@ -26,7 +26,7 @@ pub enum Obstacle {
     SlotsBusy(BusySlots),
     /// Running jobs use these named resources on every worker that could run the job.
     ResourcesBusy(Vec<String>),
-    /// The status that a `raftq runners` reports.
+    /// The status that an autoscaler (`raftq runners`) reports.
     BatchSystem(String),
 }
 
@@ -47,7 +47,7 @@ struct WorkerInfo {
 #[derive(Deserialize)]
 struct WorkerMetadata {
     queues: Vec<String>,
-    /// Only `raftq runners` has this.
+    /// Only an autoscaler sets this field.
     runners: Option<String>,
 }
 
@@ -109,7 +109,7 @@ fn busy_remote_slots(state: &State, job: &Job) -> Option<u32> {
     workers.map(|(name, slots)| (state.jobs_leased_by(name).count() >= slots as usize).then_some(slots)).sum()
 }
 
-/// Returns the named resources that the job lacks on some eligible worker, if it lacks one on every eligible worker.
+/// Returns the named resources in short supply, if no eligible worker has enough free resources for the job.
 fn busy_resources(state: &State, job: &Job) -> Option<Vec<String>> {
     let requests = Some(&job.shape.resources).filter(|requests| !requests.is_empty())?;
     let free: Vec<Supplies> =
@@ -136,8 +136,8 @@ fn eligible_workers<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = 
     state.workers().iter().filter(move |(name, _)| can_run(name))
 }
 
-/// Returns a remote worker's report, if the report covers the job's queue. Placement assumes that a worker of functions
-/// serves every queue, but its slots say nothing about the queues that it does not list.
+/// Returns a remote worker's report, if the report covers the job's queue. Placement assumes that a function worker
+/// serves every queue, but the reported slots apply only to the listed queues.
 fn reported_info(worker: &WorkerRecord, job: &Job) -> Option<WorkerInfo> {
     let info: WorkerInfo = serde_json::from_str(&worker.info.0).ok().filter(|_| !worker.is_pool())?;
     info.metadata.queues.iter().any(|queue| **queue == *job.shape.queue).then_some(info)
