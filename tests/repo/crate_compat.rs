@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use raftq_api::{BulkAnswer, BulkDo, JobId};
+use raftq_api::{BulkAnswer, BulkDo, JobId, JobParts};
 use serde_json::{Value, json};
 
 #[path = "../fixtures/released/0ea4714/program.rs"]
@@ -87,6 +87,23 @@ fn serve(mut stream: &TcpStream, heard: &Sender<Value>) -> Option<()> {
         format!("HTTP/1.1 {status} X\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n", answer.len());
     stream.write_all((head + &answer).as_bytes()).ok()
 }
+
+/// Compiles only while `JobParts`, which has no `Default`, has exactly its released fields.
+const _: fn(JobParts) = |JobParts {
+                             job: _,
+                             spec: _,
+                             needs: _,
+                             results: _,
+                             attempts: _,
+                             reasons: _,
+                             progress: _,
+                             checkpoint: _,
+                             blocked_by: _,
+                             held_by: _,
+                             ready_at: _,
+                             heard_at: _,
+                             counts: _,
+                         }| {};
 
 #[test]
 fn released_program_compiles_and_works() {

@@ -70,6 +70,7 @@ pub use messages::job_actions::{
     JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
     QueueView, RerunRequest, StatusName, parse_status, statuses_meant,
 };
+pub use messages::job_details::JobDetails;
 pub use messages::job_view::{
     AttemptView, BlockerView, EffectiveNeedsView, JobActionResponse, JobView, OpView, OutputView, RootCauseView,
     WhyResponse,

@@ -42,8 +42,6 @@ pub struct JobParts {
     pub blocked_by: Vec<Blocker>,
     /// Human-readable reasons why the job is waiting.
     pub held_by: Vec<String>,
-    /// The same reasons as typed facts.
-    pub wait_reasons: Vec<WaitReasonView>,
     pub ready_at: Option<WallMs>,
     /// When the job's worker was last heard from.
     pub heard_at: Option<WallMs>,
@@ -73,7 +71,6 @@ impl JobParts {
             checkpoint: None,
             blocked_by: Vec::new(),
             held_by: Vec::new(),
-            wait_reasons: Vec::new(),
             ready_at: None,
             heard_at: None,
             counts: JobCounts::default(),
@@ -215,13 +212,19 @@ impl Field {
 /// The chosen fields of a job, as JSON.
 pub struct JobDoc<'a> {
     parts: &'a JobParts,
+    wait_reasons: &'a [WaitReasonView],
     fields: &'a [Field],
     similar: Option<u64>,
 }
 
 impl<'a> JobDoc<'a> {
+    /// Leaves `wait_reasons` empty. To include the reasons, use [`JobDetails::to_doc`](crate::JobDetails::to_doc).
     pub fn new(parts: &'a JobParts, fields: &'a [Field]) -> Self {
-        Self { parts, fields, similar: None }
+        Self { parts, wait_reasons: &[], fields, similar: None }
+    }
+
+    pub(super) fn with_wait_reasons(self, wait_reasons: &'a [WaitReasonView]) -> Self {
+        Self { wait_reasons, ..self }
     }
 
     /// Marks the job as an example of `count` similar ones.
@@ -240,7 +243,7 @@ impl Serialize for JobDoc<'_> {
         let is_left_out = |field: &&Field| is_whole && self.parts.count(**field) == Some(0);
         for field in self.fields.iter().filter(|field| !is_left_out(field)) {
             map.serialize_key(field.name())?;
-            self.parts.write(*field, &mut map)?;
+            self.parts.write(*field, self.wait_reasons, &mut map)?;
         }
         if let Some(similar) = self.similar {
             map.serialize_entry("similar", &similar)?;
@@ -250,7 +253,12 @@ impl Serialize for JobDoc<'_> {
 }
 
 impl JobParts {
-    fn write<M: SerializeMap>(&self, field: Field, map: &mut M) -> Result<(), M::Error> {
+    fn write<M: SerializeMap>(
+        &self,
+        field: Field,
+        wait_reasons: &[WaitReasonView],
+        map: &mut M,
+    ) -> Result<(), M::Error> {
         let (job, policy) = (&self.job, &*self.job.policy);
         match field {
             Field::Id => map.serialize_value(&job.id),
@@ -302,7 +310,7 @@ impl JobParts {
             Field::Tenant => map.serialize_value(&job.shape.tenant),
             Field::Resources => map.serialize_value(&to_amounts(&job.shape.resources)),
             Field::MaxFails => map.serialize_value(&policy.max_fails),
-            Field::WaitReasons => map.serialize_value(&self.wait_reasons),
+            Field::WaitReasons => map.serialize_value(wait_reasons),
             Field::Suspended => map.serialize_value(&job.wait.suspension),
             Field::FailedAt => map.serialize_value(&job.failed_at()),
             Field::ReplacedBy => map.serialize_value(&job.extras().replaced_by),

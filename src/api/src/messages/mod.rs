@@ -13,6 +13,7 @@ pub mod groups;
 pub mod health;
 pub mod job;
 pub mod job_actions;
+pub mod job_details;
 pub mod job_view;
 pub mod leases;
 pub mod limit_groups;

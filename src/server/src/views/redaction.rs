@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Field, JobParts, WaitCause, hide_values};
+use raftq_api::{Field, JobDetails, WaitCause, hide_values};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{ids::JobId, job::Job};
 
@@ -23,7 +23,7 @@ pub struct Redaction {
 
 impl Redaction {
     /// Reads the rows that these fields need, and redacts the data that this user cannot see.
-    pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field]) {
+    pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobDetails, fields: &[Field]) {
         read::load_fields(rows, parts, fields);
         self.redact_blockers(rows, parts);
         // No other field shows the input of a command.
@@ -40,15 +40,16 @@ impl Redaction {
     }
 
     /// Hides the job's dependencies that the token cannot access.
-    pub fn redact_blockers(&self, rows: &dyn RowReader, parts: &mut JobParts) {
+    pub fn redact_blockers(&self, rows: &dyn RowReader, details: &mut JobDetails) {
         let Some(scope) = &self.scope else { return };
+        let JobDetails { parts, wait_reasons, .. } = details;
         let mut hidden = BTreeSet::new();
         parts.blocked_by.retain(|blocker| {
             let is_visible = blocker.queue.as_ref().is_some_and(|queue| scope.includes_job(rows, blocker.id, queue));
             hidden.extend((!is_visible).then_some(blocker.id.0));
             is_visible
         });
-        for (reason, sentence) in parts.wait_reasons.iter_mut().zip(&mut parts.held_by) {
+        for (reason, sentence) in wait_reasons.iter_mut().zip(&mut parts.held_by) {
             if matches!(reason.cause, WaitCause::Dependency { job } if hidden.contains(&job)) {
                 *reason = WaitCause::HiddenDependency.into();
                 released_text::HIDDEN_DEPENDENCY.clone_into(sentence);

@@ -3,7 +3,7 @@
 //! A claim's result in the log has only IDs and leases. The rest is read here, from a view that is at least as new. A
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
-use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobParts, NeedsSpec, raw_value, to_amounts};
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobDetails, NeedsSpec, raw_value, to_amounts};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -32,7 +32,7 @@ pub fn describe_grants(
     described.collect()
 }
 
-fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts) -> Option<ClaimedJob> {
+fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails) -> Option<ClaimedJob> {
     let stored = || Some(rows.get(&RowKey::Spec(claimed.job))?.into_spec()?.0);
     let spec = parts.spec.clone().or_else(stored)?;
     Some(ClaimedJob {
@@ -45,7 +45,7 @@ fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts) -> 
     })
 }
 
-fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts, spec: &Spec) -> ClaimedSummary {
+fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, spec: &Spec) -> ClaimedSummary {
     let results = (0..claimed.op).map(|op| match rows.get(&RowKey::Result(claimed.job, op)) {
         Some(Row::Result(result)) => raftq_api::result_value(&result),
         _ => None,

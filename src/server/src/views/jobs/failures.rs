@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_api::{FailureGroupView, FailureSelector, FailuresResponse, Field, JobParts, attempt_signal};
+use raftq_api::{FailureGroupView, FailureSelector, FailuresResponse, Field, JobDetails, attempt_signal};
 use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -110,7 +110,7 @@ impl FailureGrouper<'_> {
         }
     }
 
-    fn add(&mut self, rows: &dyn RowReader, mut parts: JobParts) {
+    fn add(&mut self, rows: &dyn RowReader, mut parts: JobDetails) {
         if !self.covers(&parts.job) || !self.added.insert(parts.job.id) {
             return;
         }

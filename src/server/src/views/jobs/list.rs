@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raftq_api::{Field, JobDoc, JobParts};
+use raftq_api::{Field, JobDetails};
 use raftq_core::rows::RowReader;
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
@@ -61,7 +61,7 @@ pub enum ListItem {
 
 /// A job with the requested fields.
 pub struct ProjectedJob {
-    parts: JobParts,
+    parts: JobDetails,
     fields: Arc<[Field]>,
     /// The number of similar jobs.
     similar: Option<u64>,
@@ -80,7 +80,7 @@ impl ListRequest {
             ListMode::ByPriority { after } => {
                 let chunk = |after| self.selection.priority_page(view, after, self.limit, &self.fields);
                 let page = first_nonempty_page(chunk(*after), |next| chunk(Some(next)));
-                let cursor = |parts: &JobParts| (parts.job.priority(), parts.job.id);
+                let cursor = |parts: &JobDetails| (parts.job.priority(), parts.job.id);
                 self.page(page, cursor, |(priority, id)| format!("{priority}:{id}"))
             }
             ListMode::Similar { each, start } => self.group_similar(view, *each, *start),
@@ -105,7 +105,7 @@ impl ListRequest {
         AtIndex { index, value: JobList { jobs, next: None } }
     }
 
-    fn project(&self, parts: JobParts) -> ListItem {
+    fn project(&self, parts: JobDetails) -> ListItem {
         ListItem::Job(Box::new(ProjectedJob { parts, fields: Arc::clone(&self.fields), similar: None }))
     }
 
@@ -113,14 +113,14 @@ impl ListRequest {
     fn page<C>(
         &self,
         mut page: JobPage<C>,
-        cursor: impl Fn(&JobParts) -> C,
+        cursor: impl Fn(&JobDetails) -> C,
         text: impl Fn(&C) -> String,
     ) -> AtIndex<JobList> {
         let mut bytes = 0;
         let mut fit = page.jobs.len();
         for (at, parts) in page.jobs.iter_mut().enumerate() {
             self.selection.redaction.load_and_redact(&*page.rows, parts, &self.fields);
-            bytes += serde_json::to_vec(&JobDoc::new(parts, &self.fields)).map_or(0, |json| json.len());
+            bytes += serde_json::to_vec(&parts.to_doc(&self.fields)).map_or(0, |json| json.len());
             if bytes > BYTES_MAX && at + 1 < fit {
                 fit = at + 1;
                 break;
@@ -137,7 +137,7 @@ impl ListRequest {
     /// Returns a few jobs for each combination of status, exit code and reason, with the number of matches that this
     /// call examined.
     fn group_similar(&self, view: &StateView, each: usize, mut start: IdCursor) -> AtIndex<JobList> {
-        let mut kinds: BTreeMap<SimilarityKey, (u64, Vec<JobParts>)> = BTreeMap::new();
+        let mut kinds: BTreeMap<SimilarityKey, (u64, Vec<JobDetails>)> = BTreeMap::new();
         let (mut index, mut next) = (0, None);
         for _ in 0..CHUNKS_MAX {
             let page = self.selection.page(view, start, LIMIT_MAX, &self.fields);
@@ -180,7 +180,7 @@ fn first_nonempty_page<C: Copy>(mut page: JobPage<C>, chunk: impl Fn(C) -> JobPa
 /// Jobs with the same status, exit code and reason are of one kind.
 type SimilarityKey = (Status, Option<i32>, Option<Box<str>>);
 
-fn similarity_key(rows: &dyn RowReader, parts: &mut JobParts) -> SimilarityKey {
+fn similarity_key(rows: &dyn RowReader, parts: &mut JobDetails) -> SimilarityKey {
     read::load_fields(rows, parts, &[Field::ExitCode]);
     let attempt = parts.last_attempt();
     let (exit_code, reason) = attempt.map_or((None, None), |attempt| (attempt.exit_code, attempt.fail_reason.clone()));
@@ -192,7 +192,7 @@ impl Serialize for ListItem {
         match self {
             Self::Job(shown) => {
                 let ProjectedJob { parts, fields, similar } = &**shown;
-                let job = JobDoc::new(parts, fields);
+                let job = parts.to_doc(fields);
                 let job = if let Some(count) = similar { job.similar(*count) } else { job };
                 job.serialize(serializer)
             }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Blocker, Field, Inherited, JobParts, Source, StatusName};
+use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, Source, StatusName};
 use raftq_core::{
     State,
     rows::{FinishedJob, Row, RowKey, RowReader},
@@ -44,7 +44,7 @@ pub fn query_and_pin<T>(view: &StateView, look: impl FnOnce(&State) -> T) -> Wit
 }
 
 /// Reads live or finished jobs with the in-memory data for these fields. [`load_fields`] reads the rest.
-pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobParts>>> {
+pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobDetails>>> {
     let mut seen = view.with_state(|reading| WithRows {
         index: reading.index(),
         rows: Arc::clone(reading.rows()),
@@ -58,21 +58,21 @@ pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<
     seen
 }
 
-fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -> Option<JobParts> {
+fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -> Option<JobDetails> {
     let mut parts = read_live_job(reading.state(), id, fields)?;
     parts.spec = reading.recent_spec(id);
     Some(parts)
 }
 
-pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Option<JobParts>> {
+pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Option<JobDetails>> {
     let mut seen = read_jobs(view, &[id], fields);
     let value = seen.value.pop().flatten();
     WithRows { index: seen.index, rows: seen.rows, value }
 }
 
 /// Reads a live job with the in-memory data for these fields.
-pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobParts> {
-    let mut parts = JobParts::new(state.job(id)?.clone());
+pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobDetails> {
+    let mut parts = JobDetails::new(state.job(id)?.clone());
     parts.needs = state.needs(&parts.job);
     parts.heard_at = state.last_heartbeat_at(&parts.job);
     if fields.iter().any(|field| field.source() == Source::State) {
@@ -92,14 +92,14 @@ pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
     state.buried_in_awaited_groups(id).into_iter().map(|id| blocker(state, id)).collect()
 }
 
-pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobParts> {
+pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
     let row = rows.get(&RowKey::Ended(id)).or_else(|| rows.get(&RowKey::Archived(id)))?;
     row.into_finished().map(from_finished_row)
 }
 
 /// Converts the row of a finished job, including the attempt stored in it.
-pub fn from_finished_row(ended: FinishedJob) -> JobParts {
-    let mut parts = JobParts::new(*ended.job);
+pub fn from_finished_row(ended: FinishedJob) -> JobDetails {
+    let mut parts = JobDetails::new(*ended.job);
     parts.attempts.extend(ended.attempt.map(|attempt| (0, vec![*attempt])));
     parts
 }

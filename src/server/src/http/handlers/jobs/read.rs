@@ -1,6 +1,6 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
-use raftq_api::{Field, JobDoc, JobParts, LogDoc, Written};
+use raftq_api::{Field, JobDetails, LogDoc, Written};
 use raftq_raft::StateView;
 use raftq_types::{
     ids::{JobId, LeaseId},
@@ -49,7 +49,7 @@ async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> Result<J
     let view = call.view().await?;
     let mut seen = find(call, &view, id, fields)?;
     call.redaction().load_and_redact(&*seen.rows, &mut seen.value, fields);
-    Ok(JsonResponse::json(&JobDoc::new(&seen.value, fields)).at_index(seen.index))
+    Ok(JsonResponse::json(&seen.value.to_doc(fields)).at_index(seen.index))
 }
 
 /// Reads the requested job. A job outside the token's scope appears not to exist.
@@ -58,7 +58,7 @@ pub(crate) fn find(
     view: &StateView,
     id: JobId,
     fields: &[Field],
-) -> Result<WithRows<JobParts>, ApiError> {
+) -> Result<WithRows<JobDetails>, ApiError> {
     let WithRows { index, rows, value } = read::read_job(view, id, fields);
     let scope = call.read_scope();
     let seen = value.and_then(|mut parts| {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{Field, JobDoc, JobParts, LogDoc, WAIT_MS_MAX};
+use raftq_api::{Field, JobDetails, JobDoc, LogDoc, WAIT_MS_MAX};
 use raftq_core::rows::RowReader;
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Job};
@@ -114,13 +114,13 @@ impl WaitParams {
         newer || logged || job.status().is_final()
     }
 
-    fn response(&self, index: u64, rows: &dyn RowReader, mut parts: JobParts, shown: &JobProjection) -> JsonResponse {
+    fn response(&self, index: u64, rows: &dyn RowReader, mut parts: JobDetails, shown: &JobProjection) -> JsonResponse {
         shown.redaction.load_and_redact(rows, &mut parts, &shown.fields);
         let log = match self.log_serial {
             Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
             None => Vec::new(),
         };
         let log = log.into_iter().map(LogDoc::from).collect();
-        JsonResponse::json(&WaitResponse { job: JobDoc::new(&parts, &shown.fields), log }).at_index(index)
+        JsonResponse::json(&WaitResponse { job: parts.to_doc(&shown.fields), log }).at_index(index)
     }
 }

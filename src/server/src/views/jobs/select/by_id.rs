@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use raftq_api::{Field, JobParts};
+use raftq_api::{Field, JobDetails};
 use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowKey};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
@@ -41,7 +41,7 @@ impl JobSelector {
         self.worker.is_none() && (self.statuses.is_empty() || self.statuses.iter().any(|status| status.is_final()))
     }
 
-    fn live_jobs(&self, state: &State, start: IdCursor, enough: usize, fields: &[Field]) -> Vec<JobParts> {
+    fn live_jobs(&self, state: &State, start: IdCursor, enough: usize, fields: &[Field]) -> Vec<JobDetails> {
         self.live_ids(state, start, enough)
             .into_iter()
             .filter_map(|id| read::read_live_job(state, id, fields))
@@ -90,7 +90,7 @@ impl JobSelector {
         from: &RowKey,
         to: &RowKey,
         enough: usize,
-    ) -> (Vec<JobParts>, Option<JobId>) {
+    ) -> (Vec<JobDetails>, Option<JobId>) {
         let (mut jobs, mut examined, mut reached) = (Vec::new(), 0, None);
         start.scan(rows, from, to, &mut |_, row| {
             let Some(ended) = row.into_finished() else { return false };
@@ -113,20 +113,20 @@ impl JobSelector {
 struct PageBuilder {
     start: IdCursor,
     /// By their rank.
-    jobs: BTreeMap<u64, JobParts>,
+    jobs: BTreeMap<u64, JobDetails>,
     /// The last ID up to which every source was read. Jobs after it may be missing.
     reached: Option<JobId>,
 }
 
 impl PageBuilder {
-    fn add(&mut self, jobs: Vec<JobParts>, reached: Option<JobId>) {
+    fn add(&mut self, jobs: Vec<JobDetails>, reached: Option<JobId>) {
         let start = self.start;
         self.reached = self.reached.into_iter().chain(reached).min_by_key(|id| start.rank(*id));
         self.jobs.extend(jobs.into_iter().map(|parts| (start.rank(parts.job.id), parts)));
     }
 
     /// Returns at most `limit` matching jobs, and the ID after which the next page begins.
-    fn page(self, limit: usize, mut fits: impl FnMut(&mut JobParts) -> bool) -> (Vec<JobParts>, Option<JobId>) {
+    fn page(self, limit: usize, mut fits: impl FnMut(&mut JobDetails) -> bool) -> (Vec<JobDetails>, Option<JobId>) {
         let (mut page, mut last) = (Vec::new(), None);
         let (until, reached) = (Instant::now() + EXAMINE_TIME_MAX, self.reached.map(|id| self.start.rank(id)));
         for (rank, mut parts) in self.jobs {

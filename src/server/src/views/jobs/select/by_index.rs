@@ -4,7 +4,7 @@
 //! Live jobs have rows too, so all jobs in a page are read from the same pinned rows. Only the reasons why a job is
 //! waiting are computed from the current state.
 
-use raftq_api::{Field, JobParts, Source};
+use raftq_api::{Field, JobDetails, Source};
 use raftq_core::rows::{RowKey, RowReader, live};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
@@ -77,20 +77,21 @@ fn indexed_ids(rows: &PinnedRows, start: IdCursor, (from, to): &RowRange) -> (Ve
     (ids, reached)
 }
 
-fn stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobParts> {
-    live::read_job(rows, id).map(|job| JobParts::new(*job)).or_else(|| read::read_finished_job(rows, id))
+fn stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
+    live::read_job(rows, id).map(|job| JobDetails::new(*job)).or_else(|| read::read_finished_job(rows, id))
 }
 
 /// Adds the reasons why the jobs are waiting, computed from the current state.
-fn add_wait_reasons(view: &StateView, jobs: &mut [JobParts], fields: &[Field]) {
+fn add_wait_reasons(view: &StateView, jobs: &mut [JobDetails], fields: &[Field]) {
     let ids: Vec<JobId> = jobs.iter().map(|parts| parts.job.id).collect();
     let seen = read::query_state(view, |state| {
         ids.iter().map(|id| read::read_live_job(state, *id, fields)).collect::<Vec<_>>()
     });
     for (parts, now) in jobs.iter_mut().zip(seen.value) {
         if let Some(now) = now {
-            (parts.blocked_by, parts.held_by, parts.wait_reasons) = (now.blocked_by, now.held_by, now.wait_reasons);
-            parts.ready_at = now.ready_at;
+            (parts.blocked_by, parts.held_by, parts.wait_reasons) =
+                (now.parts.blocked_by, now.parts.held_by, now.wait_reasons);
+            parts.ready_at = now.parts.ready_at;
         }
     }
 }

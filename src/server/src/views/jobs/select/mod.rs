@@ -9,7 +9,7 @@ mod by_priority;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftq_api::{Field, Filter, JobDoc, JobParts, Times, Words, statuses_meant};
+use raftq_api::{Field, Filter, JobDetails, Times, Words, statuses_meant};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::PinnedRows;
 use raftq_types::{
@@ -66,7 +66,7 @@ pub struct JobSelector {
 pub struct JobPage<C> {
     pub index: u64,
     pub rows: Arc<PinnedRows>,
-    pub jobs: Vec<JobParts>,
+    pub jobs: Vec<JobDetails>,
     /// The next page begins after this one. `None` if this was the last.
     pub next: Option<C>,
 }
@@ -153,7 +153,7 @@ fn parse_filter(text: &str, times: Times<'_>) -> Result<Filter, Refusal> {
 
 /// Returns whether a failed job matches the words when its error is included, since lists show the error next to the
 /// command. Attempts are read only for failed jobs.
-fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
+fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
     // A job on hold shows the error of its last attempt too.
     if !parts.job.has_failed() && !parts.job.is_on_hold() {
         return false;
@@ -196,7 +196,7 @@ impl JobSelector {
     }
 
     /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
-    pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobParts>]) {
+    pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobDetails>]) {
         let Some(scope) = &self.scope else { return };
         for job in jobs {
             *job = job.take().and_then(|mut parts| scope.is_visible(rows, &mut parts).then_some(parts));
@@ -230,7 +230,7 @@ impl JobSelector {
         fields.iter().chain(filter).copied().collect()
     }
 
-    pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
+    pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
         self.matches_job(&parts.job)
             && self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, parts))
             && self.matches_spec(rows, parts)
@@ -248,7 +248,7 @@ impl JobSelector {
         queue && status && unique && worker
     }
 
-    fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
+    fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
         if self.name.is_none() && self.group.is_none() && self.words.is_none() {
             return true;
         }
@@ -260,10 +260,10 @@ impl JobSelector {
             && self.words.as_ref().is_none_or(|words| words.fit(&spec) || matches_with_error(words, &spec, rows, parts))
     }
 
-    fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
+    fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
         let Some(filter) = &self.filter else { return true };
         self.redaction.load_and_redact(rows, parts, filter.fields());
-        let job = JobDoc::new(parts, filter.fields());
+        let job = parts.to_doc(filter.fields());
         serde_json::to_value(job).is_ok_and(|job| filter.fits(&job))
     }
 }

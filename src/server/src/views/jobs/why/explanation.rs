@@ -1,6 +1,6 @@
 //! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
 
-use raftq_api::{JobParts, WaitCause, attempt_signal, summary_line};
+use raftq_api::{JobDetails, WaitCause, attempt_signal, summary_line};
 use raftq_types::{
     fail_reason,
     job::{Attempt, LeasePhase, Status},
@@ -9,7 +9,7 @@ use raftq_types::{
 use super::history;
 
 /// Explains a job whose wait reasons, attempts and reasons are loaded.
-pub fn explain(parts: &JobParts) -> Vec<String> {
+pub fn explain(parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
     if job.lease().is_none() {
@@ -25,7 +25,7 @@ pub fn explain(parts: &JobParts) -> Vec<String> {
     lines
 }
 
-fn describe_wait(parts: &JobParts) -> Vec<String> {
+fn describe_wait(parts: &JobDetails) -> Vec<String> {
     if parts.job.lease_phase() == Some(LeasePhase::Prefetched) {
         return vec!["the pool starts the job as soon as a slot is free".to_owned()];
     }
@@ -37,7 +37,7 @@ fn describe_wait(parts: &JobParts) -> Vec<String> {
     reasons.map(|reason| reason.message.clone()).collect()
 }
 
-fn describe_last_attempt(parts: &JobParts) -> Vec<String> {
+fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
     let Some(attempt) = parts.last_attempt() else { return Vec::new() };
     let mut lines = vec![match attempt.fail_reason.as_deref() {
         None if parts.job.status() == Status::Success => "the last attempt succeeded".to_owned(),
@@ -72,7 +72,7 @@ fn describe_failure(attempt: &Attempt, reason: &str) -> String {
     }
 }
 
-fn next_step(parts: &JobParts) -> Option<String> {
+fn next_step(parts: &JobDetails) -> Option<String> {
     let (job, id) = (&parts.job, parts.job.id);
     Some(match job.extras().replaced_by {
         Some(successor) => format!("replaced by job {successor}"),

@@ -5,7 +5,7 @@ pub(super) mod history;
 pub mod obstacles;
 mod root_causes;
 
-use raftq_api::{Blocker, BlockerView, Field, JobParts, RootCauseView, WaitCause, WhyResponse};
+use raftq_api::{Blocker, BlockerView, Field, JobDetails, RootCauseView, WaitCause, WhyResponse};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
 
@@ -40,7 +40,7 @@ impl WhyContext {
 /// Builds the explanation for a job that was read with [`Field::HeldBy`].
 pub fn explain_job(
     rows: &dyn RowReader,
-    parts: &mut JobParts,
+    parts: &mut JobDetails,
     context: WhyContext,
     redaction: &Redaction,
 ) -> WhyResponse {

@@ -1,0 +1,41 @@
+//! A job as a node reads it to build a response.
+
+use std::ops::{Deref, DerefMut};
+
+use raftq_types::job::Job;
+
+use crate::{Field, JobDoc, JobParts, WaitReasonView};
+
+/// Extends [`JobParts`], which cannot gain fields because released programs may list all of its fields.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct JobDetails {
+    pub parts: JobParts,
+    /// The typed form of each reason in [`JobParts::held_by`].
+    pub wait_reasons: Vec<WaitReasonView>,
+}
+
+impl JobDetails {
+    pub fn new(job: Job) -> Self {
+        Self { parts: JobParts::new(job), wait_reasons: Vec::new() }
+    }
+
+    /// Selects the fields to serialize.
+    pub fn to_doc<'a>(&'a self, fields: &'a [Field]) -> JobDoc<'a> {
+        JobDoc::new(&self.parts, fields).with_wait_reasons(&self.wait_reasons)
+    }
+}
+
+impl Deref for JobDetails {
+    type Target = JobParts;
+
+    fn deref(&self) -> &JobParts {
+        &self.parts
+    }
+}
+
+impl DerefMut for JobDetails {
+    fn deref_mut(&mut self) -> &mut JobParts {
+        &mut self.parts
+    }
+}
