@@ -289,10 +289,25 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
     }
 }
 
+/// Starts three nodes whose timers cannot expire during a test, so that only crash detection causes an election and only
+/// the test writes to the log.
+async fn cluster_without_election_timeouts() -> TestCluster {
+    let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
+    let options = RaftOptions { timers, hash_interval: Duration::from_secs(3_600), ..RaftOptions::for_tests() };
+    let cluster = TestCluster::bootstrapped(3, options).await;
+    let leader = cluster.leader().await.id();
+    wait_until("every follower watches the leader's process", async || {
+        let mut followers = cluster.running().filter(|node| node.id() != leader);
+        followers.all(|node| *node.core().line_to.borrow() == Some(leader))
+    })
+    .await;
+    cluster
+}
+
 /// By default, openraft queues 1,024 apply commands, and its core blocks when the queue is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_follower_votes_for_next_leader() {
-    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    let mut cluster = cluster_without_election_timeouts().await;
     let leader = cluster.leader().await;
     let behind = cluster.running().find(|node| node.id() != leader.id()).expect("a follower").clone();
     let (release, held) = std::sync::mpsc::channel::<()>();
@@ -303,8 +318,13 @@ async fn lagging_follower_votes_for_next_leader() {
         drop(current);
     });
     for _ in 0..1_200 {
-        leader.propose(tick(), test_deadline()).await.expect("the other follower is up");
+        leader.propose(tick(), test_deadline()).await.expect("commits");
     }
+    // Either follower completes a majority, and a follower with a shorter log could not win the election.
+    wait_until("every node has the whole log", async || {
+        cluster.running().all(|node| node.core().metrics().last_log_index == leader.core().metrics().last_log_index)
+    })
+    .await;
     cluster.halt(leader.id()).await;
     let next = cluster.leader().await;
     assert_ne!(next.id(), behind.id(), "it would have to apply 1 200 entries first");
@@ -316,18 +336,9 @@ async fn lagging_follower_votes_for_next_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_crash_triggers_election_before_timeout() {
-    // These timeouts are too long to expire during the test.
-    let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
-    let slow = RaftOptions { timers, ..RaftOptions::for_tests() };
-    let mut cluster = TestCluster::bootstrapped(3, slow).await;
+    let mut cluster = cluster_without_election_timeouts().await;
     let leader = cluster.leader().await.id();
-    wait_until("every voter holds a line to the leader", async || {
-        let mut others = cluster.running().filter(|node| node.id() != leader);
-        others.all(|node| *node.core().line_to.borrow() == Some(leader))
-    })
-    .await;
     cluster.halt(leader).await;
-    // The test's deadline is shorter than the election timeout, so only crash detection can cause this election.
     assert_ne!(cluster.leader().await.id(), leader);
     cluster.shutdown().await;
 }
