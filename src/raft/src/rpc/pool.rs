@@ -42,6 +42,8 @@ const ANY_NODE: u64 = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectionKind {
     Replication,
+    /// Commit notifications.
+    Commit,
     Heartbeat,
     Snapshot,
     Vote,

@@ -1,6 +1,7 @@
 //! Requests between nodes. `network` sends openraft's requests. `server` receives all requests, and passes them to
 //! `raft_requests` or `service`.
 
+mod commit_bypass;
 pub mod commit_delay;
 #[cfg(test)]
 pub mod drop_injection;

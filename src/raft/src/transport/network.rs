@@ -37,7 +37,7 @@ use crate::{
     },
     snapshot::{Snapshot, SnapshotSource},
     storage::ClusterId,
-    transport::commit_delay::delay_commits,
+    transport::{commit_bypass::bypass_commits, commit_delay::delay_commits},
     types::{Member, TypeConfig, Vote},
 };
 
@@ -70,6 +70,7 @@ pub struct RaftClient {
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     line: Arc<PeerLink>,
     votes: Arc<PeerLink>,
+    commits: Arc<PeerLink>,
     append_timeout: Duration,
     newest: watch::Receiver<u64>,
     stop: FatalErrorSlot,
@@ -96,6 +97,7 @@ impl RaftClientFactory {
             cluster: Arc::clone(&self.cluster),
             line: self.peers.link(&member.peer, purpose),
             votes: self.peers.link(&member.peer, ConnectionKind::Vote),
+            commits: self.peers.link(&member.peer, ConnectionKind::Commit),
             append_timeout: self.append_timeout,
             newest: self.newest.clone(),
             stop: self.stop.clone(),
@@ -138,6 +140,18 @@ impl RaftClient {
 
     fn envelope(&self) -> Envelope {
         Envelope { cluster: (self.cluster)(), ..self.envelope.clone() }
+    }
+
+    /// Returns a function that sends a commit notification in the background.
+    fn commit_notifier(&self) -> impl Fn(AppendEntriesRequest<TypeConfig>) + use<> {
+        let (link, envelope, within) = (Arc::clone(&self.commits), self.envelope(), self.append_timeout);
+        move |request| {
+            let (link, envelope, request) = (Arc::clone(&link), envelope.clone(), wire::AppendRequest::from(request));
+            tokio::spawn(async move {
+                // Heartbeats detect everything that the response could reveal.
+                drop(link.call::<_, wire::AppendResponse>(RpcKind::Append, envelope, &request, within).await);
+            });
+        }
     }
 
     fn rpc_error(&self, error: CallError, topic: RpcKind) -> RPCError<TypeConfig> {
@@ -255,8 +269,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let newest = self.newest.clone();
-        stream_append_sequential(self, delay_commits(requests, newest), option)
+        let requests = bypass_commits(delay_commits(requests, self.newest.clone()), self.commit_notifier());
+        stream_append_sequential(self, requests, option)
     }
 
     async fn vote(
