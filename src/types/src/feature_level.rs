@@ -222,6 +222,8 @@ rules! {
         redefinition_keeps_timing,
         /// A job stores the occurrence for which its schedule submitted it.
         jobs_store_slot,
+        /// Jobs are indexed by name, and finished jobs also by queue and status.
+        search_index,
     }
 }
 

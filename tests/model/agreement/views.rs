@@ -36,7 +36,7 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
         same(&format!("count of {}", status.name()), &mine, &core.status_counts()[position])?;
     }
     for queue in ["default", "slow", "q.$3"] {
-        same(&format!("order of {queue}"), &order(model, queue), &core.ready_after(queue, None, ANY))?;
+        same(&format!("order of {queue}"), &order(model, queue), &core.ready_after(Some(queue), None, ANY))?;
     }
     for job in model.live().filter(|job| job.status() == Status::Blocked) {
         let open = job.depends[job.current()].iter().filter(|latch| latch.outcome.is_none());

@@ -9,6 +9,7 @@ mod group_counts;
 mod group_outcomes;
 mod permissions;
 mod rates;
+mod search_index;
 
 use raftq_types::{
     command::{Claim, ClaimTarget, Command, LeaseAction, LimitChange},

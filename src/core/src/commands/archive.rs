@@ -40,6 +40,7 @@ fn archive_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> 
 /// Moves a finished job to the archive.
 pub fn move_to_archive(step: &mut ApplyContext, named: AuthorizedJob) {
     let mut ended = step.finished_row(named.id()).expect("only jobs that have ended are archived");
+    step.index_as_archived(&ended.job);
     let job = &mut ended.job;
     let (id, end) = (job.id, job.ended_at.time().expect("an ended job has the time of its end"));
     let state = &mut *step.state;

@@ -97,6 +97,7 @@ fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Bo
     };
     deferred_children::record_deletion(step, &job);
     if let Some((spec, _)) = step.spec(id) {
+        step.unindex_name(id, &spec);
         for group in &spec.groups {
             step.uncount_finished(group, &job);
             step.state.changes.delete(RowKey::Group(group.clone(), id));
@@ -123,6 +124,7 @@ fn remove_live(step: &mut ApplyContext, job: &Job) {
 }
 
 fn remove_ended(step: &mut ApplyContext, job: &Job) {
+    step.unindex_finished(job);
     let id = job.id;
     let end = job.ended_at.time().expect("an ended job has the time of its end");
     let state = &mut *step.state;

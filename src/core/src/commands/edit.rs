@@ -121,6 +121,10 @@ fn replace(
     for group in new.groups.difference(&old.groups) {
         step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
+    if old.name != new.name {
+        step.unindex_name(id, old);
+        step.index_name(id, new);
+    }
     step.restart_idle_groups(new.groups.difference(&old.groups));
     step.leave_groups(id);
     step.join_groups(id, &new.groups);

@@ -2,7 +2,7 @@
 
 use raftq_types::{applied::NextDeadline, ids::ClusterMs};
 
-use crate::{query::deferred_children, state::State};
+use crate::{query::deferred_children, rows::UpgradeProgress, state::State};
 
 impl State {
     /// Returns when the state needs the next tick. A deadline in the past means immediately.
@@ -34,8 +34,9 @@ impl State {
         NextDeadline { cluster, wall }
     }
 
-    /// Returns whether ticks still have to examine jobs that finished before feature level 11.
+    /// Returns whether ticks still have to examine jobs that predate feature level 11.
     fn is_upgrading(&self) -> bool {
-        self.rules().group_outcomes && self.upgrade.map_or(self.counters.ended > 0, |progress| progress.next.is_some())
+        let has_work = |progress: UpgradeProgress| progress.next.is_some() || progress.next_to_index.is_some();
+        self.rules().group_outcomes && self.upgrade.map_or(self.counters.ended > 0, has_work)
     }
 }

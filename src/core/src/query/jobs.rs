@@ -35,27 +35,27 @@ pub struct LiveJobFilter<'a> {
     pub status: Option<Status>,
 }
 
-/// Merges lists that are sorted by `rank`, and returns the first `limit` IDs. Reads one ID ahead in each list.
-fn merge_sorted<L: Iterator<Item = JobId>, R: Ord>(
+/// Merges lists that are sorted by `rank`, and returns the first `limit` items. Reads one item ahead in each list.
+fn merge_sorted<T: Copy + Ord, L: Iterator<Item = T>, R: Ord>(
     lists: impl Iterator<Item = L>,
-    rank: impl Fn(JobId) -> R,
+    rank: impl Fn(T) -> R,
     limit: usize,
-) -> Vec<JobId> {
+) -> Vec<T> {
     let mut lists: Vec<L> = lists.collect();
-    let entry = |(at, list): (usize, &mut L)| list.next().map(|id| Reverse((rank(id), id, at)));
+    let entry = |(at, list): (usize, &mut L)| list.next().map(|item| Reverse((rank(item), item, at)));
     let mut heads: BinaryHeap<_> = lists.iter_mut().enumerate().filter_map(entry).collect();
-    let mut ids = Vec::new();
-    while ids.len() < limit
+    let mut merged = Vec::new();
+    while merged.len() < limit
         && let Some(mut head) = heads.peek_mut()
     {
-        let Reverse((_, id, at)) = *head;
-        ids.push(id);
+        let Reverse((_, item, at)) = *head;
+        merged.push(item);
         match entry((at, &mut lists[at])) {
             Some(next) => *head = next,
             None => drop(PeekMut::pop(head)),
         }
     }
-    ids
+    merged
 }
 
 impl State {
@@ -97,29 +97,32 @@ impl State {
 
     /// Returns the status and queue index of each list that the filter selects.
     fn matching_indexes(&self, wanted: LiveJobFilter) -> impl Iterator<Item = (Status, &QueueIndex)> {
-        let queue_indexes: Vec<&QueueIndex> = match wanted.queue {
-            Some(queue) => self.indexes.queue_index(queue).into_iter().collect(),
-            None => self.indexes.queues().map(|(_, queue_index)| queue_index).collect(),
-        };
+        let queue_indexes = self.queue_indexes(wanted.queue);
         let statuses =
             Status::ALL.into_iter().filter(move |status| wanted.status.is_none_or(|wanted| wanted == *status));
         statuses.flat_map(move |status| queue_indexes.clone().into_iter().map(move |index| (status, index)))
     }
 
-    /// Returns at most `limit` ready jobs of a queue that sort after `after`, highest priority first.
-    pub fn ready_after(&self, queue: &str, after: Option<(Priority, JobId)>, limit: usize) -> Vec<(Priority, JobId)> {
-        let mut ready: Vec<(Priority, JobId)> = Vec::new();
-        for (_, jobs) in self.indexes.ready(queue) {
-            match after {
-                Some((priority, id)) => {
-                    ready.extend(jobs.iter_from(priority, JobId(id.0.saturating_add(1))).take(limit));
-                }
-                None => ready.extend(jobs.iter().take(limit)),
-            }
+    /// Returns the index of one queue, or the indexes of all queues.
+    fn queue_indexes(&self, queue: Option<&str>) -> Vec<&QueueIndex> {
+        match queue {
+            Some(queue) => self.indexes.queue_index(queue).into_iter().collect(),
+            None => self.indexes.queues().map(|(_, queue_index)| queue_index).collect(),
         }
-        ready.sort_unstable();
-        ready.truncate(limit);
-        ready
+    }
+
+    /// Returns at most `limit` ready jobs of one queue or all queues that sort after `after`, highest priority first.
+    /// The cost is the page size plus one lookup for each merged class.
+    pub fn ready_after(
+        &self,
+        queue: Option<&str>,
+        after: Option<(Priority, JobId)>,
+        limit: usize,
+    ) -> Vec<(Priority, JobId)> {
+        let (priority, from) =
+            after.map_or((Priority(i64::MIN), JobId(0)), |(priority, id)| (priority, JobId(id.0.saturating_add(1))));
+        let classes = self.queue_indexes(queue).into_iter().flat_map(|queue_index| queue_index.ready().values());
+        merge_sorted(classes.map(|jobs| jobs.iter_from(priority, from)), |position| position, limit)
     }
 
     /// Queues with live jobs, and their counts in the order of [`Status::ALL`].
@@ -259,6 +262,11 @@ impl State {
     /// Returns the number of finished jobs that are not archived.
     pub fn ended_count(&self) -> u64 {
         self.ended_index.finished_count()
+    }
+
+    /// Returns whether the search index ([`crate::rows::search`]) includes every job.
+    pub fn is_search_index_complete(&self) -> bool {
+        self.upgrade.is_some_and(|progress| progress.next_to_index.is_none())
     }
 
     /// Whether all queues are paused together.

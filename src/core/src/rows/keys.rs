@@ -9,6 +9,8 @@ use raftq_types::{
     notice::NoticeId,
 };
 
+use super::search::SearchTerm;
+
 /// Passes the table to a macro. Each line lists the key's parts, the kind's family and number, which must never change,
 /// and the number of rows per job. `One` and `Several` rows have keys that start with the job ID and are deleted with
 /// the job. All other rows are `Independent`.
@@ -110,6 +112,8 @@ macro_rules! row_keys {
             /// A group that is being put on hold, and the last member that was examined.
             Halting(group: Arc<str>) = SETTINGS 25 Independent;
             Upgrade = SETTINGS 26 Independent;
+            /// The jobs of this span that match a search term ([`crate::rows::search`]).
+            Search(term: SearchTerm, span: u64) = INDEX 12 Independent;
         }
     };
 }

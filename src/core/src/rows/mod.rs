@@ -13,6 +13,7 @@ mod keys;
 pub mod live;
 mod overlay;
 mod scheduling;
+pub mod search;
 pub mod submitted_only;
 mod workers;
 

@@ -49,7 +49,7 @@ impl RowChanges {
             more = match changed.next_if(|(ahead, _)| **ahead == key) {
                 Some((_, Some(new))) => each(&key, new),
                 Some((_, None)) => true,
-                None => each(&key, &row),
+                None => self.is_dropped(&key) || each(&key, &row),
             };
             more
         });
@@ -111,6 +111,20 @@ mod tests {
             seen.len() < max
         });
         seen
+    }
+
+    #[test]
+    fn scan_skips_rows_of_dropped_jobs() {
+        let mut rows = MemoryRows::default();
+        rows.rows.extend([1, 2, 3].map(|id| (RowKey::Ended(JobId(id)), Row::Mark)));
+        let mut changes = RowChanges::default();
+        changes.drop_job(JobId(2));
+        let mut seen = Vec::new();
+        changes.scan(&rows, &RowKey::Ended(JobId(0)), &mut |key, _| {
+            seen.extend(key.job());
+            true
+        });
+        assert_eq!(seen, [JobId(1), JobId(3)]);
     }
 
     #[test]

@@ -39,11 +39,13 @@ pub struct GroupTotals {
     pub last_finished_at: WallMs,
 }
 
-/// Records which jobs predate feature level 11, and how many of them the group totals include.
+/// Records which jobs predate feature level 11, and how many of them the group totals and the search index include.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeProgress {
     pub started_at: WallMs,
     pub last_job: JobId,
     /// The next finished job to examine, or `None` once all have been examined.
     pub next: Option<JobId>,
+    /// The next job to add to the search index, or `None` once the index is complete.
+    pub next_to_index: Option<JobId>,
 }

@@ -184,6 +184,7 @@ impl State {
                 | RowKey::Group(..)
                 | RowKey::GroupTotals(_)
                 | RowKey::Unique(..)
+                | RowKey::Search(..)
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
         )

@@ -161,6 +161,7 @@ impl ApplyContext<'_> {
     pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dependency]>, edit: impl FnOnce(&mut Job)) {
         let (spec, _) = self.spec(job.id).expect("a job that is kicked has a spec");
         spec.groups.iter().for_each(|group| self.uncount_finished(group, &job));
+        self.unindex_finished(&job);
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
         let key = if job.archived {
@@ -254,6 +255,7 @@ impl ApplyContext<'_> {
     fn retire(&mut self, job: Box<Job>, was: Status, attempt: Option<PendingAttempt>) {
         let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(job.id).cloned().collect();
         groups.iter().for_each(|group| self.count_finished(group, &job));
+        self.index_finished(&job);
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);
         state.live_rows.remove(&mut state.changes, job.id);

@@ -17,6 +17,7 @@ mod old_pool;
 pub mod panic_isolation;
 mod permissions;
 mod resolve_dependencies;
+mod search_index;
 mod submitter;
 pub mod unschedulable;
 pub mod wake;
@@ -94,6 +95,7 @@ impl<'a> ApplyContext<'a> {
                 started_at: step.wall(),
                 last_job,
                 next: (ended > 0).then_some(JobId(0)),
+                next_to_index: (ended > 0 || !step.state.live.is_empty()).then_some(JobId(0)),
             });
         }
         step

@@ -19,12 +19,13 @@ use std::{
 
 use raftq_core::{
     row_keys,
-    rows::{Row, RowChanges, RowKey, RowReader},
+    rows::{Row, RowChanges, RowKey, RowReader, search::SearchTerm},
 };
 use raftq_types::{
     access::TokenId,
     codec::{self, Format},
     ids::{Index, JobId, WallMs},
+    job::Status,
     notice::NoticeId,
 };
 
@@ -288,6 +289,34 @@ part!(
     NoticeId { index: Index(5), number: 1 }
 );
 
+/// The tags follow the order of the variants, so that encoded terms sort like the values.
+impl KeyPart for SearchTerm {
+    fn put(&self, key: KeyEncoder) -> KeyEncoder {
+        match self {
+            Self::Name(name) => key.byte(0).text(name),
+            Self::Queue(queue) => key.byte(1).text(queue),
+            Self::Finished(status) => key.byte(2).byte(*status as u8),
+            Self::Archived(status) => key.byte(3).byte(*status as u8),
+        }
+    }
+
+    fn take(key: &mut KeyDecoder<'_>) -> Option<Self> {
+        let status = |byte: u8| Status::ALL.into_iter().find(|status| *status as u8 == byte);
+        Some(match key.byte()? {
+            0 => Self::Name(key.text()?.into()),
+            1 => Self::Queue(key.text()?.into()),
+            2 => Self::Finished(status(key.byte()?)?),
+            3 => Self::Archived(status(key.byte()?)?),
+            _ => return None,
+        })
+    }
+
+    #[cfg(test)]
+    fn sample() -> Self {
+        Self::Finished(Status::Success)
+    }
+}
+
 type RawRowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 /// Takes a family, the prefix that all keys must have, and the first key.
 type ScanFn<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], &[u8], RawRowVisitor<'_>) -> Result<(), StorageError>;
@@ -373,6 +402,20 @@ mod tests {
                 store.scan(family, &[], &[], &mut each).expect("reads");
             }
             assert_eq!(left, kept, "{} jobs dropped", gone.len());
+        }
+    }
+
+    #[test]
+    fn search_keys_round_trip_in_order() {
+        let texts = [SearchTerm::Name("a".into()), SearchTerm::Name("ab".into()), SearchTerm::Queue("a".into())];
+        let terms = texts.into_iter().chain(Status::ALL.map(SearchTerm::Finished));
+        let terms = terms.chain(Status::ALL.map(SearchTerm::Archived));
+        let mut keys: Vec<_> = terms.flat_map(|term| [1, 256].map(|span| RowKey::Search(term.clone(), span))).collect();
+        keys.sort();
+        assert!(keys.iter().map(|key| encode_key(key).1).is_sorted());
+        for key in keys {
+            let (family, bytes) = encode_key(&key);
+            assert_eq!(decode_key(family, &bytes), Some(key));
         }
     }
 

@@ -31,7 +31,7 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 14] = [
+const UNSET_FIELDS: [&str; 15] = [
     ".CapableWorker[].queues",
     ".CapableWorker[].resources",
     ".CapableWorker[].trouble",
@@ -45,6 +45,7 @@ const UNSET_FIELDS: [&str; 14] = [
     ".LearnedProportionally[].disk_mb",
     ".Upgrade.last_job",
     ".Upgrade.next",
+    ".Upgrade.next_to_index",
     ".WorkerAndMore[].trouble.rests_until",
 ];
 

@@ -33,6 +33,7 @@ pub enum BackgroundTask {
     ReopenLimits,
     HoldFailedGroups,
     CountOldGroupMembers,
+    IndexOldJobs,
 }
 
 /// Describes the work that is skipped while the task is suspended.
@@ -50,6 +51,7 @@ impl fmt::Display for BackgroundTask {
             Self::ReopenLimits => "the expiration of rate limits",
             Self::HoldFailedGroups => "the holds of groups that reached their failure limit",
             Self::CountOldGroupMembers => "the counting of jobs that finished before the upgrade",
+            Self::IndexOldJobs => "the indexing of jobs that were submitted before the upgrade",
             Self::EndRests => "the rests of workers that could not start jobs",
         };
         f.write_str(what)

@@ -60,6 +60,9 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
         step.run_background_task(BackgroundTask::ReopenLimits, |step| limit::expire(step, limits::TICK_CHUNK));
         step.run_background_task(BackgroundTask::CountOldGroupMembers, legacy::upgrade::count_old_group_members);
     }
+    if step.state.rules().search_index {
+        step.run_background_task(BackgroundTask::IndexOldJobs, legacy::search_backfill::index_old_jobs);
+    }
     CommandResponse::Done
 }
 

@@ -6,5 +6,6 @@ pub mod batch_limit;
 pub mod cardinality;
 pub mod claim;
 pub mod kick;
+pub mod search_backfill;
 pub mod start_failure;
 pub mod upgrade;

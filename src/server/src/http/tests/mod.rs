@@ -26,6 +26,7 @@ mod revalidation;
 mod schedules;
 mod scheduling_options;
 mod scope;
+mod search;
 mod token_expiry;
 mod workers;
 
@@ -62,6 +63,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct TestCluster {
     nodes: Vec<TestNode>,
     client: Client<HttpConnector, Full<Bytes>>,
+    /// Pins the feature level of all nodes.
+    level_max: LevelLimit,
     _directory: TempDir,
 }
 
@@ -114,6 +117,7 @@ impl TestCluster {
             founders.push(InitialMember { id, api: address(&api), peer: address(&peer) });
             doors.push((api, peer));
         }
+        let level_max = LevelLimit::default();
         let mut nodes = Vec::new();
         for (founder, (api, peer)) in founders.iter().zip(doors) {
             let options = NodeOptions {
@@ -129,7 +133,7 @@ impl TestCluster {
                     directory.path().join(format!("{}/output", founder.id)),
                     OutputLimits::default(),
                 )),
-                level_max: LevelLimit::default(),
+                level_max: level_max.clone(),
                 clock: Clock::with_skew(0),
             };
             let node = Node::open(options).await.expect("opens");
@@ -147,7 +151,7 @@ impl TestCluster {
             nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, middleware });
         }
         let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { nodes, client, _directory: directory }
+        Self { nodes, client, level_max, _directory: directory }
     }
 
     /// Forms the cluster through the API, and waits until every node is ready and has the newest feature level.

@@ -1,8 +1,8 @@
 //! Pages in ascending or descending ID order. Jobs come from three sources (live, finished and archived), or from an
 //! index if the selection has one. The worker, queue and status indexes of live jobs are in memory. The group and
-//! unique key indexes are rows.
+//! unique key indexes and the search index are rows. Until the search index is complete, finished jobs are scanned.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use raftq_api::{Field, JobDetails};
 use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowKey};
@@ -10,7 +10,7 @@ use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
 
 use super::{EXAMINE_TIME_MAX, EXAMINED_MAX, IdCursor, JobPage, JobSelector};
-use crate::views::jobs::read::{self, WithRows};
+use crate::views::jobs::read;
 
 impl JobSelector {
     /// Returns at most `limit` jobs, beginning at `start`.
@@ -18,37 +18,57 @@ impl JobSelector {
         if let Some(index) = self.index_range(start) {
             return self.indexed_page(view, &index, start, limit, fields);
         }
-        // If the index covers all conditions, every job in it matches. Otherwise, each job must be examined.
-        let enough = if self.requires_scan() { EXAMINED_MAX } else { limit + 1 };
         let fields = self.with_filter_fields(fields);
-        let WithRows { index, rows, value: live } =
-            read::query_and_pin(view, |state| self.live_jobs(state, start, enough, &fields));
+        let (index, rows, is_indexed, (live, reached)) = view.with_state(|reading| {
+            let (state, rows) = (reading.state(), Arc::clone(reading.rows()));
+            let is_indexed = state.is_search_index_complete() && self.has_search_terms();
+            let live = match self.name.as_deref() {
+                Some(name) if is_indexed => self.search_live_jobs(state, &rows, name, start, limit, &fields),
+                _ => self.live_jobs(state, start, limit, &fields),
+            };
+            (reading.index(), rows, is_indexed, live)
+        });
         let mut found = PageBuilder { start, jobs: BTreeMap::new(), reached: None };
-        let reached = live.last().filter(|_| live.len() >= enough).map(|parts| parts.job.id);
         found.add(live, reached);
-        if self.includes_finished() {
-            // Jobs after the last live job of this page belong to a later page.
+        // Jobs after the last live job of this page belong to a later page.
+        if self.includes_finished() && is_indexed {
+            let (jobs, reached) = self.search_finished_jobs(&rows, start, reached, limit);
+            found.add(jobs, reached);
+        } else if self.includes_finished() {
             for (from, to) in self.finished_ranges(start, reached) {
                 let (jobs, reached) = self.finished_jobs(&rows, start, &from, &to, limit + 1);
                 found.add(jobs, reached);
             }
+        }
+        // Otherwise, the cursor after a full page would reveal that a hidden job has this name.
+        if let Some(scope) = self.scope.as_ref().filter(|_| is_indexed && self.name.is_some()) {
+            found.jobs.retain(|_, parts| scope.is_visible(&*rows, parts));
         }
         let (jobs, next) = found.page(limit, |parts| self.matches(&*rows, parts));
         JobPage { index, rows, jobs, next }
     }
 
     fn includes_finished(&self) -> bool {
-        self.worker.is_none() && (self.statuses.is_empty() || self.statuses.iter().any(|status| status.is_final()))
+        let has_final_status = self.statuses.is_empty() || self.statuses.iter().any(|status| status.is_final());
+        has_final_status && self.worker.is_none() && !self.is_out_of_scope()
     }
 
-    fn live_jobs(&self, state: &State, start: IdCursor, enough: usize, fields: &[Field]) -> Vec<JobDetails> {
-        self.live_ids(state, start, enough)
-            .into_iter()
-            .filter_map(|id| read::read_live_job(state, id, fields))
-            .collect()
+    /// Returns the live candidates for a page. Also returns the last candidate, if more may follow.
+    fn live_jobs(
+        &self,
+        state: &State,
+        start: IdCursor,
+        limit: usize,
+        fields: &[Field],
+    ) -> (Vec<JobDetails>, Option<JobId>) {
+        // If the index covers all conditions, every job in it matches. Otherwise, each job must be examined.
+        let enough = if self.requires_scan() { EXAMINED_MAX } else { limit + 1 };
+        let ids = self.live_ids(state, start, enough);
+        let reached = ids.last().copied().filter(|_| ids.len() >= enough);
+        (ids.into_iter().filter_map(|id| read::read_live_job(state, id, fields)).collect(), reached)
     }
 
-    fn live_ids(&self, state: &State, start: IdCursor, enough: usize) -> Vec<JobId> {
+    pub(super) fn live_ids(&self, state: &State, start: IdCursor, enough: usize) -> Vec<JobId> {
         if self.is_out_of_scope() {
             return Vec::new();
         }

@@ -48,10 +48,7 @@ impl JobSelector {
         if self.is_out_of_scope() {
             return Vec::new();
         }
-        let mut order: Vec<PriorityCursor> = match &self.queue {
-            Some(queue) => state.ready_after(queue, after, enough),
-            None => state.queues().flat_map(|(queue, _)| state.ready_after(queue, after, enough)).collect(),
-        };
+        let mut order = state.ready_after(self.queue.as_deref(), after, enough);
         order.extend(self.leased_jobs(state).into_iter().filter(|urgency| after.is_none_or(|after| *urgency > after)));
         order.sort_unstable();
         order.truncate(enough);
@@ -63,7 +60,7 @@ impl JobSelector {
 
     /// The jobs that workers hold. The cost grows with the leases, not with the jobs.
     fn leased_jobs(&self, state: &State) -> Vec<PriorityCursor> {
-        let wanted = LEASED_STATUSES.iter().filter(|status| self.statuses.is_empty() || self.statuses.contains(status));
+        let wanted = LEASED_STATUSES.iter().filter(|status| self.includes_status(**status));
         let listing = |status: &Status| LiveJobFilter { queue: self.queue.as_deref(), status: Some(*status) };
         let ids = wanted.flat_map(|status| state.ids(listing(status), JobId(0), usize::MAX));
         ids.filter_map(|id| Some((state.job(id)?.priority(), id))).collect()

@@ -6,6 +6,8 @@
 mod by_id;
 mod by_index;
 mod by_priority;
+mod by_terms;
+mod index_search;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -102,6 +104,11 @@ impl IdCursor {
             IdCursor::After(_) => id.0,
             IdCursor::Before(_) => u64::MAX - id.0,
         }
+    }
+
+    /// The inverse of [`Self::rank`].
+    fn id_at(self, rank: u64) -> JobId {
+        JobId(self.rank(JobId(rank)))
     }
 
     /// Returns the half-open range of IDs through `last`, or of all remaining IDs.
@@ -210,18 +217,25 @@ impl JobSelector {
         queue.is_some_and(|queue| self.scope.as_ref().is_some_and(|scope| !scope.includes_queue(queue)))
     }
 
-    /// Returns whether each job must be examined because no index covers all conditions.
+    /// Returns whether each job must be examined because the queue and status indexes do not cover all conditions.
     fn requires_scan(&self) -> bool {
         self.has_conditions() || self.scope.is_some()
     }
 
     fn has_conditions(&self) -> bool {
-        self.name.is_some()
-            || self.group.is_some()
+        self.name.is_some() || self.has_conditions_besides_name()
+    }
+
+    fn has_conditions_besides_name(&self) -> bool {
+        self.group.is_some()
             || self.unique.is_some()
             || self.worker.is_some()
             || self.words.is_some()
             || self.filter.is_some()
+    }
+
+    fn includes_status(&self, status: Status) -> bool {
+        self.statuses.is_empty() || self.statuses.contains(&status)
     }
 
     /// Returns these fields plus the fields that the filter needs.
@@ -239,7 +253,7 @@ impl JobSelector {
 
     fn matches_job(&self, job: &Job) -> bool {
         let queue = self.queue.as_deref().is_none_or(|queue| &*job.shape.queue == queue);
-        let status = self.statuses.is_empty() || self.statuses.contains(&job.status());
+        let status = self.includes_status(job.status());
         let unique = self.unique.as_deref().is_none_or(|unique| job.extras().unique.as_deref() == Some(unique));
         let worker = self
             .worker

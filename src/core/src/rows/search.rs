@@ -1,0 +1,54 @@
+//! The search index, which lets job lists find a name, a queue or a final status without scanning all jobs.
+//!
+//! Each row is a bitmap of the jobs in one span of 64 IDs that match one term. Jobs that finish together usually share
+//! their queue, status and span, so a batch writes two rows for up to 64 jobs. Empty rows are deleted.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    id_bitmap,
+    ids::JobId,
+    job::{Job, Status},
+};
+
+use crate::rows::{Row, RowChanges, RowKey, RowReader};
+
+/// A property by which jobs are indexed. Live jobs are indexed by queue and status in memory instead.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SearchTerm {
+    /// Live, finished and archived jobs with this name. Names are indexed at submission, because a finish would have to
+    /// read the spec.
+    Name(Arc<str>),
+    /// Finished and archived jobs in this queue.
+    Queue(Arc<str>),
+    /// Finished jobs with this status that are not archived.
+    Finished(Status),
+    /// Archived jobs with this status.
+    Archived(Status),
+}
+
+impl SearchTerm {
+    /// Returns the terms that a job matches only while it is finished or archived.
+    pub fn for_finished_job(job: &Job) -> [Self; 2] {
+        let status = if job.archived { Self::Archived(job.status()) } else { Self::Finished(job.status()) };
+        [Self::Queue(job.shape.queue.clone()), status]
+    }
+}
+
+/// Adds a job to a term. Adding a job again changes nothing.
+pub(crate) fn insert(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, id: JobId) {
+    let (span, bit) = id_bitmap::span_and_bit(id);
+    update(changes, rows, RowKey::Search(term, span), |bits| bits | bit);
+}
+
+/// Removes a job from a term, if the term includes the job.
+pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, id: JobId) {
+    let (span, bit) = id_bitmap::span_and_bit(id);
+    update(changes, rows, RowKey::Search(term, span), |bits| bits & !bit);
+}
+
+fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) {
+    let row = changes.rows.entry(key).or_insert_with_key(|key| rows.get(key));
+    let bits = change(if let Some(Row::Count(bits)) = *row { bits } else { 0 });
+    *row = (bits != 0).then_some(Row::Count(bits));
+}

@@ -1,0 +1,177 @@
+//! GET /v1/jobs by name, queue and status, which uses the search index, and by priority.
+
+use raftq_raft::{Consistency, FeatureLevel, StateView};
+use raftq_types::{command::CancelHow, job::Status};
+use serde_json::json;
+
+use super::{access::SecuredCluster, pipelines::run_job, *};
+use crate::views::jobs::select::{IdCursor, JobSelector};
+
+/// More jobs than one page examines, even after the first 500 are archived.
+const JOBS: u64 = 5_000;
+
+/// Pairs of a field and its required value.
+type Conditions = &'static [(&'static str, &'static str)];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_with_few_matches_needs_one_page() {
+    let cluster = TestCluster::formed(1).await;
+    fill_history(&cluster).await;
+    submit_jobs(&cluster, (0..JOBS).map(|_| json!({ "kind": "x", "name": "live" })).collect()).await;
+    let view = open_view(&cluster).await;
+    let selections = [
+        (JobSelector { queue: Some("rare".into()), ..JobSelector::default() }, 5),
+        (JobSelector { queue: Some("rare".into()), archived: true, ..JobSelector::default() }, 6),
+        (JobSelector { name: Some("rare".into()), ..JobSelector::default() }, 7),
+        (JobSelector { name: Some("missing".into()), ..JobSelector::default() }, 0),
+        (JobSelector { statuses: [Status::Success].into(), ..JobSelector::default() }, 2),
+    ];
+    for (selection, matches) in selections {
+        for start in [IdCursor::After(JobId(0)), IdCursor::Before(JobId(u64::MAX))] {
+            let page = selection.page(&view, start, 100, &[]);
+            assert_eq!((page.jobs.len(), page.next), (matches, None), "{selection:?} from {start:?}");
+        }
+    }
+    drop(view);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_during_and_after_upgrade_matches_scan() {
+    let cluster = TestCluster::of(1).await;
+    cluster.level_max.set(Some(FeatureLevel(10)));
+    let (formed, ()) = tokio::join!(cluster.post(0, "/v1/cluster/init", ""), cluster.give_settings());
+    formed.ok();
+    cluster.until("readiness", async || cluster.get(0, "/readyz").await.status == StatusCode::OK).await;
+    wait_for_level(&cluster, FeatureLevel(10)).await;
+    fill_history(&cluster).await;
+
+    cluster.level_max.set(None);
+    wait_for_level(&cluster, FeatureLevel::NEWEST).await;
+    cluster.propose(Command::Tick { hold_wall: false }).await;
+    assert!(!is_index_complete(&cluster).await);
+    check_searches(&cluster).await;
+
+    cluster.propose(Command::Kick { ids: vec![JobId(1), JobId(4_901)] }).await;
+    cluster.propose(Command::Delete { ids: vec![JobId(701), JobId(4_001)] }).await;
+    let tick = async || {
+        cluster.propose(Command::Tick { hold_wall: false }).await;
+        is_index_complete(&cluster).await
+    };
+    cluster.until("a complete index", tick).await;
+    check_searches(&cluster).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_with_limited_token_reveals_no_other_jobs() {
+    let cluster = SecuredCluster::start(1).await;
+    for queue in ["build", "prod", "prod"] {
+        let spec = json!({ "kind": "x", "queue": queue, "name": "nightly" }).to_string();
+        cluster.request(&cluster.admin, Method::POST, "/v1/jobs", &spec).await.ok();
+    }
+    cluster.request(&cluster.admin, Method::POST, "/v1/jobs/2/cancel", "").await.ok();
+    let reader = cluster.token("reader", &["read"], &["build"]).await;
+    for (query, jobs) in [("name=nightly", json!([{ "id": 1 }])), ("status=canceled", json!([]))] {
+        let path = format!("/v1/jobs?{query}&limit=1&fields=id");
+        let page = cluster.request(&reader, Method::GET, &path, "").await.ok();
+        assert_eq!((&page["jobs"], &page["next"]), (&jobs, &Value::Null), "{query}");
+    }
+    cluster.stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_by_priority_merges_queues_across_pages() {
+    let cluster = TestCluster::formed(1).await;
+    let priority = |id: u64| id * 7 % 5;
+    let spec = |id: u64| json!({ "kind": "x", "queue": format!("q{}", id % 13), "priority": priority(id) });
+    submit_jobs(&cluster, (1..=200).map(spec).collect()).await;
+    let mut expected: Vec<u64> = (1..=200).collect();
+    expected.sort_by_key(|id| priority(*id));
+    assert_eq!(ids(&list(&cluster, "order=priority&limit=17").await), expected);
+    expected.retain(|id| id % 13 == 4);
+    assert_eq!(ids(&list(&cluster, "order=priority&limit=3&queue=q4").await), expected);
+    cluster.end().await;
+}
+
+/// Submits jobs, of which every 1,000th is in the queue `rare` and every 700th is named `rare`, starting with job 1.
+/// The last job is also in that queue. Two jobs succeed, the last 99 stay live, and the rest are canceled. The first
+/// 500 jobs are archived.
+async fn fill_history(cluster: &TestCluster) {
+    let spec = |id: u64| {
+        let queue = if id % 1_000 == 1 || id == JOBS { "rare" } else { "common" };
+        let name = if id % 700 == 1 { "rare".to_owned() } else { format!("name{}", id % 20) };
+        json!({ "kind": "x", "queue": queue, "name": name })
+    };
+    submit_jobs(cluster, (1..=JOBS).map(spec).collect()).await;
+    let successes = [1_001, 4_500];
+    for id in successes {
+        run_job(cluster, id, json!({ "outcome": "success" })).await;
+    }
+    let canceled: Vec<JobId> = (1..=JOBS - 99).filter(|id| !successes.contains(id)).map(JobId).collect();
+    for ids in canceled.chunks(1_000) {
+        cluster.propose(Command::Cancel { ids: ids.to_vec(), how: CancelHow::Waiting, reason: None }).await;
+    }
+    cluster.propose(Command::Archive { ids: (1..=500).map(JobId).collect() }).await;
+}
+
+async fn submit_jobs(cluster: &TestCluster, specs: Vec<Value>) {
+    for jobs in specs.chunks(1_000) {
+        cluster.post(0, "/v1/jobs", &json!({ "jobs": jobs }).to_string()).await.ok();
+    }
+}
+
+/// Compares searches in both directions with the unfiltered list, which does not use the index.
+async fn check_searches(cluster: &TestCluster) {
+    let searches: [(Conditions, usize); 7] = [
+        (&[("queue", "rare")], 2),
+        (&[("name", "rare")], 2),
+        (&[("name", "name3")], 64),
+        (&[("status", "success")], 1),
+        (&[("queue", "rare"), ("status", "canceled")], 1),
+        (&[("name", "name3"), ("status", "queued")], 2),
+        (&[("name", "name1"), ("queue", "common"), ("status", "canceled")], 100),
+    ];
+    for archived in [false, true] {
+        let all = list(cluster, &format!("archived={archived}&limit=1000")).await;
+        for (conditions, limit) in searches {
+            let is_match = |job: &&Value| conditions.iter().all(|(field, value)| job[*field] == *value);
+            let mut expected = ids(all.iter().filter(is_match));
+            let query: String = conditions.iter().map(|(field, value)| format!("{field}={value}&")).collect();
+            let query = format!("{query}archived={archived}&limit={limit}");
+            assert!(!expected.is_empty(), "{query}");
+            assert_eq!(ids(&list(cluster, &query).await), expected, "{query}");
+            expected.reverse();
+            assert_eq!(ids(&list(cluster, &format!("{query}&order=newest")).await), expected, "{query}, newest first");
+        }
+    }
+}
+
+/// Returns the jobs of all pages.
+async fn list(cluster: &TestCluster, query: &str) -> Vec<Value> {
+    let (mut jobs, mut after) = (Vec::new(), String::new());
+    loop {
+        let page = cluster.get(0, &format!("/v1/jobs?fields=id,queue,name,status&{query}{after}")).await.ok();
+        jobs.extend_from_slice(page["jobs"].as_array().expect("a page has jobs"));
+        let Some(next) = page["next"].as_str() else { return jobs };
+        after = format!("&after={next}");
+    }
+}
+
+fn ids<'a>(jobs: impl IntoIterator<Item = &'a Value>) -> Vec<u64> {
+    jobs.into_iter().map(|job| job["id"].as_u64().expect("a job has an ID")).collect()
+}
+
+async fn wait_for_level(cluster: &TestCluster, level: FeatureLevel) {
+    let node = cluster.nodes[0].node.as_ref().expect("the node runs");
+    cluster.until("the feature level", async || node.feature_level() == level).await;
+}
+
+async fn is_index_complete(cluster: &TestCluster) -> bool {
+    open_view(cluster).await.with_state(|reading| reading.state().is_search_index_complete())
+}
+
+async fn open_view(cluster: &TestCluster) -> StateView {
+    let node = cluster.nodes[0].node.as_ref().expect("the node runs");
+    node.view(Consistency::Linearizable, 0, Instant::now() + PATIENCE).await.expect("the node is the leader")
+}

@@ -1,0 +1,84 @@
+//! Reads the candidates for a page from the search index, if the selection has a name, a queue or a final status.
+
+use raftq_api::{Field, JobDetails};
+use raftq_core::{State, rows::search::SearchTerm};
+use raftq_raft::PinnedRows;
+use raftq_types::{ids::JobId, job::Status};
+
+use super::{
+    EXAMINED_MAX, IdCursor, JobSelector,
+    index_search::{self, Condition},
+};
+use crate::views::jobs::read;
+
+impl JobSelector {
+    /// Returns whether the index can rule out any finished jobs. Otherwise, a scan is faster than a lookup of each job.
+    pub(super) fn has_search_terms(&self) -> bool {
+        let omits_status = Status::ALL.into_iter().any(|status| status.is_final() && !self.includes_status(status));
+        self.name.is_some() || self.queue.is_some() || omits_status
+    }
+
+    /// Returns the live jobs with this name, and the ID at which the search stopped if more may follow.
+    pub(super) fn search_live_jobs(
+        &self,
+        state: &State,
+        rows: &PinnedRows,
+        name: &str,
+        start: IdCursor,
+        limit: usize,
+        fields: &[Field],
+    ) -> (Vec<JobDetails>, Option<JobId>) {
+        let next_live = |start: IdCursor| self.live_ids(state, start, 1).first().copied();
+        let Some(first) = next_live(start) else { return (Vec::new(), None) };
+        // The term also includes finished jobs. Skip those that precede the first live job.
+        let start = start.advanced_past(start.id_at(start.rank(first) - 1));
+        let enough = self.candidates_max(limit);
+        let (mut jobs, mut examined) = (Vec::new(), 0);
+        let reached = index_search::for_each_match(rows, start, vec![vec![SearchTerm::Name(name.into())]], |id| {
+            examined += 1;
+            if state.job(id).is_some_and(|job| self.matches_job(job)) {
+                jobs.extend(read::read_live_job(state, id, fields));
+            }
+            jobs.len() < enough && examined < EXAMINED_MAX
+        });
+        (jobs, reached.filter(|id| next_live(start.advanced_past(*id)).is_some()))
+    }
+
+    /// Returns the finished jobs from `start` through `last` that match the name, queue and statuses. Also returns the
+    /// ID at which the search stopped if more may follow.
+    pub(super) fn search_finished_jobs(
+        &self,
+        rows: &PinnedRows,
+        start: IdCursor,
+        last: Option<JobId>,
+        limit: usize,
+    ) -> (Vec<JobDetails>, Option<JobId>) {
+        let enough = self.candidates_max(limit);
+        let mut jobs = Vec::new();
+        let reached = index_search::for_each_match(rows, start, self.finished_conditions(), |id| {
+            if last.is_some_and(|last| start.rank(id) > start.rank(last)) {
+                return false;
+            }
+            jobs.extend(read::read_finished_job(rows, id));
+            jobs.len() < enough
+        });
+        (jobs, reached)
+    }
+
+    /// Returns the conditions for finished jobs, starting with those that are usually the most selective.
+    fn finished_conditions(&self) -> Vec<Condition> {
+        let name = self.name.as_deref().map(|name| vec![SearchTerm::Name(name.into())]);
+        let queue = self.queue.as_deref().map(|queue| vec![SearchTerm::Queue(queue.into())]);
+        let mut statuses = Vec::new();
+        for status in Status::ALL.into_iter().filter(|status| status.is_final() && self.includes_status(*status)) {
+            statuses.push(SearchTerm::Finished(status));
+            statuses.extend(self.archived.then_some(SearchTerm::Archived(status)));
+        }
+        name.into_iter().chain(queue).chain([statuses]).collect()
+    }
+
+    /// Returns how many candidates to read for a page. If the index covers all conditions, every candidate matches.
+    fn candidates_max(&self, limit: usize) -> usize {
+        if self.has_conditions_besides_name() || self.scope.is_some() { EXAMINED_MAX } else { limit + 1 }
+    }
+}

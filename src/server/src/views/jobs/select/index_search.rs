@@ -1,0 +1,97 @@
+//! Finds the jobs that match several terms of the search index ([`raftq_core::rows::search`]), in page order.
+//!
+//! The search is a leapfrog join: each condition skips ahead to the next job that the other conditions allow. The cost
+//! therefore depends on the most selective condition rather than on the number of jobs.
+//!
+//! Positions are ranks ([`IdCursor::rank`]), which ascend in both page directions.
+
+use std::collections::VecDeque;
+
+use raftq_core::rows::{Row, RowKey, search::SearchTerm};
+use raftq_raft::PinnedRows;
+use raftq_types::{id_bitmap, ids::JobId};
+
+use super::IdCursor;
+
+/// Each read of a term continues until it has found this many jobs, which amortizes the seek.
+const READ_AHEAD_JOBS: usize = 64;
+/// The number of reads after which a search stops. Conditions that are common but rarely overlap reach this limit.
+const READS_MAX: usize = 1_024;
+
+/// Alternative terms, of which a job must match at least one.
+pub(super) type Condition = Vec<SearchTerm>;
+
+/// The position of a search within one term.
+struct TermCursor {
+    term: SearchTerm,
+    /// The ranks of the jobs that were read and not yet skipped.
+    ranks: VecDeque<u64>,
+    has_more_rows: bool,
+}
+
+/// Passes the jobs that meet all conditions to `each`, beginning at `start`, until `each` returns false. Returns the ID
+/// at which the search stopped, or `None` if no matches remain. There must be at least one condition.
+pub(super) fn for_each_match(
+    rows: &PinnedRows,
+    start: IdCursor,
+    conditions: Vec<Condition>,
+    mut each: impl FnMut(JobId) -> bool,
+) -> Option<JobId> {
+    let mut conditions: Vec<Vec<TermCursor>> =
+        conditions.into_iter().map(|terms| terms.into_iter().map(TermCursor::new).collect()).collect();
+    let (IdCursor::After(excluded) | IdCursor::Before(excluded)) = start;
+    let mut rank = start.rank(excluded).checked_add(1)?;
+    let mut reads = 0;
+    while reads < READS_MAX {
+        let mut candidate = rank;
+        for cursors in &mut conditions {
+            for cursor in &mut *cursors {
+                cursor.skip_to(candidate);
+                if cursor.ranks.is_empty() && cursor.has_more_rows {
+                    cursor.read(rows, start, candidate);
+                    reads += 1;
+                }
+            }
+            candidate = cursors.iter().filter_map(|cursor| cursor.ranks.front().copied()).min()?;
+        }
+        if candidate > rank {
+            rank = candidate;
+        } else if each(start.id_at(rank)) {
+            rank = rank.checked_add(1)?;
+        } else {
+            return Some(start.id_at(rank));
+        }
+    }
+    Some(start.id_at(rank - 1))
+}
+
+impl TermCursor {
+    fn new(term: SearchTerm) -> Self {
+        Self { term, ranks: VecDeque::new(), has_more_rows: true }
+    }
+
+    fn skip_to(&mut self, first: u64) {
+        while self.ranks.front().is_some_and(|rank| *rank < first) {
+            self.ranks.pop_front();
+        }
+    }
+
+    /// Reads the next jobs of the term, beginning at the rank `first`.
+    fn read(&mut self, rows: &PinnedRows, start: IdCursor, first: u64) {
+        let (first_span, _) = id_bitmap::span_and_bit(start.id_at(first));
+        let (from, to) = match start {
+            IdCursor::After(_) => (first_span, u64::MAX),
+            IdCursor::Before(_) => (0, first_span + 1),
+        };
+        let (from, to) = (RowKey::Search(self.term.clone(), from), RowKey::Search(self.term.clone(), to));
+        let mut ranks: Vec<u64> = Vec::new();
+        start.scan(rows, &from, &to, &mut |key, row| {
+            let (RowKey::Search(_, span), Row::Count(bits)) = (key, row) else { return false };
+            ranks.extend(id_bitmap::ids(span, bits).map(|id| start.rank(id)).filter(|rank| *rank >= first));
+            ranks.len() < READ_AHEAD_JOBS
+        });
+        ranks.sort_unstable();
+        self.has_more_rows = ranks.len() >= READ_AHEAD_JOBS;
+        self.ranks = ranks.into();
+    }
+}
