@@ -13,9 +13,12 @@ def sentences(*parts: str) -> str:
 
 
 def heading_link(label: str, heading: str, page: str = "") -> str:
-    """Links to a heading, with the anchor that GitHub derives from the heading's text."""
-    anchor = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
-    return f"[{label}]({page}#{anchor})"
+    return f"[{label}]({page}#{heading_anchor(heading)})"
+
+
+def heading_anchor(heading: str) -> str:
+    """Returns the anchor that GitHub derives from a heading's text."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

@@ -1,13 +1,15 @@
-"""Updates the tables of error codes and metrics where they appear in the manual.
+"""Updates the tables of configuration keys, error codes and metrics where they appear in the manual.
 
-The code determines which rows exist and what their first columns contain. The order of the rows and the other columns are
-editorial, and are preserved, because the manual's advice and links do not belong in an error constant or a `HELP` line.
+The table of configuration keys is generated entirely. For error codes and metrics, the code determines which rows exist and
+what their first columns contain. The order of those rows and the other columns are editorial, and are preserved, because the
+manual's advice and links do not belong in an error constant or a `HELP` line.
 """
 
 import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from . import configuration
 from .markdown import parse_table_row, table_row
 from .repository import ROOT, SourceError, read
 
@@ -26,13 +28,14 @@ class Row:
     draft: list[str]
 
 
-def pages() -> dict[Path, str]:
+def pages(binary: Path) -> dict[Path, str]:
     """Returns the updated text of the pages that contain the tables."""
     tables = [
         (["Code", "Status", "Cause", "What to do"], error_codes()),
         (["Metric", "Type", "Labels", "Description"], metrics()),
     ]
-    updated: dict[Path, str] = {}
+    path = find_page(configuration.HEADER)
+    updated = {path: replace_rows(read(path), configuration.HEADER, configuration.rows(binary))}
     for header, rows in tables:
         path = find_page(header)
         updated[path] = update_table(updated.get(path) or read(path), header, rows)
@@ -69,14 +72,23 @@ def update_table(page: str, header: list[str], rows: list[Row]) -> str:
     if not rows:
         raise SourceError(f"cannot find the rows of `{table_row(header)}` in the code; update {Path(__file__).name}")
     lines = page.split("\n")
-    start = end = lines.index(table_row(header)) + 2
-    while end < len(lines) and lines[end].startswith("|"):
-        end += 1
-
     pending = {row.generated[0]: row for row in rows}
     updated = []
-    for cells in map(parse_table_row, lines[start:end]):
+    for cells in map(parse_table_row, lines[locate_rows(lines, header)]):
         if row := pending.pop(cells[0], None):
             updated.append(row.generated + cells[len(row.generated) :])
     updated += [row.generated + row.draft for row in pending.values()]
-    return "\n".join([*lines[:start], *map(table_row, updated), *lines[end:]])
+    return replace_rows(page, header, updated)
+
+
+def replace_rows(page: str, header: list[str], rows: list[list[str]]) -> str:
+    lines = page.split("\n")
+    lines[locate_rows(lines, header)] = map(table_row, rows)
+    return "\n".join(lines)
+
+
+def locate_rows(lines: list[str], header: list[str]) -> slice:
+    start = end = lines.index(table_row(header)) + 2
+    while end < len(lines) and lines[end].startswith("|"):
+        end += 1
+    return slice(start, end)

@@ -7,9 +7,21 @@ use super::{ConfigError, macros::settings};
 settings! {
     /// The raw settings for which commands a node runs, and as which user.
     pub struct RawCommands {
+        /// [User that commands run as](security.md#running-commands-as-another-user).
+        ///
+        /// Type: user. Default: the node's user.
         user: String = "RAFTQ_COMMANDS_USER",
+        /// Additional users that a job or a token can select.
+        ///
+        /// Type: list of users. Default: none.
         users: Vec<String> = "RAFTQ_COMMANDS_USERS",
+        /// Kinds of ops that the pool runs on this node. Set to `[]` to disable the pool on this node.
+        ///
+        /// Type: list of `exec`, `sleep`. Default: both.
         kinds: Vec<String> = "RAFTQ_COMMANDS_KINDS",
+        /// Allows commands to run as the node's user even when the cluster requires tokens.
+        ///
+        /// Type: boolean. Default: false.
         same_user: bool = "RAFTQ_COMMANDS_SAME_USER",
     }
 }

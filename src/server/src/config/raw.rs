@@ -15,18 +15,58 @@ use super::{ConfigError, commands::RawCommands, macros::settings, tls::RawTls};
 settings! {
     /// The settings from one source: the file, a drop-in, the environment variables or the flags.
     pub struct Overrides {
+        /// Node ID. Never reuse an ID with an empty disk.
+        ///
+        /// Type: integer ≥ 1. Required.
         id: u64 = "RAFTQ_NODE_ID",
+        /// Data directory. Only the node's user can read it.
+        ///
+        /// Type: path. Required.
         data_dir: PathBuf = "RAFTQ_DATA_DIR",
+        /// Listen address for clients.
+        ///
+        /// Type: `host:port`. Default: from this node's `[[member]]`.
         api: String = "RAFTQ_API",
+        /// Listen address for other nodes.
+        ///
+        /// Type: `host:port`. Default: from this node's `[[member]]`.
         peer: String = "RAFTQ_PEER",
+        /// [Address](#listen-and-advertised-addresses) that clients connect to, if different from `api`.
+        ///
+        /// Type: `host:port`. Default: `api`.
         advertise_api: String = "RAFTQ_ADVERTISE_API",
+        /// Address that other nodes connect to, if different from `peer`.
+        ///
+        /// Type: `host:port`. Default: `peer`.
         advertise_peer: String = "RAFTQ_ADVERTISE_PEER",
-        /// Host names that clients may use, in addition to those in the addresses.
+        /// Additional hostnames that clients can use. IP addresses, `localhost` and the hostnames in the members' `api`
+        /// addresses are always allowed.
+        ///
+        /// Type: list of strings. Default: none.
         names: Vec<String> = "RAFTQ_NAMES",
+        /// Directory for the temporary files of running commands. Each node creates a subdirectory, so nodes can share
+        /// this path.
+        ///
+        /// Type: path. Default: `scratch` in `data_dir`.
         scratch_dir: PathBuf = "RAFTQ_SCRATCH_DIR",
+        /// Shell for `shell` commands. `auto` selects bash with `pipefail`, or `sh` if bash is not installed.
+        ///
+        /// Type: `auto` or a path. Default: `auto`.
         shell: String = "RAFTQ_SHELL",
+        /// Allows an [open cluster](operations.md#three-machines-from-scratch), which other machines can reach without
+        /// TLS. Required to initialize an open cluster, or to open a cluster that started with TLS or on loopback
+        /// addresses.
+        ///
+        /// Type: boolean. Default: false.
         insecure: bool = "RAFTQ_INSECURE",
+        /// Highest feature level that this node allows the cluster to use. See [upgrades](operations.md#upgrade).
+        ///
+        /// Type: integer ≥ 1. Default: none.
         feature_level_max: u32 = "RAFTQ_FEATURE_LEVEL_MAX",
+        /// Index of a log entry that [causes a panic](operations.md#a-request-that-raftq-fails-on). The node skips the
+        /// part of the entry that fails.
+        ///
+        /// Type: integer ≥ 1. Default: none.
         leave_out_of: u64 = "RAFTQ_LEAVE_OUT_OF",
         /// Bootstrapping is an explicit action at startup, so a file cannot set this.
         #[serde(skip)]
@@ -47,20 +87,53 @@ settings! {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RawMember {
+    /// ID of an initial member. Add one `[[member]]` table per initial member, including this node, and use the same
+    /// list on every node.
+    ///
+    /// Type: integer ≥ 1. Required.
     pub id: u64,
+    /// The member's client address.
+    ///
+    /// Type: `host:port`. Required.
     pub api: String,
+    /// The member's peer address.
+    ///
+    /// Type: `host:port`. Required.
     pub peer: String,
 }
 
 settings! {
     /// The initial settings of the pool.
     pub struct RawPool {
+        /// Whether the pool claims jobs.
+        ///
+        /// Type: boolean. Default: true if `size` is above 0.
         active: bool = "RAFTQ_POOL_ACTIVE",
+        /// Number of commands that the leader runs concurrently. **With the default of 0, the built-in pool does not
+        /// run any jobs.**
+        ///
+        /// Type: integer ≤ 10,000. Default: 0.
         size: u32 = "RAFTQ_POOL_SIZE",
+        /// Queues that the pool claims jobs from.
+        ///
+        /// Type: list of strings. Default: `["default"]`.
         queues: Vec<String> = "RAFTQ_POOL_QUEUES",
+        /// Time that a new leader waits before rerunning the jobs from the previous leader's pool. Also controls how
+        /// long commands [survive an outage](#outages-and-the-pool).
+        ///
+        /// Type: ms. Default: from the profile.
         timeout_ms: u64 = "RAFTQ_POOL_TIMEOUT_MS",
+        /// GPUs that this node's pool assigns to jobs. This setting is not replicated.
+        ///
+        /// Type: `"auto"` or list of device IDs. Default: none.
         gpus: super::RawGpus = "RAFTQ_POOL_GPUS",
+        /// Named resources of this node's machine. A name without an amount is a label. This setting is not replicated.
+        ///
+        /// Type: list of `NAME[=AMOUNT]`. Default: none.
         resources: Vec<String> = "RAFTQ_POOL_RESOURCES",
+        /// Additional variables that commands inherit from this node. This setting is not replicated.
+        ///
+        /// Type: list of strings. Default: none.
         pass_env: Vec<String> = "RAFTQ_POOL_PASS_ENV",
     }
 }
@@ -68,25 +141,58 @@ settings! {
 settings! {
     /// The retention limits for command output.
     pub struct RawOutput {
+        /// Maximum [stored output](#outputs) per stream of a command. With 0, raftq stores only the part that fits in
+        /// the job record.
+        ///
+        /// Type: MiB. Default: 64.
         stream_mb: u64 = "RAFTQ_OUTPUT_STREAM_MB",
+        /// Maximum total [output](#outputs) on this node.
+        ///
+        /// Type: MiB. Default: 10% of the disk.
         node_mb: u64 = "RAFTQ_OUTPUT_NODE_MB",
+        /// Retention period for output, measured from when the command finishes.
+        ///
+        /// Type: days. Default: 30.
         days: u32 = "RAFTQ_OUTPUT_DAYS",
     }
 }
 
 settings! {
     pub struct RawRaft {
+        /// Preset for the [heartbeat and election timeouts](#timers).
+        ///
+        /// Type: `lan`, `wan`, `test`. Default: `lan`.
         profile: String = "RAFTQ_PROFILE",
+        /// Interval between the leader's heartbeats.
+        ///
+        /// Type: ms. Default: from the profile.
         heartbeat_ms: u64 = "RAFTQ_HEARTBEAT_MS",
+        /// Minimum time without a leader before a node starts an election.
+        ///
+        /// Type: ms. Default: from the profile.
         election_min_ms: u64 = "RAFTQ_ELECTION_MIN_MS",
+        /// Maximum time without a leader before a node starts an election. Also the time that a leader remains active
+        /// after losing the majority.
+        ///
+        /// Type: ms. Default: from the profile.
         election_max_ms: u64 = "RAFTQ_ELECTION_MAX_MS",
+        /// Whether nodes start an election immediately when they detect that the leader's process has exited. If false,
+        /// they wait for the election timeout.
+        ///
+        /// Type: boolean. Default: true.
         crash_hint: bool = "RAFTQ_CRASH_HINT",
     }
 }
 
 settings! {
     pub struct RawLogging {
+        /// [Log level](#logging) or filter.
+        ///
+        /// Type: filter. Default: `info`.
         level: String = "RAFTQ_LOG",
+        /// Format of log lines.
+        ///
+        /// Type: `text`, `json`. Default: `text`.
         format: String = "RAFTQ_LOG_FORMAT",
     }
 }

@@ -10,10 +10,25 @@ use super::{ConfigError, home, macros::settings};
 settings! {
     /// The raw settings for the TLS mode and files of each port.
     pub struct RawTls {
+        /// Directory with the node's certificates, created by `raftq certs node`. See [security](security.md).
+        ///
+        /// Type: path. Default: none.
         dir: PathBuf = "RAFTQ_TLS_DIR",
+        /// [TLS mode](#tls) for client connections.
+        ///
+        /// Type: `off`, `optional`, `require`. Default: `require`.
         api_mode: String = "RAFTQ_TLS_API_MODE",
+        /// TLS mode for connections between nodes.
+        ///
+        /// Type: `off`, `optional`, `require`. Default: `require`.
         peer_mode: String = "RAFTQ_TLS_PEER_MODE",
+        /// Individual files for the client port: `certificate`, `key` and `ca`.
+        ///
+        /// Type: table. Default: files in `dir`.
         api: RawTlsFiles,
+        /// The same keys for the peer port, plus `name`.
+        ///
+        /// Type: table. Default: files in `dir`.
         peer: RawTlsFiles,
     }
 }

@@ -134,6 +134,20 @@ fn failure_examples_have_documented_outcomes() {
 }
 
 #[test]
+fn backup_examples_restore_the_jobs_on_a_new_node() {
+    let examples: Vec<Example> = blocks("docs/backup.md", "").into_iter().flatten().collect();
+    let [backup, restore, resume] = &examples[..] else { panic!("expected 3 commands, found {}", examples.len()) };
+    let (old, new) = (Cluster::of_one(), Cluster::of_one());
+    run(&old, "raftq submit -q later -- true");
+    run(&old, &backup.command);
+    fs::copy(old.directory().join("queue.raftq"), new.directory().join("queue.raftq")).expect("the backup exists");
+    run(&new, &restore.command);
+    run(&new, &resume.command);
+    let status = run(&new, "raftq list 1 -o status").stdout;
+    assert_eq!(String::from_utf8_lossy(&status), "queued\n");
+}
+
+#[test]
 fn http_examples_run_as_written() {
     if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
         println!("curl is not installed: its examples were not run");
