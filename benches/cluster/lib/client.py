@@ -1,0 +1,57 @@
+"""A blocking HTTP client for JSON APIs, with shortcuts for raftq."""
+
+from __future__ import annotations
+
+import http.client
+import json
+from typing import Any
+
+Json = dict[str, Any]
+
+BATCH = 1_000
+REQUEST_TIMEOUT_SECONDS = 60
+HEADERS = {"content-type": "application/json", "raftq-timeout-ms": str(REQUEST_TIMEOUT_SECONDS * 1000)}
+
+
+class Rejected(Exception):
+    """The server rejected a request or a job."""
+
+
+REQUEST_ERRORS = (OSError, http.client.HTTPException, Rejected)
+
+
+class Client:
+    """One persistent connection to a loopback port. The client neither retries nor follows redirects."""
+
+    def __init__(self, port: int) -> None:
+        self.port = port
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=2 * REQUEST_TIMEOUT_SECONDS)
+
+    def send(self, method: str, path: str, body: Json | None = None) -> str:
+        try:
+            self.connection.request(method, path, None if body is None else json.dumps(body).encode(), HEADERS)
+            response = self.connection.getresponse()
+            text = response.read().decode()
+        except (OSError, http.client.HTTPException):
+            self.connection.close()
+            raise
+        if response.status != 200:
+            raise Rejected(f"{method} {path}: {text.strip()}")
+        return text
+
+    def call(self, method: str, path: str, body: Json | None = None) -> Any:
+        return json.loads(self.send(method, path, body))
+
+    def metric(self, name: str) -> float:
+        lines = self.send("GET", "/metrics").splitlines()
+        return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
+
+    def submit(self, jobs: list[Json]) -> list[int]:
+        """Submits the jobs in batches and returns their IDs."""
+        ids = []
+        for start in range(0, len(jobs), BATCH):
+            for result in self.call("POST", "/v1/jobs", {"jobs": jobs[start : start + BATCH]})["results"]:
+                if "error" in result:
+                    raise Rejected(result["error"]["message"])
+                ids.append(result["id"])
+        return ids

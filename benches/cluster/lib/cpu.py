@@ -1,0 +1,39 @@
+"""Reads the CPU time of processes from /proc. All times are the sum of user and system time, in seconds."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import os
+import pathlib
+from dataclasses import dataclass
+
+TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+
+
+@dataclass
+class ProcessStat:
+    parent: int
+    own_seconds: float
+    reaped_children_seconds: float
+
+
+def read_stat(pid: int) -> ProcessStat:
+    # The command name can contain spaces and parentheses, so the fields are counted from its end.
+    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    user, system, children_user, children_system = (int(field) / TICKS_PER_SECOND for field in fields[11:15])
+    return ProcessStat(int(fields[1]), user + system, children_user + children_system)
+
+
+def read_descendants(root: int) -> list[ProcessStat]:
+    children = collections.defaultdict(list)
+    for pid in (int(name) for name in os.listdir("/proc") if name.isdecimal()):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            stat = read_stat(pid)
+            children[stat.parent].append((pid, stat))
+    descendants, pending = [], [root]
+    while pending:
+        for pid, stat in children[pending.pop()]:
+            descendants.append(stat)
+            pending.append(pid)
+    return descendants

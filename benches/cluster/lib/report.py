@@ -1,0 +1,29 @@
+"""Summarizes samples and prints results."""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Sequence
+
+
+def percentile(samples: Sequence[float], percent: float) -> float:
+    """Returns the nearest-rank percentile, which is always one of the samples."""
+    return sorted(samples)[max(1, math.ceil(len(samples) * percent / 100)) - 1]
+
+
+def verdict(is_met: bool) -> str:
+    return "ok" if is_met else "MISSED"
+
+
+def print_progress(message: str) -> None:
+    """Prints to standard error, so that standard output contains only Markdown."""
+    print(message, file=sys.stderr, flush=True)
+
+
+def print_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    """Prints a Markdown table with aligned columns, followed by an empty line."""
+    widths = [max(3, *map(len, column)) for column in zip(header, *rows, strict=True)]
+    for row in (header, ["-" * width for width in widths], *rows):
+        print("| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) + " |")
+    print(flush=True)
