@@ -11,6 +11,7 @@ mod help;
 mod hold;
 mod input_forms;
 mod local_node;
+mod logs;
 mod retry_and_cancel;
 mod submit_options;
 mod terminal_views;

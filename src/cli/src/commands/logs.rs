@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use futures::future::join_all;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::{
@@ -23,6 +24,11 @@ use crate::{
 
 /// The number of additional lines that `--tail` reads on a terminal, to make up for hidden control lines.
 const TAIL_EXTRA_LINES: u64 = 1000;
+/// The number of jobs that are read concurrently before their output is printed.
+const READ_AHEAD_JOBS: usize = 32;
+/// How much of each stream is read ahead. This is less than a full chunk, so that the concurrent requests do not time
+/// out on a slow network.
+const READ_AHEAD_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -113,19 +119,23 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
         return show::run(context, ShowArgs::for_output(ids.into_iter().map(IdRange::single).collect())).await;
     }
     let mut is_missing = false;
-    for &id in &ids {
-        if context.output.is_terminal() && (ids.len() > 1 || args.select.is_by_property()) {
-            context.output.line(&format!("==> job {id} <=="))?;
-        }
-        match print(context, id, &selection, args.head).await {
-            Ok(()) => {}
-            Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
-                context.output.report_rejection("job", id, &failure.body());
-                is_missing = true;
+    // A sliding window would leave requests in flight while printing, and they would time out if a pager blocks stdout.
+    for batch in ids.chunks(READ_AHEAD_JOBS) {
+        let responses = join_all(batch.iter().map(|&id| ReadAhead::fetch(context, id, &selection))).await;
+        for (&id, ahead) in batch.iter().zip(responses) {
+            if context.output.is_terminal() && (ids.len() > 1 || args.select.is_by_property()) {
+                context.output.line(&format!("==> job {id} <=="))?;
             }
-            Err(failure) => return Err(failure),
+            match print(context, id, &selection, args.head, ahead).await {
+                Ok(()) => {}
+                Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
+                    context.output.report_rejection("job", id, &failure.body());
+                    is_missing = true;
+                }
+                Err(failure) => return Err(failure),
+            }
+            context.output.check_stdout_open()?;
         }
-        context.output.check_stdout_open()?;
     }
     Ok(ExitKind::ok_if(!is_missing))
 }
@@ -141,17 +151,55 @@ pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
 
 /// Waits for the jobs, and prints each job's output when the job finishes.
 pub async fn follow_many(context: &CliContext, ids: &[u64], selection: &OutputFilter) -> CliResult {
-    wait::follow_jobs(context, ids, &|id| Box::pin(print(context, id, selection, None))).await
+    wait::follow_jobs(context, ids, &|id| Box::pin(print(context, id, selection, None, ReadAhead::default()))).await
 }
 
-async fn print(context: &CliContext, id: u64, selection: &OutputFilter, head: Option<u64>) -> Result<(), CliError> {
+/// The responses that were fetched before a job's turn to print. They cover a job with short output entirely. Errors
+/// are stored as well, so that they are reported in job order.
+#[derive(Default)]
+struct ReadAhead {
+    /// The first chunk of each selected stream.
+    chunks: VecDeque<Result<StreamChunk, CliError>>,
+    /// Fetched only if a stream is empty, because the job may have redirected that stream to a file.
+    job: Option<Result<Box<JobJson>, CliError>>,
+}
+
+impl ReadAhead {
+    async fn fetch(context: &CliContext, id: u64, selection: &OutputFilter) -> Self {
+        let (mut chunks, mut of) = (VecDeque::new(), selection.attempt());
+        for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
+            let stream = OutputStream { job: id, of, name };
+            let chunk = stream.read(context, ByteRange::Between(0, READ_AHEAD_BYTES)).await;
+            let attempt = chunk.as_ref().ok().and_then(StreamChunk::attempt);
+            chunks.push_back(chunk);
+            let Some(attempt) = attempt else { return Self { chunks, job: None } };
+            of = attempt;
+        }
+        let is_silent = chunks.iter().any(|chunk| matches!(chunk, Ok(StreamChunk::Empty { .. })));
+        let job = if is_silent { Some(read_ops(context, id).await) } else { None };
+        Self { chunks, job }
+    }
+}
+
+async fn read_ops(context: &CliContext, id: u64) -> Result<Box<JobJson>, CliError> {
+    context.read_between_polls(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await
+}
+
+async fn print(
+    context: &CliContext,
+    id: u64,
+    selection: &OutputFilter,
+    head: Option<u64>,
+    mut ahead: ReadAhead,
+) -> Result<(), CliError> {
     let mut stream = OutputStream { job: id, of: selection.attempt(), name: StreamName::Stdout };
     let (mut is_silent, mut absent) = (false, None);
     for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
         stream.name = name;
-        // Read both streams from the same attempt, even if a new attempt starts in between.
-        let printed = print_stream(context, stream, selection, head, &mut absent).await?;
+        let first = ahead.chunks.pop_front().transpose()?;
+        let printed = print_stream(context, stream, first, selection, head, &mut absent).await?;
         let Some((of, end)) = printed else { return Ok(()) };
+        // Read both streams from the same attempt, even if a new attempt starts in between.
         stream.of = of;
         is_silent |= end == 0;
     }
@@ -159,34 +207,48 @@ async fn print(context: &CliContext, id: u64, selection: &OutputFilter, head: Op
         output_reader::warn_unreachable_members(context, id, &members);
     }
     if is_silent {
-        let job: JobJson =
-            context.read_between_polls(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
+        let job = match ahead.job {
+            Some(job) => job?,
+            None => read_ops(context, id).await?,
+        };
         wait::report_output_files(context, &job);
     }
     Ok(())
 }
 
 /// Returns the attempt that was printed and the final offset, or `None` if the job has nothing more to print. Sets
-/// `absent` to the members that may have missing output.
+/// `absent` to the members that may have missing output. `first` is the start of the stream, if it was read ahead.
 async fn print_stream(
     context: &CliContext,
     mut stream: OutputStream,
+    mut first: Option<StreamChunk>,
     selection: &OutputFilter,
     head: Option<u64>,
     absent: &mut Option<String>,
 ) -> Result<Option<(AttemptRef, u64)>, CliError> {
     let mut sink = LineSink::new(context, stream.name, selection, head);
+    stream.of = first.as_ref().and_then(StreamChunk::attempt).unwrap_or(stream.of);
     let (mut at, mut attempt) = match selection.tail.filter(|_| selection.pattern.is_none()) {
         Some(lines) => {
             let extra = if sink.control_lines.is_some() { TAIL_EXTRA_LINES } else { 0 };
-            output_reader::find_last_lines(context, stream, lines.saturating_add(extra)).await?
+            let lines = lines.saturating_add(extra);
+            first = first.and_then(|chunk| chunk.into_last_lines(lines));
+            match first {
+                Some(StreamChunk::Bytes { begins, .. }) => (begins, None),
+                Some(StreamChunk::Empty { .. } | StreamChunk::Unsupported) => (0, None),
+                None => output_reader::find_last_lines(context, stream, lines).await?,
+            }
         }
         None => (0, None),
     };
     loop {
         // Pin the attempt, because a new attempt can start between reads.
         stream.of = attempt.unwrap_or(stream.of);
-        match stream.read(context, ByteRange::From(at)).await? {
+        let chunk = match first.take() {
+            Some(chunk) => chunk,
+            None => stream.read(context, ByteRange::From(at)).await?,
+        };
+        match chunk {
             StreamChunk::Unsupported => {
                 let id = stream.job;
                 context

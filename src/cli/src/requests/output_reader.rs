@@ -79,6 +79,30 @@ pub enum StreamChunk {
     Unsupported,
 }
 
+impl StreamChunk {
+    /// Returns the attempt that the chunk belongs to, if there is one.
+    pub fn attempt(&self) -> Option<AttemptRef> {
+        match self {
+            Self::Bytes { of, .. } | Self::Empty { of, .. } => *of,
+            Self::Unsupported => None,
+        }
+    }
+
+    /// Trims a stream's first chunk to the last `lines` lines. Returns `None` if the chunk is only part of the stream.
+    pub fn into_last_lines(self, lines: u64) -> Option<Self> {
+        match self {
+            Self::Bytes { begins: 0, bytes, total, of, absent } if total == Some(bytes.len() as u64) => {
+                let from_end = bytes.split_inclusive(|byte| *byte == b'\n').rev();
+                let length: usize = from_end.take(usize::try_from(lines).unwrap_or(usize::MAX)).map(<[u8]>::len).sum();
+                let start = bytes.len() - length;
+                Some(Self::Bytes { begins: start as u64, bytes: bytes.slice(start..), total, of, absent })
+            }
+            Self::Bytes { .. } => None,
+            Self::Empty { .. } | Self::Unsupported => Some(self),
+        }
+    }
+}
+
 impl OutputStream {
     pub async fn read(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
         match self.fetch(context, range).await? {
@@ -263,6 +287,25 @@ fn chunk_from_response(answer: Answer) -> StreamChunk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn into_last_lines_trims_only_a_complete_stream() {
+        let last_lines = |text: &'static str, total, lines| {
+            let chunk = StreamChunk::Bytes { begins: 0, bytes: Bytes::from(text), total, of: None, absent: None };
+            match chunk.into_last_lines(lines) {
+                Some(StreamChunk::Bytes { begins, bytes, .. }) => Some((begins, bytes)),
+                _ => None,
+            }
+        };
+        for (text, lines, start) in
+            [("a\nb\n", 0, 4_usize), ("a\nb\n", 1, 2), ("a\nb", 1, 2), ("a\nb\n", 9, 0), ("", 1, 0)]
+        {
+            let expected = (start as u64, Bytes::from(text).slice(start..));
+            assert_eq!(last_lines(text, Some(text.len() as u64), lines), Some(expected), "{lines} of {text:?}");
+        }
+        assert_eq!(last_lines("a\n", Some(4), 1), None);
+        assert_eq!(last_lines("a\n", None, 1), None);
+    }
 
     #[test]
     fn last_matches_are_found_across_chunks() {
