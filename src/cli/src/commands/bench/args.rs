@@ -74,8 +74,8 @@ pub struct LoadArgs {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     pub total: Option<u64>,
-    /// Number of connections. With fewer connections than concurrent requests, requests are pipelined [default: one per
-    /// concurrent request]
+    /// Number of connections. An HTTP/1.1 connection serves one request at a time; use --http2 to multiplex [default:
+    /// one per concurrent request]
     #[arg(help_heading = "Connections", long, value_name = "N")]
     pub connections: Option<usize>,
     #[command(flatten)]
