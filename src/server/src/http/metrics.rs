@@ -28,8 +28,6 @@ pub fn route_label(path: &str) -> &str {
 pub struct HttpMetrics {
     // Write-locked once for each pair of route and status. Each request takes the read lock briefly.
     routes: RwLock<BTreeMap<String, BTreeMap<u16, RouteCounters>>>,
-    /// How many of these requests took the fast path.
-    plain: AtomicU64,
 }
 
 /// Requests of one route with one status.
@@ -49,11 +47,6 @@ struct RouteSnapshot {
 }
 
 impl HttpMetrics {
-    pub fn record_fast_path(&self, route: &str, status: u16, took: Duration) {
-        self.plain.fetch_add(1, Ordering::Relaxed);
-        self.record(route, status, took);
-    }
-
     pub fn record(&self, route: &str, status: u16, took: Duration) {
         if !self.add(route, status, took) {
             let mut routes = self.routes.write().expect("nothing panics under this lock");
@@ -81,8 +74,8 @@ impl HttpMetrics {
             let labels = format!("route=\"{route}\",status=\"{status}\"");
             text.sample("raftq_http_requests_total", &labels, counted.total as f64);
         }
-        let plain = self.plain.load(Ordering::Relaxed) as f64;
-        text.single("raftq_http_plain_requests_total", "counter", "of them, those of the plainest form", plain);
+        // Released metrics stay, so that existing queries keep returning a series.
+        text.single("raftq_http_plain_requests_total", "counter", "deprecated, always 0", 0.0);
         text.family("raftq_http_request_seconds", "histogram", "time to answer, by route and status");
         for ((route, status), counted) in &told {
             counted.write(text, "raftq_http_request_seconds", &format!("route=\"{route}\",status=\"{status}\""));
@@ -147,7 +140,7 @@ mod tests {
     #[test]
     fn list_requests_are_not_counted_as_submissions() {
         let metrics = HttpMetrics::default();
-        metrics.record_fast_path("/v1/jobs", 200, Duration::from_micros(300));
+        metrics.record("/v1/jobs", 200, Duration::from_micros(300));
         metrics.record(route_label("/v1/jobs"), 200, Duration::from_secs(60));
         let mut text = PrometheusWriter::default();
         metrics.write(&mut text);

@@ -1,7 +1,6 @@
 //! The processing common to all requests: the origin check, common response headers and panic handling.
 //!
-//! The most frequent calls go directly from here to their handlers, unless [`super::fast_path`] has already handled
-//! them. The fast path does not parse HTTP/2 or browser requests, which make the same calls. All other requests go
+//! The most frequent calls ([`super::fast_routes`]) go directly from here to their handlers. All other requests go
 //! through the router, which is slower because it clones routes and boxes futures for each request.
 
 use std::{convert::Infallible, net::IpAddr, panic::AssertUnwindSafe, sync::Arc};
@@ -32,7 +31,7 @@ use super::{
     HttpState,
     conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher, drain_body::DrainOnDrop},
     error::ApiError,
-    fast_path::{FAST_ROUTES, FastRoute},
+    fast_routes::{FAST_ROUTES, FastRoute},
     metrics::route_label,
     request::{ApiRequest, headers, response::ResponseIndex},
 };
@@ -126,7 +125,7 @@ pub async fn record_route(request: Request, next: Next) -> Response {
 }
 
 /// Converts a handler panic into status 500. The panic hook has already logged the location and message.
-pub fn panic_to_response<T>(
+fn panic_to_response<T>(
     route: &str,
     answer: impl Future<Output = Result<T, ApiError>>,
 ) -> impl Future<Output = Result<T, ApiError>> {
@@ -198,7 +197,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
     }
 }
 
-pub fn is_known_host(host: &str, names: &[String]) -> bool {
+fn is_known_host(host: &str, names: &[String]) -> bool {
     let name = without_port(host);
     let address = name.trim_start_matches('[').trim_end_matches(']');
     address.parse::<IpAddr>().is_ok()

@@ -2,8 +2,7 @@
 //!
 //! ```text
 //!   listener ─► hyper ─► middleware ─► router ─► handler: decode ─► one call ─► encode
-//!      │          ▲          └─ frequent calls ──►│                    │
-//!      └─► fast_path ── plain frequent calls ────►│                    │
+//!                            └─ frequent calls ──►│                    │
 //!                                             api types      Node::propose, Node::view
 //!
 //!   applied batches ─► waiters ─► waiting claims, waits for a job, event streams
@@ -18,7 +17,7 @@ mod apply_hooks;
 mod auth;
 mod conn;
 mod error;
-mod fast_path;
+mod fast_routes;
 mod handlers;
 mod metrics;
 mod middleware;

@@ -1,4 +1,4 @@
-//! All routes. For speed, the middleware and [`super::fast_path`] handle a few routes without the router.
+//! All routes. For speed, the middleware handles [`super::fast_routes`] without the router.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::{
         requires,
     },
     error::ApiError,
-    fast_path::FAST_ROUTES,
+    fast_routes::FAST_ROUTES,
     middleware,
     request::ApiRequest,
 };

@@ -188,7 +188,7 @@ impl HttpState {
 
     /// Returns whether the request is a write to a new cluster that has not chosen its feature level. Handlers build
     /// their commands for the active level, so they must not run yet.
-    pub fn must_wait_for_level(&self, context: &RequestOptions) -> bool {
+    fn must_wait_for_level(&self, context: &RequestOptions) -> bool {
         !context.method().is_safe() && self.node.is_choosing_initial_level()
     }
 

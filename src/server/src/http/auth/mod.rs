@@ -41,10 +41,9 @@ use raftq_types::{
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
 /// The identity of a request's sender.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub enum Principal {
     /// An anonymous client. Either the cluster or the route does not require a token.
-    #[default]
     Anonymous,
     Token(Arc<VerifiedToken>),
     /// A client of the admin socket in this node's data directory.

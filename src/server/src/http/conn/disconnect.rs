@@ -10,8 +10,7 @@ use super::client_connection::ClientConnection;
 /// The client's side of the connection.
 #[derive(Clone, Debug, Default)]
 pub struct DisconnectWatcher {
-    /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2, TLS and
-    /// [`crate::http::fast_path`].
+    /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2 and TLS.
     stream: Option<Arc<TcpStream>>,
     visitor: Option<Arc<ClientConnection>>,
     is_secure: bool,

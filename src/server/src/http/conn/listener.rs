@@ -20,12 +20,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     client_connection::{self, ClientConnection},
     disconnect::DisconnectWatcher,
+    http1_stream::Http1Stream,
     tls_required,
 };
-use crate::http::{
-    fast_path::{self, CloseSignal, ConnectionTimeouts, FastPathExit, RewindStream},
-    middleware::Middleware,
-};
+use crate::http::middleware::Middleware;
 
 /// The maximum number of in-flight requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 4_096;
@@ -44,16 +42,15 @@ const ANONYMOUS_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// required.
 pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middleware, shutdown: CancellationToken) {
     let connections = TaskTracker::new();
-    let ending = ShutdownSignal { shutdown, closing: Arc::default() };
-    let mut plain = ending.child();
+    let mut plain = shutdown.child_token();
     let mut changes = port.watch_config();
     let (http, mut poll) = (Arc::clone(&middleware.http), interval(ANONYMOUS_SWEEP_INTERVAL));
     loop {
         let accepted = tokio::select! {
-            () = ending.shutdown.cancelled() => break,
+            () = shutdown.cancelled() => break,
             Ok(()) = changes.changed() => {
                 if port.mode() == PortTlsMode::Require {
-                    std::mem::replace(&mut plain, ending.child()).trigger();
+                    std::mem::replace(&mut plain, shutdown.child_token()).cancel();
                 }
                 continue;
             }
@@ -66,42 +63,22 @@ pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middlewar
         };
         let (stream, address, place) = accepted;
         let visitor = Arc::new(http.new_connection(&stream, address).with_seat(place));
-        let endings = ShutdownSignals { plain: plain.clone(), secure: ending.clone() };
+        let endings = ShutdownSignals { plain: plain.clone(), secure: shutdown.clone() };
         let client = (stream, Arc::clone(&visitor));
         let serving = connections.spawn(serve_connection(client, Arc::clone(&port), middleware.clone(), endings));
         visitor.register_task(serving.abort_handle());
     }
-    plain.closing.trigger();
-    ending.closing.trigger();
     connections.close();
     if tokio::time::timeout(SHUTDOWN_GRACE * 2, connections.wait()).await.is_err() {
         tracing::warn!("some connections did not close in time");
     }
 }
 
-/// Signals shutdown to both fast-path and hyper connections.
-#[derive(Clone)]
-struct ShutdownSignal {
-    shutdown: CancellationToken,
-    closing: Arc<CloseSignal>,
-}
-
-impl ShutdownSignal {
-    /// Creates a child signal for a subset of the connections, which may have to close earlier than the rest.
-    fn child(&self) -> Self {
-        Self { shutdown: self.shutdown.child_token(), closing: Arc::default() }
-    }
-
-    fn trigger(self) {
-        self.closing.trigger();
-        self.shutdown.cancel();
-    }
-}
-
 /// The shutdown signals for plaintext and TLS connections. The first bytes determine which signal applies.
 struct ShutdownSignals {
-    plain: ShutdownSignal,
-    secure: ShutdownSignal,
+    /// Also canceled when the port starts to require TLS.
+    plain: CancellationToken,
+    secure: CancellationToken,
 }
 
 async fn serve_connection(
@@ -116,26 +93,19 @@ async fn serve_connection(
     }
     let beginning = tokio::select! {
         beginning = tokio::time::timeout(HEAD_TIMEOUT, DetectedProtocol::detect(&stream)) => beginning,
-        () = endings.secure.shutdown.cancelled() => return,
+        () = endings.secure.cancelled() => return,
     };
-    let ShutdownSignals { plain: ending, secure } = endings;
-    let is_plain = matches!(&beginning, Ok(Ok(beginning)) if !matches!(beginning, DetectedProtocol::Tls | DetectedProtocol::Closed));
+    let ShutdownSignals { plain, secure } = endings;
+    let is_plain = matches!(beginning, Ok(Ok(DetectedProtocol::Http1 | DetectedProtocol::Http2)));
     let _seen = is_plain.then(|| port.track_plaintext(&stream));
-    // The other branches are boxed, because their futures are much larger than the fast path's future, and there can be
-    // ten thousand fast-path connections.
+    // The other branches are boxed, so that ten thousand plaintext HTTP/1 connections do not reserve memory for them.
     match beginning {
         // A load balancer is checking whether this port is open.
         Ok(Ok(DetectedProtocol::Closed)) => {}
         Ok(Ok(DetectedProtocol::Tls)) => Box::pin(serve_tls((stream, visitor), port, middleware, secure)).await,
         Ok(Ok(_)) if port.mode() == PortTlsMode::Require => Box::pin(tls_required::reject_plaintext(stream)).await,
-        Ok(Ok(DetectedProtocol::FastPath)) => serve_fast_path(stream.into(), visitor, middleware, ending).await,
-        Ok(Ok(DetectedProtocol::Http2)) => {
-            Box::pin(serve_http2(stream.into(), visitor, middleware, ending.shutdown)).await;
-        }
-        Ok(Ok(DetectedProtocol::Other)) => {
-            let stream = RewindStream::new(stream.into(), Vec::new());
-            Box::pin(serve_http1(stream, visitor, middleware, ending.shutdown)).await;
-        }
+        Ok(Ok(DetectedProtocol::Http1)) => serve_http1(stream.into(), visitor, middleware, plain).await,
+        Ok(Ok(DetectedProtocol::Http2)) => Box::pin(serve_http2(stream.into(), visitor, middleware, plain)).await,
         Ok(Err(error)) => tracing::debug!(%error, "connection closed immediately"),
         Err(_) => tracing::debug!("no request was received"),
     }
@@ -148,9 +118,8 @@ enum DetectedProtocol {
     Closed,
     Tls,
     Http2,
-    /// The request may qualify for [`fast_path`].
-    FastPath,
-    Other,
+    /// Any other bytes. hyper rejects them if they are not a request.
+    Http1,
 }
 
 impl DetectedProtocol {
@@ -168,7 +137,7 @@ impl DetectedProtocol {
                 return Ok(Self::Tls);
             }
             if !HTTP2_PREFACE.starts_with(bytes) {
-                return Ok(if fast_path::may_be_fast(bytes) { Self::FastPath } else { Self::Other });
+                return Ok(Self::Http1);
             }
             if begun == HTTP2_PREFACE.len() {
                 return Ok(Self::Http2);
@@ -182,7 +151,7 @@ async fn serve_tls(
     (socket, visitor): (TcpStream, Arc<ClientConnection>),
     port: Arc<TlsPort>,
     middleware: Middleware,
-    ending: ShutdownSignal,
+    shutdown: CancellationToken,
 ) {
     let Some(config) = port.config().server.clone() else {
         let client =
@@ -193,41 +162,28 @@ async fn serve_tls(
     };
     let accepted = tokio::select! {
         accepted = tls::accept(config, socket) => accepted,
-        () = ending.shutdown.cancelled() => return,
+        () = shutdown.cancelled() => return,
     };
     match accepted {
-        Ok(stream) if stream.is_http2() => serve_http2(stream, visitor, middleware, ending.shutdown).await,
-        Ok(stream) => serve_fast_path(stream, visitor, middleware, ending).await,
+        Ok(stream) if stream.is_http2() => serve_http2(stream, visitor, middleware, shutdown).await,
+        Ok(stream) => serve_http1(stream, visitor, middleware, shutdown).await,
         Err(error) => tracing::debug!(%error, "the TLS handshake failed"),
     }
 }
 
-/// Serves HTTP/1, starting with the fast path.
-async fn serve_fast_path(
-    stream: MaybeTlsStream,
-    visitor: Arc<ClientConnection>,
-    middleware: Middleware,
-    ending: ShutdownSignal,
-) {
-    let time_limit = ConnectionTimeouts { idle: HEAD_TIMEOUT, closing: SHUTDOWN_GRACE };
-    let (http, client) = (Arc::clone(&middleware.http), Arc::clone(&visitor));
-    let plain = fast_path::FastConnection::new(stream, client, http, ending.closing, time_limit);
-    if let FastPathExit::Fallback(stream) = plain.await {
-        Box::pin(serve_http1(stream, visitor, middleware, ending.shutdown)).await;
-    }
-}
-
 async fn serve_http1(
-    stream: RewindStream,
+    stream: MaybeTlsStream,
     visitor: Arc<ClientConnection>,
     middleware: Middleware,
     shutdown: CancellationToken,
 ) {
+    // `pipeline_flush` stays off, because it would withhold a response while a later pipelined request waits.
     let mut builder = http1::Builder::new();
     if visitor.is_anonymous() {
         builder.max_buf_size(client_connection::HEAD_BYTES_MAX);
     }
-    let caller = stream.disconnect_watcher(visitor);
+    let stream = Http1Stream::new(stream, visitor);
+    let caller = stream.disconnect_watcher();
     // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through
     // `caller`. TLS clients do not half-close, so closing a TLS connection cancels the requests.
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(caller.is_watched());
@@ -311,8 +267,8 @@ mod tests {
     async fn protocol_is_detected_across_chunks() {
         assert_eq!(made_of(&HTTP2_PREFACE[..1], &HTTP2_PREFACE[1..]).await, DetectedProtocol::Http2);
         assert_eq!(made_of(&HTTP2_PREFACE[..23], &HTTP2_PREFACE[23..]).await, DetectedProtocol::Http2);
-        assert_eq!(made_of(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, DetectedProtocol::FastPath);
-        assert_eq!(made_of(b"PR", b"OPFIND / HTTP/1.1\r\n").await, DetectedProtocol::Other);
+        assert_eq!(made_of(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, DetectedProtocol::Http1);
+        assert_eq!(made_of(b"PR", b"OPFIND / HTTP/1.1\r\n").await, DetectedProtocol::Http1);
     }
 
     #[tokio::test]

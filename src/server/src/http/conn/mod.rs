@@ -4,5 +4,6 @@ pub mod admin_socket;
 pub mod client_connection;
 pub mod disconnect;
 pub mod drain_body;
+mod http1_stream;
 pub mod listener;
 mod tls_required;

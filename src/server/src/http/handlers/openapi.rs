@@ -18,7 +18,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::http::fast_path::FAST_ROUTES;
+    use crate::http::fast_routes::FAST_ROUTES;
 
     /// Returns the path and methods of each `.route("...")` and of the routes that the middleware handles.
     fn routes() -> BTreeMap<String, Vec<String>> {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use raftq_api::ErrorBody;
 use raftq_raft::Consistency;
 use raftq_types::{command::IdempotencyKey, ids::NUMBER_LIMIT, refusal::Refusal};
@@ -91,10 +91,6 @@ pub enum FollowerPolicy {
 impl RequestOptions {
     pub fn read(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Self, ApiError> {
         let known = RequestHeaders::read(headers)?;
-        Self::from_headers(method, uri.path_and_query().map_or("/", |path| path.as_str()), &known)
-    }
-
-    pub fn from_headers(method: &Method, path: &str, known: &RequestHeaders<'_>) -> Result<Self, ApiError> {
         let timeout = match header_text(TIMEOUT, known.timeout)? {
             None => TIMEOUT_MS_DEFAULT,
             Some(text) => parse_number(TIMEOUT, text)?.clamp(1, TIMEOUT_MS_MAX),
@@ -106,12 +102,12 @@ impl RequestOptions {
             wait: Duration::ZERO,
             consistency: parse_consistency(header_text(CONSISTENCY, known.consistency)?)?,
             min_index: header_text(MIN_INDEX, known.min_index)?.map(parse_index_token).transpose()?,
-            if_not_leader: follower_policy(known)?,
+            if_not_leader: follower_policy(&known)?,
             principal: parse_principal(header_text(USER, known.user)?)?,
             credentials: known.authorization.map(Credentials::from_header).unwrap_or_default(),
             key: header_text(KEY, known.key)?.map(parse_idempotency_key).transpose()?,
             method: method.clone(),
-            path: path.into(),
+            path: uri.path_and_query().map_or("/", |path| path.as_str()).into(),
         })
     }
 
@@ -174,7 +170,7 @@ impl RequestOptions {
 
 /// The raw values of the headers that any request can have.
 #[derive(Debug, Default)]
-pub struct RequestHeaders<'h> {
+struct RequestHeaders<'h> {
     timeout: Option<&'h [u8]>,
     consistency: Option<&'h [u8]>,
     min_index: Option<&'h [u8]>,
@@ -196,7 +192,7 @@ impl<'h> RequestHeaders<'h> {
     }
 
     /// Records a header. `name` must be lowercase. Unknown headers are ignored.
-    pub fn record(&mut self, name: &str, value: &'h [u8]) -> Result<(), ApiError> {
+    fn record(&mut self, name: &str, value: &'h [u8]) -> Result<(), ApiError> {
         let place = match name {
             TIMEOUT => &mut self.timeout,
             CONSISTENCY => &mut self.consistency,
@@ -212,27 +208,6 @@ impl<'h> RequestHeaders<'h> {
             None => Ok(()),
             Some(_) => Err(invalid(name, "duplicate header; send it only once")),
         }
-    }
-
-    /// Returns whether a follower would forward the request. Forwarding is the default for requests with a token.
-    pub fn wants_forwarding(&self) -> bool {
-        self.forward.map_or(self.authorization.is_some(), |forward| forward != b"0")
-    }
-
-    /// Whether another node has forwarded the request here.
-    pub fn is_forwarded(&self) -> bool {
-        self.forwarded.is_some()
-    }
-
-    /// Like [`forwarded_headers`], but for a JSON request whose other headers were not retained.
-    pub fn to_forward(&self) -> HeaderMap {
-        let known = [(KEY, self.key), (MIN_INDEX, self.min_index), (CONSISTENCY, self.consistency), (USER, self.user)];
-        let copied = |(name, value): (&'static str, Option<&[u8]>)| {
-            let value = HeaderValue::from_bytes(value?).ok()?;
-            Some((HeaderName::from_static(name), value))
-        };
-        let json = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        known.into_iter().filter_map(copied).chain([json]).collect()
     }
 }
 

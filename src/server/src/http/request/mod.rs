@@ -4,19 +4,12 @@ pub mod headers;
 pub mod params;
 pub mod response;
 
-use std::{
-    ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{ops::Range, sync::Arc};
 
 use axum::{
-    body::{Body, Bytes},
+    body::Bytes,
     extract::{FromRequest, Request},
     http::{HeaderMap, HeaderName, Method, header},
-    response::Response,
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -59,7 +52,7 @@ const BODY_WITHOUT_TOKEN_BYTES_MAX: usize = 1 << 10;
 const DISCARDED_BYTES_MAX: usize = 256 << 20;
 
 /// Larger bodies are decoded on a blocking thread, because decoding takes milliseconds and would delay other requests.
-pub const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
+const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
 
 pub struct ApiRequest {
     pub http: Arc<HttpState>,
@@ -69,9 +62,6 @@ pub struct ApiRequest {
     pub body: Bytes,
     pub caller: DisconnectWatcher,
     pub who: Principal,
-    /// Set once the command is queued for the log. The fast path waits for this flag before starting the connection's
-    /// next request.
-    is_queued: Option<Arc<AtomicBool>>,
 }
 
 /// A request whose body is raw bytes instead of JSON.
@@ -200,7 +190,7 @@ fn check_media_type(method: &Method, headers: &HeaderMap, body: &Bytes, takes_by
 }
 
 /// Whether this is `application/json`, with any parameters.
-pub fn is_json(media_type: &str) -> bool {
+fn is_json(media_type: &str) -> bool {
     let media = media_type.split(';').next().unwrap_or_default().trim();
     media.eq_ignore_ascii_case("application/json")
 }
@@ -253,36 +243,10 @@ impl ApiRequest {
                 _ => read_body(&context, body).await?,
             };
             check_media_type(context.method(), &headers, &body, takes_bytes)?;
-            let call = Self { http, context, headers, body, caller, who, is_queued: None };
+            let call = Self { http, context, headers, body, caller, who };
             call.http.wait_for_min_index(&call.context).await?;
             Ok(call)
         }
-    }
-
-    /// Creates a call from a request that the fast path has fully read. `is_queued` is set once the command is queued
-    /// for the log.
-    pub fn from_fast_path(
-        http: Arc<HttpState>,
-        context: RequestOptions,
-        body: &[u8],
-        is_queued: Arc<AtomicBool>,
-    ) -> Self {
-        let (headers, body) = (HeaderMap::new(), Bytes::copy_from_slice(body));
-        Self {
-            http,
-            context,
-            headers,
-            body,
-            caller: DisconnectWatcher::default(),
-            who: Principal::Anonymous,
-            is_queued: Some(is_queued),
-        }
-    }
-
-    /// Admits a fast-path request and waits for the index in `raftq-min-index`.
-    pub async fn prepare(&mut self, need: Permission) -> Result<(), ApiError> {
-        self.who = self.http.admit(&mut self.context, &self.caller, need).await?;
-        self.http.wait_for_min_index(&self.context).await
     }
 
     /// Decodes the body and rejects unknown fields.
@@ -327,14 +291,7 @@ impl ApiRequest {
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
-        let proposed = self.propose_until(key, command, self.context.deadline);
-        // If this request might still be forwarded, the next request must wait, or the two could be reordered.
-        if let Some(is_queued) =
-            self.is_queued.as_ref().filter(|_| self.context.if_not_leader != FollowerPolicy::Forward)
-        {
-            is_queued.store(true, Ordering::Relaxed);
-        }
-        proposed.map(|committed| match committed? {
+        self.propose_until(key, command, self.context.deadline).map(|committed| match committed? {
             CommittedResponse { answer: CommandResponse::Refused(refusal), .. } => Err(refusal.into()),
             committed => Ok(committed),
         })
@@ -433,19 +390,9 @@ impl ApiRequest {
                 ApiError::Redirect { leader, scheme, path }
             }
             FollowerPolicy::Forward => match self.http.forwarder.forward(self, &leader).await {
-                Ok(response) if self.is_queued.is_some() => self.buffer_response(response).await,
                 Ok(response) => ApiError::Forwarded(Box::new(response)),
                 Err(failure) => failure,
             },
-        }
-    }
-
-    /// Buffers the entire body of the leader's response, as the fast path requires.
-    async fn buffer_response(&self, response: Response) -> ApiError {
-        let (head, body) = response.into_parts();
-        match tokio::time::timeout(self.context.timeout, body.collect()).await {
-            Ok(Ok(body)) => ApiError::Forwarded(Box::new(Response::from_parts(head, Body::from(body.to_bytes())))),
-            Ok(Err(_)) | Err(_) => ApiError::outcome_unknown(),
         }
     }
 

@@ -10,10 +10,10 @@ use serde::Serialize;
 /// A handler's response, encoded once into a single buffer.
 #[derive(Debug)]
 pub struct JsonResponse {
-    pub(crate) status: StatusCode,
+    status: StatusCode,
     /// The log index that the response reflects.
-    pub(crate) index: Option<u64>,
-    pub(crate) body: Vec<u8>,
+    index: Option<u64>,
+    body: Vec<u8>,
 }
 
 /// The log index that a router response reflects. The middleware writes the index to `raftq-index`.

@@ -294,7 +294,7 @@ async fn revocation_ends_waits_and_invalid_tokens_are_identified() {
         answer.json()["error"]["details"]["reason"].as_str().expect("a reason").to_owned()
     };
     assert_eq!(reason(&format!("Bearer {}", worker.reveal())).await, "revoked");
-    // The fast path rejects the request in the same way, and the error identifies the token.
+    // The error identifies the token.
     let refused = guarded.request(&worker, Method::GET, "/v1/jobs/1", "").await;
     assert!(refused.text.contains(&format!("the token {} (w) was revoked on ", worker.id())), "{}", refused.text);
     assert_eq!(refused.header("www-authenticate"), r#"Bearer realm="raftq""#);

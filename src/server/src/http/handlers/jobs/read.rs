@@ -37,12 +37,8 @@ pub async fn show(
 ) -> Result<JsonResponse, ApiError> {
     match &params.fields {
         Some(names) => show_fields(id, &parse_fields(names)?, &call).await,
-        None => show_all_fields(id, call).await,
+        None => show_fields(id, Field::ALL, &call).await,
     }
-}
-
-pub async fn show_all_fields(id: JobId, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    show_fields(id, Field::ALL, &call).await
 }
 
 async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> Result<JsonResponse, ApiError> {

@@ -1,4 +1,4 @@
-//! A connection served by hyper. Bytes that the fast path has already read are replayed first.
+//! The stream of an HTTP/1 connection. hyper shares a plaintext socket with the handlers that watch for a disconnect.
 
 use std::{
     io::{self, IoSlice},
@@ -15,15 +15,12 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::http::conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher};
+use super::{client_connection::ClientConnection, disconnect::DisconnectWatcher};
 
-/// A stream that yields the bytes in `prefix`, frees them, and then reads from the connection.
 #[derive(Debug)]
-pub struct RewindStream {
-    prefix: Vec<u8>,
-    /// How many bytes of `prefix` have been read again.
-    read: usize,
+pub struct Http1Stream {
     stream: InnerStream,
+    visitor: Arc<ClientConnection>,
 }
 
 #[derive(Debug)]
@@ -33,16 +30,17 @@ enum InnerStream {
     Secure(Box<TlsTcpStream>),
 }
 
-impl RewindStream {
-    pub fn new(stream: MaybeTlsStream, prefix: Vec<u8>) -> Self {
+impl Http1Stream {
+    pub fn new(stream: MaybeTlsStream, visitor: Arc<ClientConnection>) -> Self {
         let stream = match stream {
             MaybeTlsStream::Plain(socket) => InnerStream::Plain(Arc::new(socket)),
             MaybeTlsStream::Tls(stream) => InnerStream::Secure(stream),
         };
-        Self { prefix, read: 0, stream }
+        Self { stream, visitor }
     }
 
-    pub fn disconnect_watcher(&self, visitor: Arc<ClientConnection>) -> DisconnectWatcher {
+    pub fn disconnect_watcher(&self) -> DisconnectWatcher {
+        let visitor = Arc::clone(&self.visitor);
         match &self.stream {
             InnerStream::Plain(socket) => DisconnectWatcher::new(Arc::clone(socket), visitor),
             InnerStream::Secure(_) => DisconnectWatcher::unwatched(true, visitor),
@@ -50,27 +48,18 @@ impl RewindStream {
     }
 }
 
-impl AsyncRead for RewindStream {
+impl AsyncRead for Http1Stream {
     fn poll_read(mut self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.read == self.prefix.len() {
-            return match &mut self.stream {
-                InnerStream::Plain(socket) => {
-                    retry_when_ready(|| socket.poll_read_ready(task), || socket.try_read_buf(into)).map_ok(|_| ())
-                }
-                InnerStream::Secure(stream) => Pin::new(stream).poll_read(task, into),
-            };
+        match &mut self.stream {
+            InnerStream::Plain(socket) => {
+                retry_when_ready(|| socket.poll_read_ready(task), || socket.try_read_buf(into)).map_ok(|_| ())
+            }
+            InnerStream::Secure(stream) => Pin::new(stream).poll_read(task, into),
         }
-        let count = into.remaining().min(self.prefix.len() - self.read);
-        into.put_slice(&self.prefix[self.read..self.read + count]);
-        self.read += count;
-        if self.read == self.prefix.len() {
-            (self.prefix, self.read) = (Vec::new(), 0);
-        }
-        Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for RewindStream {
+impl AsyncWrite for Http1Stream {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut self.stream {
             InnerStream::Plain(socket) => {

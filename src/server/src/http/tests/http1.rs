@@ -1,4 +1,4 @@
-//! The fast path must respond exactly as hyper does. Only the speed can differ.
+//! HTTP/1.1 connections: pipelining, half-close, disconnects and shutdown.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,6 @@ const CLAIM: &str = r#"{"worker": {"id": "w"}, "queues": ["default"], "max": 5, 
 async fn pipelined_requests_apply_in_order() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
-    assert_eq!(plain_requests(&stage).await, 0);
     let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
     let list = "GET /v1/jobs?fields=id,status HTTP/1.1\r\nhost: localhost\r\n\r\n";
     let claim = request("/v1/claim", "", CLAIM);
@@ -94,14 +93,7 @@ async fn pipelined_requests_apply_in_order() {
     let count = listed["jobs"].as_array().expect("a list").len();
     assert_eq!(count, 3, "{listed}");
     assert!(ids[0] < ids[1] && ids[1] < third && third < id(&wire.ok().await));
-    assert_eq!(plain_requests(&stage).await, 4, "those before the list; hyper has it and all behind it");
     stage.end().await;
-}
-
-async fn plain_requests(stage: &TestCluster) -> u64 {
-    let metrics = stage.get(0, "/metrics").await.text;
-    let line = metrics.lines().find_map(|line| line.strip_prefix("raftq_http_plain_requests_total "));
-    line.and_then(|count| count.parse().ok()).expect("it is counted")
 }
 
 /// If a request after a waiting claim were started, the claim could be granted the job that the later request submits.
@@ -132,78 +124,15 @@ async fn pipelined_read_sees_only_earlier_requests() {
     stage.end().await;
 }
 
-/// Each request is sent twice: as it is, and with a header that makes hyper read it.
-#[tokio::test(flavor = "multi_thread")]
-async fn fast_path_responses_match_regular_path() {
-    let stage = TestCluster::formed(3).await;
-    let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
-    let long = format!(r#"{{"sleep": 1, "name": "{}"}}"#, "x".repeat(100_000));
-    let shown = format!("/v1/jobs/{}", stage.submit(r#"{"sleep": 1}"#).await);
-    for (at, path, headers, body) in [
-        (leader, shown.as_str(), "", ""),
-        (follower, shown.as_str(), "", ""),
-        (follower, shown.as_str(), "raftq-consistency: local\r\n", ""),
-        (follower, shown.as_str(), "raftq-consistency: eventual\r\n", ""),
-        (leader, "/v1/jobs/77", "", ""),
-        (leader, "/v1/jobs", "", r#"{"sleep": -1}"#),
-        (leader, "/v1/jobs", "raftq-forward: 1\r\n", r#"{"sleep": -1}"#),
-        (follower, "/v1/jobs", "raftq-forward: 1\r\n", r#"{"sleep": -1}"#),
-        (leader, "/v1/jobs", "", "{"),
-        (leader, "/v1/jobs", "", r#"{"colour": 1}"#),
-        (leader, "/v1/jobs", "", r#"{"jobs": [{"sleep": 1, "priority": "none"}]}"#),
-        (leader, "/v1/jobs", "", &long),
-        (leader, "/v1/jobs", "raftq-user: \u{e9}\r\n", r#"{"sleep": 1}"#),
-        (leader, "/v1/jobs", "idempotency-key: \r\n", r#"{"sleep": 1}"#),
-        // The second request repeats the first, so both must return the same job.
-        (leader, "/v1/jobs", "idempotency-key: a/b==\r\n", r#"{"sleep": 1, "queue": "keyed"}"#),
-        (leader, "/v1/jobs", "raftq-timeout-ms: soon\r\n", r#"{"sleep": 1}"#),
-        (leader, "/v1/jobs", "raftq-min-index: other.1\r\n", r#"{"sleep": 1}"#),
-        (leader, "/v1/claim", "", r#"{"worker": {"id": "w"}}"#),
-        (leader, "/v1/claim", "", r#"{"worker": {"id": "w"}, "queues": ["none"], "wait_ms": 20}"#),
-        (leader, "/v1/leases", "", r#"{"items": [{"job": 7, "lease": 7, "do": "finish", "outcome": "success"}]}"#),
-        (leader, "/v1/leases", "", r#"{"items": [{"job": 7, "lease": 7, "do": "dance"}]}"#),
-        (follower, "/v1/jobs", "", r#"{"sleep": 1}"#),
-        (follower, "/v1/claim", "", CLAIM),
-    ] {
-        let mut wire = TestConnection::to(&stage, at).await;
-        let mut said = Vec::new();
-        for reader in ["", "te: trailers\r\n"] {
-            let headers = format!("{headers}{reader}");
-            let text = if body.is_empty() { read(path, &headers) } else { request(path, &headers, body) };
-            wire.send(&text).await;
-            let (status, mut headers, body) = wire.answer().await;
-            for varying in ["date", "raftq-index"] {
-                assert!(headers.remove(varying).is_some(), "{path} says its {varying}");
-            }
-            said.push((status, headers, body));
-        }
-        assert_eq!(said[0], said[1], "{path}: {headers} {body}");
-    }
-    stage.end().await;
-}
-
 /// Programs that open a connection for each request behave like this.
 #[tokio::test(flavor = "multi_thread")]
-async fn connection_close_response_matches_hyper() {
+async fn request_with_connection_close_is_answered_and_closed() {
     let stage = TestCluster::formed(1).await;
-    let shown = format!("/v1/jobs/{}", stage.submit(r#"{"sleep": 1}"#).await);
-    let before = plain_requests(&stage).await;
-    for text in [read(&shown, "connection: close\r\n"), request("/v1/jobs", "Connection: Close\r\n", "{")] {
-        let mut said = Vec::new();
-        for text in [text.clone(), text.replacen("\r\n", "\r\nte: trailers\r\n", 1)] {
-            let mut wire = TestConnection::to(&stage, 0).await;
-            wire.send(&text).await;
-            let (status, mut headers, body) = wire.answer().await;
-            for varying in ["date", "raftq-index"] {
-                assert!(headers.remove(varying).is_some(), "it says its {varying}");
-            }
-            assert_eq!(headers["connection"], "close");
-            said.push((status, headers, body));
-            assert!(!wire.read_more().await, "it is closed");
-        }
-        assert_eq!(said[0], said[1], "{text}");
-    }
-    assert_eq!(plain_requests(&stage).await, before + 2, "hyper has only the others");
+    let mut wire = TestConnection::to(&stage, 0).await;
+    wire.send(&request("/v1/jobs", "Connection: Close\r\n", r#"{"sleep": 1}"#)).await;
+    let (status, headers, body) = wire.answer().await;
+    assert_eq!((status, headers["connection"].as_str()), (200, "close"), "{body}");
+    assert!(!wire.read_more().await, "it is closed");
     stage.end().await;
 }
 
@@ -295,6 +224,7 @@ async fn claim_from_half_closed_client_does_not_wait() {
     wire.send(&[submit, request("/v1/claim", "", &waits)].concat()).await;
     wire.stream.shutdown().await.expect("open");
     wire.ok().await;
+    assert_eq!(wire.ok().await["jobs"], serde_json::json!([]));
     assert!(!wire.read_more().await, "it is closed");
     stage
         .until("no claim waits", async || stage.get(0, "/metrics").await.text.contains("raftq_waiting_claims 0\n"))
@@ -309,12 +239,15 @@ async fn large_responses_are_generated_on_demand() {
     let body = "x".repeat(1_000_000);
     let id = stage.submit(&serde_json::json!({ "kind": "k", "body": body }).to_string()).await;
     let mut wire = TestConnection::to(&stage, 0).await;
+    let counter = r#"raftq_http_requests_total{route="/v1/jobs/{id}",status="200"} "#;
     let count = 60;
     wire.send(&read(&format!("/v1/jobs/{id}"), "raftq-consistency: local\r\n").repeat(count)).await;
     for taken in 0..count as u64 {
         assert!(wire.ok().await["ops"][0]["body"].as_str().is_some_and(|said| said.len() == body.len()));
         // The count includes the responses in the socket buffers.
-        let made = plain_requests(&stage).await;
+        let metrics = stage.get(0, "/metrics").await.text;
+        let made = metrics.lines().find_map(|line| line.strip_prefix(counter));
+        let made: u64 = made.and_then(|count| count.parse().ok()).expect("it is counted");
         assert!(made <= taken + 30, "{made} are made, {taken} were taken");
     }
     stage.end().await;
@@ -328,8 +261,7 @@ async fn disconnect_cancels_waiting_claim() {
         let line = format!("raftq_waiting_claims {count}\n");
         stage.until(&line, async || stage.get(leader, "/metrics").await.text.contains(&line)).await;
     };
-    // Covers the fast path, hyper and forwarding.
-    for (at, header) in [(leader, ""), (leader, "te: trailers\r\n"), (follower, "raftq-forward: 1\r\n")] {
+    for (at, header) in [(leader, ""), (follower, "raftq-forward: 1\r\n")] {
         let mut wire = TestConnection::to(&stage, at).await;
         wire.send(&request("/v1/claim", header, &CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000"))).await;
         waiting(1).await;
