@@ -2,12 +2,13 @@
 
 use std::{
     fs::{self, File, Permissions},
-    io::Read,
+    io::{ErrorKind, Read, Write},
     net::TcpStream,
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::Command,
     thread,
+    time::Duration,
 };
 
 use nix::{
@@ -117,6 +118,31 @@ fn idle_connections_do_not_exhaust_file_descriptors() {
     let ids: Vec<u64> = (0..40).map(|_| world.submit(&large)).collect();
     assert!(ids.is_sorted() && cluster.nodes.iter().all(|node| node.exited().is_none()));
     agree(&cluster, SETTLE);
+    drop(idle);
+}
+
+#[test]
+fn connection_limit_evicts_idle_keep_alive_connection_but_not_stream() {
+    /// More connections than a listener accepts.
+    const IDLE: usize = 150;
+    /// Less than the 30 seconds after which a node closes an idle connection anyway.
+    const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+    let cluster = with_few_files();
+    let node = cluster.leader();
+    let get = |path: &str| {
+        let mut stream = TcpStream::connect(&node.api).expect("the port listens");
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("the socket is open");
+        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("the socket is open");
+        stream.read_exact(&mut [0]).expect("the node responds");
+        stream
+    };
+    let mut events = get("/v1/events");
+    let idle: Vec<TcpStream> = (0..IDLE).map(|_| get("/healthz")).collect();
+
+    events.set_nonblocking(true).expect("the socket is open");
+    let error = events.read_to_end(&mut Vec::new()).expect_err("the event stream is still open");
+    assert_eq!(error.kind(), ErrorKind::WouldBlock);
     drop(idle);
 }
 

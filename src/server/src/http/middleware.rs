@@ -20,6 +20,7 @@ use futures::{
     FutureExt, TryFutureExt,
     future::{Either, ready},
 };
+use http_body_util::BodyExt;
 use hyper::{
     body::{Body as _, Incoming},
     service::Service,
@@ -29,7 +30,11 @@ use tokio::time::Instant;
 
 use super::{
     HttpState,
-    conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher, drain_body::DrainOnDrop},
+    conn::{
+        client_connection::{ActiveRequest, ClientConnection},
+        disconnect::DisconnectWatcher,
+        drain_body::DrainOnDrop,
+    },
     error::ApiError,
     fast_routes::{FAST_ROUTES, FastRoute},
     metrics::route_label,
@@ -61,12 +66,7 @@ impl Middleware {
             _ => Body::new(body),
         });
         let visitor = request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
-        visitor.iter().for_each(|visitor| {
-            visitor.record_request();
-            // The connection stays marked as active, because there is no signal for when the client has read a long
-            // response. hyper closes idle connections.
-            visitor.set_idle(false);
-        });
+        let active = visitor.clone().map(ClientConnection::begin_request);
         let fast_route = fast_route(&request);
         let answer = match check_origin(&http, request.uri(), version, request.headers()) {
             Err(failure) => Either::Left(ready((failure.into_response(), None))),
@@ -80,7 +80,7 @@ impl Middleware {
             let other_route = other_route.as_ref().map(|path| route_label(path.as_str()));
             let route = fast_route.map(|(path, _)| path).or(other_route).unwrap_or(NO_ROUTE);
             http.metrics.record(route, response.status().as_u16(), began.elapsed());
-            Ok(response)
+            Ok(response.map(|body| hold_until_sent(body, active)))
         })
     }
 
@@ -111,6 +111,16 @@ fn fast_route(request: &Request) -> Option<(&'static str, FastRoute)> {
     let path = request.uri().path();
     let known = (request.method() == Method::POST).then_some(FAST_ROUTES)?;
     known.into_iter().find(|(known, _)| *known == path)
+}
+
+/// Keeps the request active until hyper has consumed the response body, which can be a long stream. `map_err` is used
+/// because it preserves the body's size hint.
+fn hold_until_sent(body: Body, active: Option<ActiveRequest>) -> Body {
+    Body::new(body.map_err(move |error| {
+        // Moves the guard into the closure, which is dropped with the body.
+        let _ = &active;
+        error
+    }))
 }
 
 /// Records the matched route in the router's response, for use in metrics.

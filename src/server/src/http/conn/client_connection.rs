@@ -11,7 +11,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -39,7 +39,13 @@ pub struct ClientConnection {
     is_on_this_machine: bool,
     /// The expiry time of the last request's token if the token expires soon, otherwise 0.
     token_ends_at: AtomicU64,
+    /// The number of [`ActiveRequest`] guards.
+    active_requests: AtomicUsize,
 }
+
+/// Keeps a connection from being marked as idle until the guard is dropped.
+#[derive(Debug)]
+pub struct ActiveRequest(Arc<ClientConnection>);
 
 #[derive(Clone, Copy, Debug)]
 enum Origin {
@@ -70,12 +76,20 @@ impl ClientConnection {
             place,
             is_on_this_machine,
             token_ends_at: AtomicU64::new(0),
+            active_requests: AtomicUsize::new(0),
         }
     }
 
     pub fn from_admin_socket(uid: Option<u32>) -> Self {
         let (origin, token_ends_at) = (Origin::Socket(uid), AtomicU64::new(0));
-        Self { origin, seat: None, place: None, is_on_this_machine: true, token_ends_at }
+        Self {
+            origin,
+            seat: None,
+            place: None,
+            is_on_this_machine: true,
+            token_ends_at,
+            active_requests: AtomicUsize::new(0),
+        }
     }
 
     pub fn with_seat(mut self, seat: Seat) -> Self {
@@ -83,8 +97,15 @@ impl ClientConnection {
         self
     }
 
-    /// Marks the connection as idle or active. An idle connection can be evicted in favor of a new connection.
-    pub fn set_idle(&self, rests: bool) {
+    /// Records that all buffered response bytes were sent. Without an active request, the connection is now idle, and
+    /// can be evicted in favor of a new connection. HTTP/2 connections do not report this, so they stay active.
+    pub fn record_flush(&self) {
+        if self.active_requests.load(Ordering::Relaxed) == 0 {
+            self.set_idle(true);
+        }
+    }
+
+    fn set_idle(&self, rests: bool) {
         if let Some(seat) = &self.seat {
             seat.set_idle(rests);
         }
@@ -128,11 +149,14 @@ impl ClientConnection {
         self.place.as_ref().filter(|place| !place.has_token.load(Ordering::Relaxed))
     }
 
-    /// Records that a request head has arrived.
-    pub fn record_request(&self) {
+    /// Records that a request head has arrived, and marks the connection as active.
+    pub fn begin_request(self: Arc<Self>) -> ActiveRequest {
         if let Some(place) = self.anonymous_slot() {
             place.strangers.record_request(place.number, Instant::now());
         }
+        self.active_requests.fetch_add(1, Ordering::Relaxed);
+        self.set_idle(false);
+        ActiveRequest(self)
     }
 
     /// Records that a request presented a valid token. `ends_at` is the expiry time, if the token expires soon.
@@ -155,6 +179,12 @@ impl Drop for ClientConnection {
         if let Some(place) = self.anonymous_slot() {
             place.strangers.unregister(place.number);
         }
+    }
+}
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        self.0.active_requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -87,10 +87,12 @@ impl AsyncWrite for Http1Stream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.stream {
-            InnerStream::Plain(_) => Poll::Ready(Ok(())),
-            InnerStream::Secure(stream) => Pin::new(stream).poll_flush(task),
+        if let InnerStream::Secure(stream) = &mut self.stream {
+            ready!(Pin::new(stream).poll_flush(task))?;
         }
+        // hyper flushes the stream only after it has written its entire buffer.
+        self.visitor.record_flush();
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
