@@ -61,10 +61,10 @@ impl Middleware {
         request: hyper::Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
         let (began, http, version) = (Instant::now(), Arc::clone(&self.http), request.version());
-        let request = request.map(|body| match version {
-            Version::HTTP_2 if !body.is_end_stream() => Body::new(DrainOnDrop::new(body)),
-            _ => Body::new(body),
-        });
+        let request = match should_drain(&request) {
+            true => request.map(|body| Body::new(DrainOnDrop::new(body))),
+            false => request.map(Body::new),
+        };
         let visitor = request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
         let active = visitor.clone().map(ClientConnection::begin_request);
         let fast_route = fast_route(&request);
@@ -105,6 +105,14 @@ impl Middleware {
             Err(failure) => (failure.into_response(), None),
         }))
     }
+}
+
+/// Returns whether to drain the body if the request is rejected early. An HTTP/1 client that waits for `100 Continue`
+/// never sends the body, and a chunked HTTP/1 body does not report its end, so draining would cost a task per request.
+fn should_drain(request: &hyper::Request<Incoming>) -> bool {
+    let body = request.body();
+    let is_announced = || body.size_hint().exact().is_some() && !request.headers().contains_key(header::EXPECT);
+    !body.is_end_stream() && (request.version() == Version::HTTP_2 || is_announced())
 }
 
 fn fast_route(request: &Request) -> Option<(&'static str, FastRoute)> {

@@ -1,8 +1,9 @@
 //! Drains request bodies that were not fully read because the request was rejected early.
 //!
 //! In HTTP/2, dropping an unread body makes the node signal the client to stop sending, after the response. The
-//! protocol allows this, but some versions of curl then show an error instead of the response. The rest of a small body
-//! is therefore read first.
+//! protocol allows this, but some versions of curl then show an error instead of the response. In HTTP/1, hyper closes
+//! the connection, and a client that is still sending can lose the response. The rest of a small body is therefore read
+//! first.
 
 use std::{
     pin::Pin,
@@ -14,7 +15,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Buf, Frame, SizeHint};
 
 /// A client that sends more than this is signaled to stop.
-const BYTES_MAX: usize = 64 * 1024;
+const BYTES_MAX: usize = 128 * 1024;
 const TIME_MAX: Duration = Duration::from_secs(2);
 
 pub struct DrainOnDrop<B: Body + Send + Unpin + 'static>(Option<B>);
@@ -94,6 +95,6 @@ mod tests {
     #[tokio::test]
     async fn small_remainder_is_drained_but_large_is_not() {
         assert_eq!(taken(1_000, 20).await, 20);
-        assert!(taken(40_000, 20).await < 5);
+        assert!(taken(80_000, 20).await < 5);
     }
 }

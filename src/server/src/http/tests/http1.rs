@@ -199,6 +199,20 @@ async fn missing_body_times_out_at_deadline() {
     stage.end().await;
 }
 
+/// Python's `http.client` sends the head and the body separately.
+#[tokio::test(flavor = "multi_thread")]
+async fn request_rejected_before_its_body_keeps_connection_open() {
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
+    let body = r#"{"sleep": 1}"#;
+    let rejected = request("/v1/jobs", "raftq-timeout-ms: soon\r\n", body);
+    wire.send(rejected.strip_suffix(body).expect("the body comes last")).await;
+    assert_eq!(wire.answer().await.0, 400);
+    wire.send(&format!("{body}{}", request("/v1/jobs", "", body))).await;
+    assert_eq!(wire.ok().await["results"][0]["ok"], true);
+    stage.end().await;
+}
+
 /// `printf ... | nc -N` closes its sending side like this.
 #[tokio::test(flavor = "multi_thread")]
 async fn half_closed_client_receives_responses() {
