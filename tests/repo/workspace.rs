@@ -15,6 +15,9 @@ fn workspace_has_one_binary() {
             || ["src/main.rs", "src/bin"].iter().any(|path| root().join("src").join(name).join(path).exists());
         assert!(!has_binary, "src/{name} has a binary");
     }
+    // Cargo also finds packages outside the workspace.
+    let manifest = read("benches/load/Cargo.toml");
+    assert!(manifest.contains("autobins = false") && !manifest.contains("[[bin]]"), "benches/load has a binary");
 }
 
 #[test]

@@ -71,9 +71,23 @@ def start_process(
             child.wait()
 
 
+def run_process(command: Sequence[str | pathlib.Path], seconds: float, variables: Mapping[str, str] | None = None) -> str:
+    """Runs a command to completion and returns its standard output. Exits if the command fails or takes too long."""
+    environment = {**clean_environment(), **(variables or {})}
+    try:
+        result = subprocess.run(
+            command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds
+        )
+    except subprocess.TimeoutExpired:
+        sys.exit(f"cannot continue: {command[0]} did not finish within {seconds:g} s")
+    if result.returncode != 0:
+        sys.exit(f"cannot continue: {command[0]} exited with code {result.returncode}: {result.stdout}{result.stderr}")
+    return result.stdout
+
+
 def clean_environment() -> dict[str, str]:
     """Returns the environment without the variables that could configure or select another cluster."""
-    return {name: value for name, value in os.environ.items() if not name.startswith(("RAFTQ_", "ETCD_"))}
+    return {name: value for name, value in os.environ.items() if not name.startswith(("RAFTQ_", "ETCD_", "RABBITMQ_"))}
 
 
 def free_ports(count: int) -> list[int]:

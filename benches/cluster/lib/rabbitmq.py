@@ -1,0 +1,124 @@
+"""Runs a temporary RabbitMQ cluster on loopback, as a reference for throughput."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pathlib
+import secrets
+import shutil
+import socket
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from .cpu import read_stat
+from .processes import Process, free_ports, run_process, start_process, temporary_directory, wait_until
+
+NODES = 3
+START_SECONDS = 120.0
+# The commands that Linux packages put on the PATH are wrappers, which switch to the system's RabbitMQ user.
+PACKAGE_DIRECTORY = "/usr/lib/rabbitmq/bin"
+
+
+@dataclass
+class RabbitMqNode:
+    process: Process
+    amqp_port: int
+
+
+@dataclass
+class RabbitMqCluster:
+    version: str
+    nodes: list[RabbitMqNode]
+
+    def cpu_seconds(self) -> float:
+        for node in self.nodes:
+            node.process.check_running()
+        return sum(read_stat(node.process.pid).own_seconds for node in self.nodes)
+
+    def is_idle(self) -> bool:
+        before = self.cpu_seconds()
+        time.sleep(0.25)
+        return self.cpu_seconds() - before < 0.03
+
+
+def find_program(name: str) -> str:
+    """Returns the path of a RabbitMQ command, or only its name if the command is not in the package's directory."""
+    return shutil.which(name, path=PACKAGE_DIRECTORY) or name
+
+
+@contextlib.contextmanager
+def start_rabbitmq() -> Iterator[RabbitMqCluster]:
+    """Runs the nodes with default settings and no plugins, independently of any RabbitMQ service on the machine."""
+    with temporary_directory() as directory, contextlib.ExitStack() as stack:
+        cookie = directory / ".erlang.cookie"
+        cookie.write_text(secrets.token_hex())
+        cookie.chmod(0o400)
+        variables = {
+            "HOME": str(directory),
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "ERL_EPMD_PORT": str(stack.enter_context(start_port_mapper())),
+            # Unlike RabbitMQ's own variables, this variable also applies to the temporary Erlang nodes of its scripts.
+            "ERL_FLAGS": "-kernel inet_dist_use_interface {127,0,0,1}",
+            "RABBITMQ_CONF_ENV_FILE": os.devnull,
+        }
+        # The nodes start one at a time, so that they cannot form separate clusters.
+        nodes = [stack.enter_context(start_node(directory, number, variables)) for number in range(1, NODES + 1)]
+        control = [find_program("rabbitmqctl"), "--node", node_name(1)]
+        # A quorum queue silently gets fewer replicas if a node has not joined.
+        run_process([*control, "await_online_nodes", str(NODES)], START_SECONDS, variables)
+        yield RabbitMqCluster(run_process([*control, "version"], START_SECONDS, variables).strip(), nodes)
+
+
+@contextlib.contextmanager
+def start_port_mapper() -> Iterator[int]:
+    """Runs epmd and yields its port. Otherwise, Erlang would start epmd as a daemon that outlives the benchmark."""
+    [port] = free_ports(1)
+    with start_process(["epmd", "-address", "127.0.0.1", "-port", str(port)]) as process:
+        wait_until("epmd is ready", lambda: is_listening(process, port))
+        yield port
+
+
+@contextlib.contextmanager
+def start_node(parent: pathlib.Path, number: int, cluster_variables: Mapping[str, str]) -> Iterator[RabbitMqNode]:
+    amqp_port, distribution_port = free_ports(2)
+    directory = parent / f"node{number}"
+    directory.mkdir()
+    (directory / "rabbitmq.conf").write_text(format_config(number, amqp_port))
+    (directory / "enabled_plugins").write_text("[].\n")
+    variables = {
+        **cluster_variables,
+        "RABBITMQ_NODENAME": node_name(number),
+        "RABBITMQ_DIST_PORT": str(distribution_port),
+        "RABBITMQ_CONFIG_FILE": str(directory / "rabbitmq.conf"),
+        "RABBITMQ_CONFIG_FILES": str(directory / "conf.d"),
+        "RABBITMQ_ADVANCED_CONFIG_FILE": str(directory / "advanced.config"),
+        "RABBITMQ_ENABLED_PLUGINS_FILE": str(directory / "enabled_plugins"),
+        "RABBITMQ_MNESIA_BASE": str(directory / "data"),
+        "RABBITMQ_LOG_BASE": str(directory / "log"),
+        "RABBITMQ_LOGS": "-",
+        "ERL_CRASH_DUMP": str(directory / "erl_crash.dump"),
+        # With this variable, the start script replaces itself with the Erlang VM, so the process ID is the node's.
+        "RABBITMQ_ALLOW_INPUT": "true",
+    }
+    with start_process([find_program("rabbitmq-server"), "-noinput"], variables) as process:
+        wait_until(f"RabbitMQ node {number} is ready", lambda: is_listening(process, amqp_port), 0.1, START_SECONDS)
+        yield RabbitMqNode(process, amqp_port)
+
+
+def format_config(number: int, amqp_port: int) -> str:
+    lines = [f"listeners.tcp.default = 127.0.0.1:{amqp_port}", "log.console.level = warning"]
+    lines += ["cluster_formation.peer_discovery_backend = classic_config"]
+    lines += [f"cluster_formation.classic_config.nodes.{peer} = {node_name(peer)}" for peer in range(1, number + 1)]
+    return "\n".join(lines) + "\n"
+
+
+def node_name(number: int) -> str:
+    return f"node{number}@localhost"
+
+
+def is_listening(process: Process, port: int) -> bool:
+    process.check_running()
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
