@@ -182,7 +182,8 @@ fn documented_configuration_keys_match_the_parser() {
     let outer = keys_of("").into_iter().filter(|key| !sections.contains(&key.as_str()));
     compare("docs/configuration.md, Keys", outer.chain(inner), rows.iter().map(|row| row[0].clone()));
 
-    let all = table("docs/configuration.md", "Keys").into_iter().chain(table("docs/configuration.md", "At the start"));
+    let all =
+        table("docs/configuration.md", "Keys").into_iter().chain(table("docs/configuration.md", "Startup options"));
     let words = all.flatten().filter(|cell| cell.starts_with("RAFTQ_") || cell.starts_with("--"));
     let (flags, variables): (Vec<_>, Vec<_>) = words.partition(|word| word.starts_with("--"));
     let known = Overrides::variables().into_iter().map(|name| format!("RAFTQ_{}", name.to_uppercase()));
