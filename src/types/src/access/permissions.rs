@@ -44,15 +44,15 @@ impl AccessAction {
     #[cfg(test)]
     pub fn title(self) -> &'static str {
         match self {
-            Self::ReadJobs => "see jobs",
-            Self::ReadCluster => "see the cluster",
-            Self::Submit => "submit jobs",
-            Self::ChangeJobs => "change jobs",
-            Self::Work => "do jobs",
-            Self::Operate => "change schedules, and forget the numbers of a queue",
-            Self::OperateAll => "set limits, archive by age, and forget learned needs",
-            Self::Administer => "pause a queue",
-            Self::AdministerAll => "change anything else",
+            Self::ReadJobs => "Read jobs",
+            Self::ReadCluster => "Read cluster information",
+            Self::Submit => "Submit jobs",
+            Self::ChangeJobs => "Change jobs",
+            Self::Work => "Claim and run jobs",
+            Self::Operate => "Change schedules, and reset a queue's totals",
+            Self::OperateAll => "Set limits, archive by age, and reset learned resource usage",
+            Self::Administer => "Pause a queue",
+            Self::AdministerAll => "Change anything else",
         }
     }
 
@@ -222,11 +222,11 @@ mod tests {
             let Requirement { role, for_all_users, all_queues } = act.requirement();
             let needs = match role == for_all_users {
                 true => format!("`{}`", role.name()),
-                false => format!("`{}`; `{}` for those of its own user", for_all_users.name(), role.name()),
+                false => format!("`{}`, or `{}` for the user's own jobs", for_all_users.name(), role.name()),
             };
             let row = rows.iter().find(|row| row.get(1) == Some(&act.title()));
             let row = row.unwrap_or_else(|| panic!("the page has no row for {act:?}"));
-            assert_eq!((row[2], row[3].starts_with("no: ")), (&*needs, all_queues), "{act:?}");
+            assert_eq!((row[2], row[3].starts_with("No: ")), (&*needs, all_queues), "{act:?}");
         }
     }
 
