@@ -2,6 +2,7 @@
 
 mod compat;
 mod help;
+mod manual;
 mod migration_guide;
 
 use clap::CommandFactory;
