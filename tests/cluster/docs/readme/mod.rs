@@ -67,9 +67,9 @@ fn command_line_examples_run_as_written() {
 }
 
 #[test]
-fn job_command_and_schedule_examples_run_as_written() {
+fn command_and_schedule_examples_run_as_written() {
     let cluster = Cluster::of_one();
-    for page in ["docs/jobs.md", "docs/commands.md", "docs/schedules.md"] {
+    for page in ["docs/commands.md", "docs/schedules.md"] {
         let blocks = blocks(page, "");
         assert!(!blocks.is_empty(), "{page} has none");
         for block in blocks {
@@ -78,6 +78,11 @@ fn job_command_and_schedule_examples_run_as_written() {
             run(&cluster, &format!("set -ex\n{}", commands.join("\n")));
         }
     }
+}
+
+#[test]
+fn job_examples_print_the_documented_output() {
+    check_documented_output("docs/jobs.md");
 }
 
 #[test]
