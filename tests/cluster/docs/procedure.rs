@@ -98,7 +98,7 @@ impl<'c> Operator<'c> {
                 match language.as_str() {
                     "toml" => configure(node, &text),
                     "sh" => fs::write(self.etc(node).join("default"), text).expect("written"),
-                    _ => text.lines().for_each(|line| self.command(node, line.strip_prefix("$ ").expect("a command"))),
+                    _ => commands(&text).for_each(|command| self.command(node, command)),
                 }
             }
         }
@@ -192,6 +192,12 @@ pub fn configure(node: &Node, text: &str) {
     }
     let file = OpenOptions::new().append(true).open(node.config_path());
     file.and_then(|mut file| write!(file, "\n{text}")).expect("written");
+}
+
+/// Returns the commands of a console block, without their output.
+fn commands(block: &str) -> impl Iterator<Item = &str> {
+    assert!(block.starts_with("$ "), "a command comes first: {block}");
+    block.lines().filter_map(|line| line.strip_prefix("$ "))
 }
 
 /// Applies the configuration changes that a step describes only in prose.
