@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use openraft::{errors::ClientWriteError, raft::ClientWriteResult};
@@ -20,26 +20,15 @@ use tokio::{
 use crate::{
     leadership::wall_clock::ClockConsensus,
     node_core::NodeCore,
-    proposal::{
-        handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
-        linger::LingerBackoff,
-    },
+    proposal::handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
     status::KnownLeader,
     types::{LeaderId, Payload, ProposalCallback, TypeConfig},
 };
 
 /// The maximum number of entries in flight. With a single entry, requests that arrive during its commit form the next
-/// entry, and larger entries cost less per request. A second entry would hide the round trip to the followers, but that
-/// is short on a local network. With two entries, throughput fell from 47,000 to 38,000 submissions per second with 64
-/// submissions in flight, and from 24,000 to 22,000 with 16. The maximum latency also rose.
+/// entry, and larger entries cost less per request.
 pub const IN_FLIGHT_MAX: usize = 1;
 const REQUESTS_MAX: usize = 2048;
-/// How long the proposer lets other tasks poll the sockets before it closes an entry, while it waits for the previous
-/// entry's clients to return ([`LingerBackoff`]). Committing an entry takes about as long.
-const POLLING_MAX: Duration = Duration::from_millis(1);
-/// The maximum number of consecutive polls that yield no request. A poll is a nonblocking system call that takes about
-/// a microsecond. A client needs 50 to 100 microseconds to receive its response and send its next request.
-const EMPTY_POLLS_MAX: usize = 64;
 /// An entry is closed once its requests are larger than this. A single request may be larger.
 const BYTES_MAX: usize = 1 << 20;
 /// How long a new leader waits for the clock comparison before it falls back to its own clock. The leader has just
@@ -52,9 +41,6 @@ pub struct Proposer {
     core: Arc<NodeCore>,
     waiting: mpsc::Receiver<Proposal>,
     gathered: VecDeque<Proposal>,
-    /// The number of requests in the previous entry. All have received their responses before the next entry can start.
-    answered: usize,
-    patience: LingerBackoff,
     term_clock: Option<TermClock>,
 }
 
@@ -71,31 +57,19 @@ struct TermClock {
 
 impl Proposer {
     pub fn new(core: Arc<NodeCore>, waiting: mpsc::Receiver<Proposal>) -> Self {
-        Self {
-            core,
-            waiting,
-            gathered: VecDeque::new(),
-            answered: 0,
-            patience: LingerBackoff::default(),
-            term_clock: None,
-        }
+        Self { core, waiting, gathered: VecDeque::new(), term_clock: None }
     }
 
     /// Runs until every [`ProposalSender`](crate::proposal::handle::ProposalSender) is dropped.
     pub async fn run(mut self) {
         while self.collect_batch().await {
-            // Requests that arrive while an entry is in flight come from clients that are not part of that entry.
-            let is_busy = self.core.in_flight.available_permits() == 0;
             let Ok(permit) = Arc::clone(&self.core.in_flight).acquire_owned().await else { return };
             self.collect_queued();
-            let others = if is_busy { self.gathered.len() } else { 0 };
-            self.linger(others + self.answered).await;
             let Some(term_clock) = self.term_clock().await else {
                 self.reject_all();
                 continue;
             };
             let group = self.take_batch();
-            self.answered = group.len();
             if !group.is_empty() {
                 let clocks = self.next_clocks(term_clock);
                 self.propose(group, (term_clock.leader, clocks), permit).await;
@@ -112,31 +86,6 @@ impl Proposer {
         true
     }
 
-    /// Briefly waits for the previous entry's clients, until there is one request per client.
-    async fn linger(&mut self, clients: usize) {
-        let clients = clients.min(REQUESTS_MAX);
-        let missing = clients.saturating_sub(self.gathered.len());
-        if missing == 0 || !self.patience.should_linger() {
-            return;
-        }
-        let (began, mut empty_polls) = (Instant::now(), 0);
-        while self.gathered.len() < clients && empty_polls < EMPTY_POLLS_MAX && began.elapsed() < POLLING_MAX {
-            let before = self.gathered.len();
-            tokio::task::yield_now().await;
-            self.collect_queued();
-            if self.gathered.len() > before {
-                // Clients on separate connections return one at a time.
-                empty_polls = 0;
-            } else {
-                empty_polls += 1;
-                // If all cores are busy, the clients that are about to send need this core. Other threads may hold it
-                // for milliseconds, in which case the polling time expires.
-                std::thread::yield_now();
-            }
-        }
-        self.patience.record_outcome(missing, missing - clients.saturating_sub(self.gathered.len()));
-    }
-
     fn collect_queued(&mut self) {
         while self.gathered.len() < REQUESTS_MAX
             && let Ok(proposal) = self.waiting.try_recv()
@@ -146,7 +95,6 @@ impl Proposer {
     }
 
     fn reject_all(&mut self) {
-        self.answered = 0;
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
         for proposal in self.gathered.drain(..) {
             // Sending fails only if the caller is no longer waiting.

@@ -3,4 +3,3 @@
 pub mod admission;
 pub mod batcher;
 pub mod handle;
-mod linger;

@@ -1,8 +1,5 @@
 //! Under load, clients share entries and followers learn of commits late. Neither may be visible to clients.
 
-use std::sync::atomic::Ordering;
-
-use futures::future::try_join_all;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -43,29 +40,5 @@ async fn linearizable_reads_under_load_see_acknowledged_writes() {
     // All nodes must learn of the last commit, although no entry follows it.
     cluster.wait_for_convergence().await;
     drop(nodes);
-    cluster.shutdown().await;
-}
-
-/// Clients that split into two groups would need two entries per round of requests. On a busy machine, that can happen
-/// temporarily.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn synchronous_clients_share_entries() {
-    const CLIENTS: u64 = 8;
-    const REQUESTS: u64 = 100;
-    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let leader = cluster.leader().await;
-    let entries = || leader.core().proposed.entries.load(Ordering::Relaxed);
-    let client = |leader: Node| async move {
-        for _ in 0..REQUESTS {
-            leader.propose(submit(10), test_deadline()).await.expect("commits");
-        }
-    };
-    wait_until("clients share entries", async || {
-        let before = entries();
-        try_join_all((0..CLIENTS).map(|_| tokio::spawn(client(leader.clone())))).await.expect("all end");
-        entries() - before < REQUESTS * 3 / 2
-    })
-    .await;
-    drop(leader);
     cluster.shutdown().await;
 }
