@@ -42,6 +42,14 @@ class Client:
     def call(self, method: str, path: str, body: Json | None = None) -> Any:
         return json.loads(self.send(method, path, body))
 
+    def call_batch(self, path: str, body: Json) -> list[Json]:
+        """Posts a batch and returns its results. Raises `Rejected` if any item fails."""
+        results: list[Json] = self.call("POST", path, body)["results"]
+        for result in results:
+            if "error" in result:
+                raise Rejected(result["error"]["message"])
+        return results
+
     def metric(self, name: str) -> float:
         lines = self.send("GET", "/metrics").splitlines()
         return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
@@ -50,8 +58,5 @@ class Client:
         """Submits the jobs in batches and returns their IDs."""
         ids = []
         for start in range(0, len(jobs), BATCH):
-            for result in self.call("POST", "/v1/jobs", {"jobs": jobs[start : start + BATCH]})["results"]:
-                if "error" in result:
-                    raise Rejected(result["error"]["message"])
-                ids.append(result["id"])
+            ids += [result["id"] for result in self.call_batch("/v1/jobs", {"jobs": jobs[start : start + BATCH]})]
         return ids

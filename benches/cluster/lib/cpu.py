@@ -1,11 +1,13 @@
-"""Reads the CPU time of processes from /proc. All times are the sum of user and system time, in seconds."""
+"""Reads the CPU time of processes. All times are the sum of user and system time, in seconds."""
 
 from __future__ import annotations
 
 import collections
 import contextlib
+import ctypes
 import os
 import pathlib
+import time
 from dataclasses import dataclass
 
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -23,6 +25,14 @@ def read_stat(pid: int) -> ProcessStat:
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     user, system, children_user, children_system = (int(field) / TICKS_PER_SECOND for field in fields[11:15])
     return ProcessStat(int(fields[1]), user + system, children_user + children_system)
+
+
+def read_cpu_clock(pid: int) -> float:
+    """Reads the CPU clock of a process, for operations that are too short for the ticks in /proc."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def read_descendants(root: int) -> list[ProcessStat]:
