@@ -97,7 +97,7 @@ fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Bo
     };
     deferred_children::record_deletion(step, &job);
     if let Some((spec, _)) = step.spec(id) {
-        step.unindex_name(id, &spec);
+        step.unindex_name(id, spec.name.as_deref());
         for group in &spec.groups {
             step.uncount_finished(group, &job);
             step.state.changes.delete(RowKey::Group(group.clone(), id));

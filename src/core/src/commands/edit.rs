@@ -122,8 +122,8 @@ fn replace(
         step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
     if old.name != new.name {
-        step.unindex_name(id, old);
-        step.index_name(id, new);
+        step.unindex_name(id, old.name.as_deref());
+        step.index_name(id, new.name.as_deref());
     }
     step.restart_idle_groups(new.groups.difference(&old.groups));
     step.leave_groups(id);

@@ -1,9 +1,6 @@
 //! Maintains the search index ([`crate::rows::search`]) as jobs are submitted, finished, archived, revived and deleted.
 
-use raftq_types::{
-    ids::JobId,
-    job::{Job, Spec},
-};
+use raftq_types::{ids::JobId, job::Job};
 
 use crate::{
     rows::search::{self, SearchTerm},
@@ -11,16 +8,12 @@ use crate::{
 };
 
 impl ApplyContext<'_> {
-    pub fn index_name(&mut self, id: JobId, spec: &Spec) {
-        if let Some(name) = spec.name.as_deref() {
-            self.insert_terms(id, [SearchTerm::Name(name.into())]);
-        }
+    pub fn index_name(&mut self, id: JobId, name: Option<&str>) {
+        self.insert_terms(id, name.map(|name| SearchTerm::Name(name.into())));
     }
 
-    pub fn unindex_name(&mut self, id: JobId, spec: &Spec) {
-        if let Some(name) = spec.name.as_deref() {
-            self.remove_terms(id, [SearchTerm::Name(name.into())]);
-        }
+    pub fn unindex_name(&mut self, id: JobId, name: Option<&str>) {
+        self.remove_terms(id, name.map(|name| SearchTerm::Name(name.into())));
     }
 
     /// Indexes a finished or archived job by queue and status.

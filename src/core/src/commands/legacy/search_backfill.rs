@@ -3,9 +3,7 @@
 //! Commands maintain the index for all jobs while the backfill runs. Indexing a job twice is harmless, so commands need
 //! not know how far the backfill has progressed.
 
-use std::sync::Arc;
-
-use raftq_types::{ids::JobId, job::Spec, limits};
+use raftq_types::{ids::JobId, limits};
 
 use crate::{
     rows::{RowKey, UpgradeProgress},
@@ -15,20 +13,20 @@ use crate::{
 /// Indexes the next chunk of jobs. The scan reads specs, because live, finished and archived jobs all have a spec.
 pub fn index_old_jobs(step: &mut ApplyContext) {
     let Some(progress @ UpgradeProgress { next_to_index: Some(next), .. }) = step.state.upgrade else { return };
-    let mut specs: Vec<(JobId, Arc<Spec>)> = Vec::new();
+    let mut names: Vec<(JobId, Option<Box<str>>)> = Vec::new();
     step.state.changes.scan(step.rows, &RowKey::Spec(next), &mut |key, row| {
-        specs.extend(key.job().zip(row.clone().into_spec().map(|(spec, _)| spec)));
-        specs.len() < limits::RETENTION_CHUNK
+        names.extend(key.job().zip(row.clone().into_spec().map(|(spec, _)| spec.name.clone())));
+        names.len() < limits::RETENTION_CHUNK
     });
-    for (id, spec) in &specs {
-        step.index_name(*id, spec);
+    for (id, name) in &names {
+        step.index_name(*id, name.as_deref());
         if step.live_job(*id).is_none()
             && let Some(job) = step.finished_job(*id)
         {
             step.index_finished(&job);
         }
     }
-    let next = specs.get(limits::RETENTION_CHUNK - 1).map(|(last, _)| JobId(last.0 + 1));
+    let next = names.get(limits::RETENTION_CHUNK - 1).map(|(last, _)| JobId(last.0 + 1));
     let next_to_index = next.filter(|next| *next <= progress.last_job);
     step.set_upgrade(UpgradeProgress { next_to_index, ..progress });
 }

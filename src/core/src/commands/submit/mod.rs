@@ -445,7 +445,7 @@ fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, 
     for group in &spec.groups {
         step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
-    step.index_name(id, &spec);
+    step.index_name(id, spec.name.as_deref());
     let submitted_at = step.submitted_at();
     let mut job = submitted_at.build_job_from_template(id, &spec, &template);
     job.wait.not_before = step.not_before(spec.when);
