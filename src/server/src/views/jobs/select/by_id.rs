@@ -21,7 +21,7 @@ impl JobSelector {
         let fields = self.with_filter_fields(fields);
         let (index, rows, is_indexed, (live, reached)) = view.with_state(|reading| {
             let (state, rows) = (reading.state(), Arc::clone(reading.rows()));
-            let is_indexed = state.is_search_index_complete() && self.has_search_terms();
+            let is_indexed = state.is_search_index_complete() && self.can_use_search_index();
             let live = match self.name.as_deref() {
                 Some(name) if is_indexed => self.search_live_jobs(state, &rows, name, start, limit, &fields),
                 _ => self.live_jobs(state, start, limit, &fields),
@@ -39,10 +39,6 @@ impl JobSelector {
                 let (jobs, reached) = self.finished_jobs(&rows, start, &from, &to, limit + 1);
                 found.add(jobs, reached);
             }
-        }
-        // Otherwise, the cursor after a full page would reveal that a hidden job has this name.
-        if let Some(scope) = self.scope.as_ref().filter(|_| is_indexed && self.name.is_some()) {
-            found.jobs.retain(|_, parts| scope.is_visible(&*rows, parts));
         }
         let (jobs, next) = found.page(limit, |parts| self.matches(&*rows, parts));
         JobPage { index, rows, jobs, next }

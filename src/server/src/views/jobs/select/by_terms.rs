@@ -13,9 +13,15 @@ use crate::views::jobs::read;
 
 impl JobSelector {
     /// Returns whether the index can rule out any finished jobs. Otherwise, a scan is faster than a lookup of each job.
-    pub(super) fn has_search_terms(&self) -> bool {
+    ///
+    /// A restricted token cannot search the index by name, because the cursor could reveal that a hidden job has the
+    /// name.
+    pub(super) fn can_use_search_index(&self) -> bool {
+        if self.name.is_some() {
+            return self.scope.is_none();
+        }
         let omits_status = Status::ALL.into_iter().any(|status| status.is_final() && !self.includes_status(status));
-        self.name.is_some() || self.queue.is_some() || omits_status
+        self.queue.is_some() || omits_status
     }
 
     /// Returns the live jobs with this name, and the ID at which the search stopped if more may follow.
