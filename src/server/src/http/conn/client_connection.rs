@@ -2,8 +2,9 @@
 //!
 //! A cluster that requires tokens still responds to unauthenticated clients, with an error or the login page. Limits
 //! prevent these clients from exhausting a node's resources: [`CONNECTIONS_MAX`], [`TIMEOUT`], [`HEAD_BYTES_MAX`], and
-//! five seconds for the TLS handshake. The first valid token on a connection lifts the limits. They do not apply to
-//! local programs, or if tokens are not required.
+//! five seconds for the TLS handshake. The first valid token on a connection lifts the limits, except that hyper
+//! cannot raise the head limit of an open connection. The limits do not apply to local programs, or if tokens are not
+//! required.
 
 use std::{
     collections::BTreeMap,

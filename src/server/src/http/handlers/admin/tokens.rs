@@ -68,8 +68,8 @@ pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 /// Prevents the client from being locked out, and from relying on isolation that does not exist.
 async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<(), ApiError> {
     if !call.who.is_administrator() {
-        let message = "cannot require tokens: without an administrator's token you would be locked out; run raftq \
-                       token create NAME --role admin";
+        let message = "cannot require tokens: without an administrator's token you would be locked out; on a node, \
+                       run raftq --server unix:DATA_DIR/admin.sock token create NAME --role admin";
         return Err(ApiError::new("forbidden", message));
     }
     let view = call.view().await?;
