@@ -66,16 +66,21 @@ async fn search_during_and_after_upgrade_matches_scan() {
 #[tokio::test(flavor = "multi_thread")]
 async fn search_with_limited_token_reveals_no_other_jobs() {
     let cluster = SecuredCluster::start(1).await;
-    for queue in ["build", "prod", "prod"] {
-        let spec = json!({ "kind": "x", "queue": queue, "name": "nightly" }).to_string();
+    for (queue, name) in [("build", "nightly"), ("build", "weekly"), ("prod", "nightly"), ("prod", "nightly")] {
+        let spec = json!({ "kind": "x", "queue": queue, "name": name }).to_string();
         cluster.request(&cluster.admin, Method::POST, "/v1/jobs", &spec).await.ok();
     }
-    cluster.request(&cluster.admin, Method::POST, "/v1/jobs/2/cancel", "").await.ok();
+    cluster.request(&cluster.admin, Method::POST, "/v1/jobs/3/cancel", "").await.ok();
     let reader = cluster.token("reader", &["read"], &["build"]).await;
-    for (query, jobs) in [("name=nightly", json!([{ "id": 1 }])), ("status=canceled", json!([]))] {
+    // Both names get a cursor, although only one name matches a hidden job.
+    for (query, jobs, next) in [
+        ("name=nightly", json!([{ "id": 1 }]), json!("1")),
+        ("name=weekly", json!([{ "id": 2 }]), json!("2")),
+        ("status=canceled", json!([]), Value::Null),
+    ] {
         let path = format!("/v1/jobs?{query}&limit=1&fields=id");
         let page = cluster.request(&reader, Method::GET, &path, "").await.ok();
-        assert_eq!((&page["jobs"], &page["next"]), (&jobs, &Value::Null), "{query}");
+        assert_eq!((&page["jobs"], &page["next"]), (&jobs, &next), "{query}");
     }
     cluster.stage.end().await;
 }
