@@ -11,8 +11,8 @@ use std::{
 use super::frame::{BLOCK, BlockContent, FrameHeader, SealedFrame};
 use crate::storage::{error::StorageError, file_id::FileId};
 
-/// A file grows in steps of this size, so that most writes go to existing blocks even during its first use. On the
-/// machine of docs/performance.md a sync then takes 0.15 ms instead of 0.31 ms.
+/// A file grows in steps of this size, so that most writes go to existing blocks even during its first use. A sync
+/// is faster if it does not have to update the file's metadata.
 const GROWTH_BYTES: usize = 128 << 10;
 
 pub struct Segment {

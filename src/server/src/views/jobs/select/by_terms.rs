@@ -36,7 +36,7 @@ impl JobSelector {
     ) -> (Vec<JobDetails>, Option<JobId>) {
         let next_live = |start: IdCursor| self.live_ids(state, start, 1).first().copied();
         let Some(first) = next_live(start) else { return (Vec::new(), None) };
-        // The term also includes finished jobs. Skip those that precede the first live job.
+        // The name index also contains finished jobs, so start at the first live job.
         let start = start.advanced_past(start.id_at(start.rank(first) - 1));
         let enough = self.candidates_max(limit);
         let (mut jobs, mut examined) = (Vec::new(), 0);
@@ -71,7 +71,7 @@ impl JobSelector {
         (jobs, reached)
     }
 
-    /// Returns the conditions for finished jobs, starting with those that are usually the most selective.
+    /// Returns the conditions for finished jobs, ordered by their typical selectivity.
     fn finished_conditions(&self) -> Vec<Condition> {
         let name = self.name.as_deref().map(|name| vec![SearchTerm::Name(name.into())]);
         let queue = self.queue.as_deref().map(|queue| vec![SearchTerm::Queue(queue.into())]);
