@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     docs::procedure::{NEW_CLUSTER, Operator, RUNNING_CLUSTER, Step, as_name, configure, steps},
-    harness::{Call, Cluster, Load, Process, SETTLE, eventually},
+    harness::{Call, Cluster, Load, Node, Process, SETTLE, eventually},
 };
 
 /// Returns the CA file that the documented procedure distributes to clients.
@@ -176,6 +176,22 @@ fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
         .once(&node.api, &Call::get("/v1/cluster"))
         .expect("an answer in clear")
         .refused(426, "tls_required");
+}
+
+#[test]
+fn half_closed_tls_client_receives_response_without_waiting() {
+    let cluster = start_secure();
+    let status_line = |node: &Node| {
+        let mut python = Command::new("python3");
+        let output = python.args(["-c", include_str!("half_close.py"), &node.api]).arg(ca(&cluster)).output();
+        let output = output.expect("python3 is installed");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+    // The followers redirect to the leader.
+    eventually("the leader responds", SETTLE, || {
+        cluster.nodes.iter().find(|node| status_line(node) == "HTTP/1.1 200 OK")
+    });
 }
 
 /// Starts a cluster that appears to be reachable from other machines and has `insecure = true`.

@@ -61,12 +61,13 @@ impl Middleware {
         request: hyper::Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
         let (began, http, version) = (Instant::now(), Arc::clone(&self.http), request.version());
+        let body_bytes = request.body().size_hint().lower();
         let request = match should_drain(&request) {
             true => request.map(|body| Body::new(DrainOnDrop::new(body))),
             false => request.map(Body::new),
         };
         let visitor = request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
-        let active = visitor.clone().map(ClientConnection::begin_request);
+        let active = visitor.clone().map(|visitor| visitor.begin_request(body_bytes));
         let fast_route = fast_route(&request);
         let answer = match check_origin(&http, request.uri(), version, request.headers()) {
             Err(failure) => Either::Left(ready((failure.into_response(), None))),

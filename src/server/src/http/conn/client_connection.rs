@@ -2,9 +2,8 @@
 //!
 //! A cluster that requires tokens still responds to unauthenticated clients, with an error or the login page. Limits
 //! prevent these clients from exhausting a node's resources: [`CONNECTIONS_MAX`], [`TIMEOUT`], [`HEAD_BYTES_MAX`], and
-//! five seconds for the TLS handshake. The first valid token on a connection lifts the limits, except that hyper
-//! cannot raise the head limit of an open connection. The limits do not apply to local programs, or if tokens are not
-//! required.
+//! five seconds for the TLS handshake. The first valid token on a connection lifts the limits. The limits do not
+//! apply to local programs, or if tokens are not required.
 
 use std::{
     collections::BTreeMap,
@@ -61,6 +60,8 @@ struct AnonymousSlot {
     strangers: Arc<AnonymousLimiter>,
     number: u64,
     has_token: AtomicBool,
+    /// How many more bytes the client can send until the next request head must be complete.
+    read_budget: AtomicUsize,
 }
 
 impl ClientConnection {
@@ -69,6 +70,7 @@ impl ClientConnection {
             number: strangers.register(Instant::now()),
             strangers: Arc::clone(strangers),
             has_token: AtomicBool::new(false),
+            read_budget: AtomicUsize::new(HEAD_BYTES_MAX),
         });
         let is_on_this_machine = is_local(address.ip());
         Self {
@@ -142,17 +144,29 @@ impl ClientConnection {
         }
     }
 
-    pub fn is_anonymous(&self) -> bool {
-        self.anonymous_slot().is_some()
+    /// Returns how many more bytes to read from an unauthenticated client, or `None` if there is no limit. hyper's own
+    /// head limit is not used, because that limit cannot be lifted on an open connection.
+    pub fn read_budget(&self) -> Option<usize> {
+        self.anonymous_slot().map(|place| place.read_budget.load(Ordering::Relaxed))
+    }
+
+    /// Deducts from the [read budget](Self::read_budget), which must cover `bytes`.
+    pub fn record_read(&self, bytes: usize) {
+        if let Some(place) = self.anonymous_slot() {
+            place.read_budget.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 
     fn anonymous_slot(&self) -> Option<&AnonymousSlot> {
         self.place.as_ref().filter(|place| !place.has_token.load(Ordering::Relaxed))
     }
 
-    /// Records that a request head has arrived, and marks the connection as active.
-    pub fn begin_request(self: Arc<Self>) -> ActiveRequest {
+    /// Records that a request head has arrived, and marks the connection as active. `body_bytes` is the declared length
+    /// of the body, which precedes the next head.
+    pub fn begin_request(self: Arc<Self>, body_bytes: u64) -> ActiveRequest {
         if let Some(place) = self.anonymous_slot() {
+            let body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
+            place.read_budget.store(HEAD_BYTES_MAX.saturating_add(body_bytes), Ordering::Relaxed);
             place.strangers.record_request(place.number, Instant::now());
         }
         self.active_requests.fetch_add(1, Ordering::Relaxed);
@@ -288,6 +302,12 @@ impl AnonymousLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl ClientConnection {
+        fn is_anonymous(&self) -> bool {
+            self.anonymous_slot().is_some()
+        }
+    }
 
     /// Creates an unauthenticated connection that stays open until aborted.
     fn stranger(strangers: &Arc<AnonymousLimiter>) -> (ClientConnection, tokio::task::JoinHandle<()>) {

@@ -3,22 +3,20 @@
 
 use std::sync::Arc;
 
-use tokio::net::TcpStream;
-
-use super::client_connection::ClientConnection;
+use super::{client_connection::ClientConnection, http1_stream::Http1Stream};
 
 /// The client's side of the connection.
 #[derive(Clone, Debug, Default)]
 pub struct DisconnectWatcher {
-    /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2 and TLS.
-    stream: Option<Arc<TcpStream>>,
+    /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2.
+    stream: Option<Http1Stream>,
     visitor: Option<Arc<ClientConnection>>,
     is_secure: bool,
 }
 
 impl DisconnectWatcher {
-    pub fn new(stream: Arc<TcpStream>, visitor: Arc<ClientConnection>) -> Self {
-        Self { stream: Some(stream), visitor: Some(visitor), ..Self::default() }
+    pub fn new(stream: Http1Stream, is_secure: bool, visitor: Arc<ClientConnection>) -> Self {
+        Self { stream: Some(stream), visitor: Some(visitor), is_secure }
     }
 
     /// Creates a caller whose connection cancels waiting requests on disconnect.
@@ -44,11 +42,6 @@ impl DisconnectWatcher {
         self.visitor.as_ref().map(ToString::to_string)
     }
 
-    /// Returns whether [`Self::read_closed`] can detect a disconnect.
-    pub fn is_watched(&self) -> bool {
-        self.stream.is_some()
-    }
-
     /// Returns the URL scheme that the client used. Redirects to the leader use the same scheme.
     pub fn scheme(&self) -> &'static str {
         if self.is_secure { "https" } else { "http" }
@@ -58,9 +51,8 @@ impl DisconnectWatcher {
     /// reading, as `nc -N` does. The handler should therefore stop waiting and respond with the current result.
     pub async fn read_closed(&self) {
         match &self.stream {
-            Some(stream) if !matches!(stream.peek(&mut [0]).await, Ok(1..)) => {}
-            // Pipelined requests that are still unread hide the end of the stream.
-            Some(_) | None => std::future::pending().await,
+            Some(stream) => stream.read_closed().await,
+            None => std::future::pending().await,
         }
     }
 }

@@ -1,120 +1,122 @@
-//! The stream of an HTTP/1 connection. hyper shares a plaintext socket with the handlers that watch for a disconnect.
+//! The stream of an HTTP/1 connection, which hyper shares with the handlers that watch for a disconnect.
 
 use std::{
+    future::poll_fn,
     io::{self, IoSlice},
-    os::fd::AsRawFd,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll, ready},
 };
 
-use nix::sys::socket::{Shutdown, shutdown};
-use raftq_common::tls::{MaybeTlsStream, TlsTcpStream};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
+use raftq_common::tls::MaybeTlsStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{client_connection::ClientConnection, disconnect::DisconnectWatcher};
+use super::client_connection::ClientConnection;
+
+/// The size of a read from an unauthenticated client. hyper enlarges its buffer whenever a read fills the buffer.
+const ANONYMOUS_READ_BYTES_MAX: usize = 8 << 10;
+
+/// A handle to the stream. Only the connection's task may poll the stream, because a socket wakes a single reader.
+#[derive(Clone, Debug)]
+pub struct Http1Stream(Arc<Shared>);
 
 #[derive(Debug)]
-pub struct Http1Stream {
-    stream: InnerStream,
-    visitor: Arc<ClientConnection>,
+struct Shared {
+    stream: Mutex<PeekableStream>,
+    client: Arc<ClientConnection>,
 }
 
+/// TLS has no equivalent of `MSG_PEEK`, so a peek reads one byte and keeps that byte for the next read.
 #[derive(Debug)]
-enum InnerStream {
-    /// Shared with the [`DisconnectWatcher`] of each request.
-    Plain(Arc<TcpStream>),
-    Secure(Box<TlsTcpStream>),
+struct PeekableStream {
+    stream: MaybeTlsStream,
+    peeked: Option<u8>,
 }
 
 impl Http1Stream {
-    pub fn new(stream: MaybeTlsStream, visitor: Arc<ClientConnection>) -> Self {
-        let stream = match stream {
-            MaybeTlsStream::Plain(socket) => InnerStream::Plain(Arc::new(socket)),
-            MaybeTlsStream::Tls(stream) => InnerStream::Secure(stream),
-        };
-        Self { stream, visitor }
+    pub fn new(stream: MaybeTlsStream, client: Arc<ClientConnection>) -> Self {
+        Self(Arc::new(Shared { stream: Mutex::new(PeekableStream { stream, peeked: None }), client }))
     }
 
-    pub fn disconnect_watcher(&self) -> DisconnectWatcher {
-        let visitor = Arc::clone(&self.visitor);
-        match &self.stream {
-            InnerStream::Plain(socket) => DisconnectWatcher::new(Arc::clone(socket), visitor),
-            InnerStream::Secure(_) => DisconnectWatcher::unwatched(true, visitor),
+    /// Completes when the client has closed its sending side. Unread pipelined requests hide the end of the stream.
+    pub async fn read_closed(&self) {
+        poll_fn(|task| self.lock().poll_end(task)).await;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, PeekableStream> {
+        self.0.stream.lock().expect("nothing panics under this lock")
+    }
+}
+
+impl PeekableStream {
+    fn poll_read(&mut self, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(byte) = self.peeked.take_if(|_| into.remaining() > 0) {
+            into.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
         }
+        Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(task, into)) {
+            // Many clients close TLS without a notification. HTTP detects a truncated request by itself.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            result => result,
+        })
+    }
+
+    fn poll_end(&mut self, task: &mut Context<'_>) -> Poll<()> {
+        if self.peeked.is_none() {
+            let mut byte = [0];
+            let mut buffer = ReadBuf::new(&mut byte);
+            if ready!(self.poll_read(task, &mut buffer)).is_err() || buffer.filled().is_empty() {
+                return Poll::Ready(());
+            }
+            self.peeked = Some(byte[0]);
+            // hyper may be waiting for this byte.
+            task.waker().wake_by_ref();
+        }
+        Poll::Pending
     }
 }
 
 impl AsyncRead for Http1Stream {
-    fn poll_read(mut self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match &mut self.stream {
-            InnerStream::Plain(socket) => {
-                retry_when_ready(|| socket.poll_read_ready(task), || socket.try_read_buf(into)).map_ok(|_| ())
-            }
-            InnerStream::Secure(stream) => Pin::new(stream).poll_read(task, into),
+    fn poll_read(self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Some(budget) = self.0.client.read_budget() else { return self.lock().poll_read(task, into) };
+        if budget == 0 {
+            return Poll::Ready(Err(io::Error::other("the head of an unauthenticated request is too large")));
         }
+        let limit = budget.min(ANONYMOUS_READ_BYTES_MAX).min(into.remaining());
+        let mut limited = ReadBuf::new(into.initialize_unfilled_to(limit));
+        ready!(self.lock().poll_read(task, &mut limited))?;
+        let bytes = limited.filled().len();
+        into.advance(bytes);
+        self.0.client.record_read(bytes);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Http1Stream {
-    fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.stream {
-            InnerStream::Plain(socket) => {
-                retry_when_ready(|| socket.poll_write_ready(task), || socket.try_write(bytes))
-            }
-            InnerStream::Secure(stream) => Pin::new(stream).poll_write(task, bytes),
-        }
+    fn poll_write(self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.lock().stream).poll_write(task, bytes)
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         task: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.stream {
-            InnerStream::Plain(socket) => {
-                retry_when_ready(|| socket.poll_write_ready(task), || socket.try_write_vectored(slices))
-            }
-            InnerStream::Secure(stream) => Pin::new(stream).poll_write_vectored(task, slices),
-        }
+        Pin::new(&mut self.lock().stream).poll_write_vectored(task, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let InnerStream::Secure(stream) = &mut self.stream {
-            ready!(Pin::new(stream).poll_flush(task))?;
-        }
+    fn poll_flush(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.lock().stream).poll_flush(task))?;
         // hyper flushes the stream only after it has written its entire buffer.
-        self.visitor.record_flush();
+        self.0.client.record_flush();
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.stream {
-            InnerStream::Plain(socket) => {
-                Poll::Ready(shutdown(socket.as_raw_fd(), Shutdown::Write).map_err(io::Error::from))
-            }
-            InnerStream::Secure(stream) => Pin::new(stream).poll_shutdown(task),
-        }
-    }
-}
-
-/// Retries an operation that returns `WouldBlock`, because socket readiness can be stale.
-fn retry_when_ready<T>(
-    mut is_ready: impl FnMut() -> Poll<io::Result<()>>,
-    mut act: impl FnMut() -> io::Result<T>,
-) -> Poll<io::Result<T>> {
-    loop {
-        ready!(is_ready())?;
-        match act() {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            done => return Poll::Ready(done),
-        }
+    fn poll_shutdown(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_shutdown(task)
     }
 }

@@ -12,16 +12,14 @@ use raftq_common::{
     tls::{self, MaybeTlsStream, PortTlsMode, TlsPort},
 };
 use tokio::{
+    io::AsyncWriteExt,
     net::TcpStream,
     time::{Instant, interval},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    client_connection::{self, ClientConnection},
-    disconnect::DisconnectWatcher,
-    http1_stream::Http1Stream,
-    tls_required,
+    client_connection::ClientConnection, disconnect::DisconnectWatcher, http1_stream::Http1Stream, tls_required,
 };
 use crate::http::middleware::Middleware;
 
@@ -37,6 +35,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// How often the listener checks for unauthenticated connections that have timed out.
 const ANONYMOUS_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const HEAD_TOO_LARGE: &[u8] =
+    b"HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
 /// Serves until `shutdown`, then lets in-flight requests complete. `port` determines whether TLS is allowed or
 /// required.
@@ -179,24 +179,26 @@ async fn serve_http1(
 ) {
     // `pipeline_flush` stays off, because it would withhold a response while a later pipelined request waits.
     let mut builder = http1::Builder::new();
-    if visitor.is_anonymous() {
-        builder.max_buf_size(client_connection::HEAD_BYTES_MAX);
-    }
-    let stream = Http1Stream::new(stream, visitor);
-    let caller = stream.disconnect_watcher();
+    let is_secure = stream.is_tls();
+    let mut stream = Http1Stream::new(stream, Arc::clone(&visitor));
+    let caller = DisconnectWatcher::new(stream.clone(), is_secure, Arc::clone(&visitor));
     // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through
-    // `caller`. TLS clients do not half-close, so closing a TLS connection cancels the requests.
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(caller.is_watched());
+    // `caller`.
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(true);
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(caller.clone());
         middleware.clone().handle(request)
     });
     serve_until_shutdown(
-        builder.serve_connection(TokioIo::new(stream), service),
+        builder.serve_connection(TokioIo::new(stream.clone()), service),
         |served| served.graceful_shutdown(),
         shutdown,
     )
     .await;
+    if visitor.read_budget() == Some(0) {
+        // The connection closes whether or not the client receives this response.
+        _ = stream.write_all(HEAD_TOO_LARGE).await.and(stream.shutdown().await);
+    }
 }
 
 async fn serve_http2(

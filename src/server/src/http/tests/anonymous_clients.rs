@@ -43,6 +43,34 @@ async fn anonymous_clients_cannot_block_others() {
     guarded.stage.end().await;
 }
 
+#[tokio::test]
+async fn head_limit_applies_to_each_request_until_authentication() {
+    let guarded = SecuredCluster::start(1).await;
+    let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
+    let stats = |padding: usize, token: &str| {
+        let padding = "a".repeat(padding);
+        format!(
+            "GET /v1/stats HTTP/1.1\r\nhost: 127.0.0.1\r\nx-padding: {padding}\r\nauthorization: Bearer {token}\r\n\r\n"
+        )
+    };
+    let status =
+        async |connection: &mut TcpStream, request: &str| read_response(connection, request).await[9..12].to_owned();
+
+    let mut known = stranger(node).await;
+    for padding in [0, 4 * HEAD_BYTES_MAX] {
+        assert_eq!(status(&mut known, &stats(padding, guarded.admin.reveal())).await, "200");
+    }
+
+    let mut anonymous = stranger(node).await;
+    let body = " ".repeat(4 * HEAD_BYTES_MAX);
+    let submit = format!("POST /v1/jobs HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    for request in [stats(HEAD_BYTES_MAX - 1_000, ""), submit, stats(HEAD_BYTES_MAX - 1_000, "")] {
+        assert_eq!(status(&mut anonymous, &request).await, "401");
+    }
+    assert_eq!(status(&mut anonymous, &stats(HEAD_BYTES_MAX, "")).await, "431");
+    guarded.stage.end().await;
+}
+
 /// HAProxy and Nagios send health checks like this. Browsers always send a host.
 #[tokio::test]
 async fn health_check_without_host_header_is_allowed() {
