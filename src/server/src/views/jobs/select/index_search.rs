@@ -45,8 +45,12 @@ pub(super) fn for_each_match(
     while reads < READS_MAX {
         let mut candidate = rank;
         for cursors in &mut conditions {
+            cursors.iter_mut().for_each(|cursor| cursor.skip_to(candidate));
+            // One term is enough to satisfy a condition, so the other terms need no read.
+            if cursors.iter().any(|cursor| cursor.ranks.front() == Some(&candidate)) {
+                continue;
+            }
             for cursor in &mut *cursors {
-                cursor.skip_to(candidate);
                 if cursor.ranks.is_empty() && cursor.has_more_rows {
                     cursor.read(rows, start, candidate);
                     reads += 1;
