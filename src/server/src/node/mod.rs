@@ -56,6 +56,8 @@ pub use shutdown::ShutdownPhase;
 /// The number of cores per thread that serves requests. Consensus, the log, the state machine and the stores have
 /// dedicated threads, and tasks that pass work to each other are cheapest on one thread.
 const CORES_PER_WORKER_THREAD: usize = 2;
+/// A single thread would limit the throughput of a two-core machine with many connections, while a core is still idle.
+const WORKER_THREADS_MIN: usize = 2;
 /// tokio's own setting for the number of threads that serve requests. It overrides the default above.
 const WORKER_THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 /// How long to wait for ports and files of a killed process. The kernel frees its memory first, which takes a second
@@ -116,7 +118,8 @@ fn start(
 fn request_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let configured = std::env::var(WORKER_THREADS_VARIABLE).ok().and_then(|threads| threads.parse().ok());
-    let threads = configured.unwrap_or(cores / CORES_PER_WORKER_THREAD).max(1);
+    let default = (cores / CORES_PER_WORKER_THREAD).max(WORKER_THREADS_MIN).min(cores);
+    let threads = configured.unwrap_or(default).max(1);
     tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()
 }
 
