@@ -224,6 +224,8 @@ rules! {
         jobs_store_slot,
         /// Jobs are indexed by name, and finished jobs also by queue and status.
         search_index,
+        /// Any worker can prefetch jobs, and a lease stores that its job is prefetched.
+        worker_prefetch,
     }
 }
 

@@ -6,6 +6,7 @@ mod environment;
 mod gpu_sweep;
 mod output_store;
 mod outputs;
+mod prefetch;
 mod remote;
 mod resources;
 mod runs;

@@ -60,6 +60,9 @@ pub struct ClaimRequest {
     /// Prefers jobs that use a large part of `free` over jobs that are earlier in the queue.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     pub largest_first: bool,
+    /// How many jobs to claim in addition to `max`, to run as slots become free. Older nodes reject this field.
+    #[serde(default, skip_serializing_if = "is_zero", deserialize_with = "object::or_absent")]
+    pub prefetch: u32,
 }
 
 /// The worker that claims.
@@ -97,6 +100,10 @@ impl ClaimRequest {
         if self.any_state && self.ids.is_none() {
             return Err(Refusal::invalid("any_state", "this option requires `ids`"));
         }
+        if self.prefetch > 0 && (self.ids.is_some() || !self.start || self.wait_ms > 0) {
+            return Err(Refusal::invalid("prefetch", "this option requires `queues` and `start`, and no `wait_ms`"));
+        }
+        let slots = self.max.unwrap_or(1);
         let wanted = match (self.queues, self.ids) {
             (Some(_), Some(_)) => return Err(Refusal::invalid("ids", "expected queues or ids, not both")),
             (Some(queues), None) if queues.is_empty() => {
@@ -104,7 +111,7 @@ impl ClaimRequest {
             }
             (Some(queues), None) => {
                 queues.iter().try_for_each(|queue| limits::check_queue("queues", queue))?;
-                ClaimTarget::Queues(queues)
+                if self.prefetch > 0 { ClaimTarget::Ahead { queues, slots } } else { ClaimTarget::Queues(queues) }
             }
             (None, Some(ids)) if self.any_state => ClaimTarget::AnyState(ids),
             (None, Some(ids)) => ClaimTarget::Ids(ids),
@@ -112,10 +119,14 @@ impl ClaimRequest {
                 return Err(Refusal::invalid("queues", "expected the queues to claim from, or the ids to claim"));
             }
         };
-        let max = match self.max {
-            Some(0) => return Err(Refusal::invalid("max", "must be at least 1")),
-            max => max.unwrap_or(1),
-        };
+        let max = slots.saturating_add(self.prefetch);
+        if max == 0 {
+            return Err(Refusal::invalid("max", "must be at least 1"));
+        }
+        if self.prefetch > 0 && max > limits::CLAIM_MAX {
+            let message = format!("`max` and `prefetch` together must be at most {}", limits::CLAIM_MAX);
+            return Err(Refusal::invalid("prefetch", message));
+        }
         Ok(Claim {
             worker: self.worker.id,
             host: self.worker.host,
@@ -243,6 +254,11 @@ pub struct ClaimedSummary {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
 fn is_false(value: &bool) -> bool {
     !*value
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+fn is_zero(value: &u32) -> bool {
+    *value == 0
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

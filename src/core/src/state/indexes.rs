@@ -304,14 +304,14 @@ impl JobIndexes {
 
     /// Returns the jobs that a worker holds, across all hosts and process IDs.
     pub fn held_by(&self, worker: &str) -> impl Iterator<Item = JobId> {
-        let first = LeaseOwner { worker: worker.into(), host: "".into(), pid: 0, leader_term: None };
+        let first = LeaseOwner { worker: worker.into(), ..LeaseOwner::default() };
         let held = self.held.range(Arc::new(first)..).take_while(move |(holder, _)| *holder.worker == *worker);
         held.flat_map(|(_, ids)| ids).copied()
     }
 
     /// Returns the sorted names of the workers that hold jobs and start with `prefix`.
     pub fn holders(&self, prefix: &str) -> impl Iterator<Item = &str> {
-        let first = LeaseOwner { worker: prefix.into(), host: "".into(), pid: 0, leader_term: None };
+        let first = LeaseOwner { worker: prefix.into(), ..LeaseOwner::default() };
         let holders = self.held.range(Arc::new(first)..).map(|(holder, _)| &*holder.worker);
         holders.take_while(move |worker| worker.starts_with(prefix))
     }

@@ -1,4 +1,4 @@
-//! Tests for jobs that the pool prefetches.
+//! Tests for prefetched jobs.
 
 use std::sync::Arc;
 
@@ -22,7 +22,10 @@ fn submit(bench: &mut TestReplica, specs: &[&str]) {
 /// Claims jobs for the pool. Returns each job's ID and whether the job was prefetched.
 fn claim(bench: &mut TestReplica, slots: u32, max: u32) -> Vec<(u64, bool)> {
     let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots };
-    let claim = Claim { pid: 7, pool: true, start: true, max, ..Claim::of("pool-1", wanted) };
+    grant(bench, Claim { pid: 7, pool: true, start: true, max, ..Claim::of("pool-1", wanted) })
+}
+
+fn grant(bench: &mut TestReplica, claim: Claim) -> Vec<(u64, bool)> {
     let CommandResponse::Claimed(claimed) = bench.apply("pool", None, Command::Claim(claim)).answers.remove(0) else {
         panic!()
     };
@@ -51,6 +54,21 @@ fn prefetched_jobs_of_lost_pool_are_requeued_without_penalty() {
     submit(&mut bench, &["", ""]);
     assert_eq!(claim(&mut bench, 1, 2), [(1, false), (2, true)]);
     bench.leader_term = LeaderTerm { term: 2, node: 2, incarnation: 1 };
+    assert_only_first_job_is_lost(&mut bench);
+}
+
+/// The process ID of a remote worker is optional, so 0 does not mean that a job is prefetched.
+#[test]
+fn prefetched_jobs_of_lost_remote_worker_are_requeued_without_penalty() {
+    let mut bench = TestReplica::default();
+    submit(&mut bench, &["", ""]);
+    let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots: 1 };
+    let claim = Claim { pid: 0, start: true, max: 2, ..Claim::of("worker", wanted) };
+    assert_eq!(grant(&mut bench, claim), [(1, false), (2, true)]);
+    assert_only_first_job_is_lost(&mut bench);
+}
+
+fn assert_only_first_job_is_lost(bench: &mut TestReplica) {
     let tick = || Command::Tick { hold_wall: false };
     bench.apply("leader", None, tick());
     bench.advance(600_000);

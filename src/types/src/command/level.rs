@@ -113,13 +113,20 @@ impl Claim {
         if !rules.named_resources {
             (self.named_resources, self.largest_first) = (Supplies::default(), false);
         }
+        if let ClaimTarget::Ahead { queues, slots } = &self.wanted
+            && !(self.pool || rules.worker_prefetch)
+        {
+            // A claim must request at least one job, so a worker without a free slot claims from no queue.
+            let queues = if *slots > 0 { queues.clone() } else { Vec::new() };
+            (self.max, self.wanted) = ((*slots).max(1), ClaimTarget::Queues(queues));
+        }
     }
 
     fn check_level(&self, rules: &Rules) -> Result<(), Refusal> {
         match self.wanted {
             ClaimTarget::AnyState(_) => require(rules.claim_any_state, "any_state"),
-            ClaimTarget::Ahead { .. } => require(rules.prefetch, "a claim ahead of free slots"),
-            ClaimTarget::Queues(_) | ClaimTarget::Ids(_) => Ok(()),
+            ClaimTarget::Ahead { .. } if self.pool => require(rules.prefetch, "a claim ahead of free slots"),
+            ClaimTarget::Queues(_) | ClaimTarget::Ids(_) | ClaimTarget::Ahead { .. } => Ok(()),
         }
     }
 }

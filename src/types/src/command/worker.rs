@@ -72,8 +72,8 @@ pub enum ClaimTarget {
     Ids(Vec<JobId>),
     /// Like `Ids`, but includes delayed and buried jobs and jobs in paused queues. Requires feature level 4.
     AnyState(Vec<JobId>),
-    /// Jobs for the free slots of the leader's pool, plus prefetched jobs that wait for a slot. Requires feature level
-    /// 8.
+    /// Jobs for the free slots, plus prefetched jobs that wait for a slot. Requires feature level 8 for the pool, and
+    /// level 11 for other workers.
     Ahead {
         queues: Vec<Arc<str>>,
         slots: u32,

@@ -348,9 +348,10 @@ impl Job {
 }
 
 impl Lease {
-    /// Returns whether the pool prefetched the job and has not reported a start yet.
+    /// Returns whether the holder prefetched the job and has not reported a start yet. Below feature level 11, only the
+    /// pool prefetches, and marks such a lease with a process ID of 0.
     pub fn is_prefetched(&self) -> bool {
-        self.holder.leader_term.is_some() && self.holder.pid == 0
+        self.holder.prefetched || (self.holder.leader_term.is_some() && self.holder.pid == 0)
     }
 }
 

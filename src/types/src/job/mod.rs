@@ -66,7 +66,7 @@ pub struct Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeasePhase {
-    /// The pool holds the job ahead of a free slot.
+    /// The holder has claimed the job ahead of a free slot.
     Prefetched,
     Reserved,
     Running,
@@ -74,7 +74,7 @@ pub enum LeasePhase {
 }
 
 /// The process that holds a lease.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseOwner {
     /// The worker's name.
     pub worker: Box<str>,
@@ -82,7 +82,11 @@ pub struct LeaseOwner {
     pub pid: u32,
     /// For the built-in pool, the leader term in which the lease was granted.
     pub leader_term: Option<LeaderTerm>,
+    /// Whether the job waits for a slot of this holder. Use [`Lease::is_prefetched`], which also covers older leases.
+    pub prefetched: bool,
 }
+
+extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched });
 
 /// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -229,7 +233,7 @@ order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant
 );
 
-/// A job's status as users see it, computed from its ops (docs/jobs.md, Life and statuses).
+/// A job's status as users see it, computed from its ops (docs/jobs.md, Lifecycle and statuses).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Status {
     Queued,

@@ -19,6 +19,9 @@
 
 pub mod actions;
 mod batch_limit;
+mod pacing;
+mod prefetch;
+mod prefetch_window;
 mod rejection;
 mod table;
 mod tasks;
@@ -42,7 +45,7 @@ use raftq_types::{
     resources::{ResourceRequests, Supplies},
 };
 
-use self::tasks::LeasedTasks;
+use self::{prefetch_window::PrefetchWindow, tasks::LeasedTasks};
 use super::{
     AttemptOutcome, AttemptReport, FailureReason, Runner, Task, TaskHandle, TaskUpdates,
     leases::actions::FinishCall,
@@ -92,6 +95,7 @@ pub struct LeaseHolder {
     table: LeaseTable,
     runs: LeasedTasks,
     resources: ResourceLedger,
+    prefetch: PrefetchWindow,
     /// Leases with updates for the next touch.
     talking: BTreeSet<LeaseId>,
     /// Leases for whose next touch the holder itself has something to add.
@@ -113,6 +117,7 @@ impl LeaseHolder {
             table: LeaseTable::default(),
             runs: LeasedTasks::new(runner, None),
             resources: ResourceLedger::default(),
+            prefetch: PrefetchWindow::default(),
             talking: BTreeSet::new(),
             noted: BTreeSet::new(),
             touch_at: None,
@@ -176,6 +181,7 @@ impl LeaseHolder {
     pub fn start(&mut self, task: Task) -> TaskHandle {
         let cores_milli = self.table.active_grant(task.lease).map_or(0, |grant| grant.needs.cores_milli.into());
         let assignment = self.resources.assignment(task.lease, cores_milli);
+        self.prefetch.record_start(task.lease);
         self.runs.start(task, assignment)
     }
 
@@ -195,42 +201,23 @@ impl LeaseHolder {
         self.table.release(grant, release);
     }
 
-    /// See [`LeaseTable::wait_for_slot`].
-    pub fn wait_for_slot(&mut self, lease: LeaseId) {
-        self.table.wait_for_slot(lease);
-    }
-
-    /// See [`LeaseTable::mark_running`]. Call [`Self::start`] next.
-    pub fn mark_running(&mut self, lease: LeaseId) {
-        self.table.mark_running(lease, std::process::id());
-    }
-
-    /// See [`LeaseTable::decline`].
-    pub fn decline(&mut self, lease: LeaseId) {
-        self.table.decline(lease);
-    }
-
     /// Returns the next event of a command. Waits indefinitely while no command is running.
     pub async fn next_event(&mut self) -> TaskEvent {
         self.runs.next().await
     }
 
     /// Handles an event and all other events that are ready. The supervisor reports exits in batches, and a single
-    /// request should report each batch to the queue.
+    /// request should report each batch to the queue. A prefetched job does not wait for further events.
     pub async fn handle_event(&mut self, event: TaskEvent) -> FinishedTasks {
         let mut ended = FinishedTasks::default();
         self.process_event(event, &mut ended);
+        if self.has_prefetched() {
+            return ended;
+        }
         tokio::task::yield_now().await;
         while let Some(event) = self.runs.next().now_or_never() {
             self.process_event(event, &mut ended);
         }
-        ended
-    }
-
-    /// Handles a single event, for a holder whose next job should not wait for further events.
-    pub fn handle_single_event(&mut self, event: TaskEvent) -> FinishedTasks {
-        let mut ended = FinishedTasks::default();
-        self.process_event(event, &mut ended);
         ended
     }
 
@@ -242,6 +229,7 @@ impl LeaseHolder {
                 ended.complaint = self.start_failure_warning(&report).or(ended.complaint.take());
                 ended.leaves_room |= self.handle_exit(lease, &report, had_elsewhere);
                 ended.leases.push(lease);
+                self.prefetch.record_finish(lease);
             }
         }
     }

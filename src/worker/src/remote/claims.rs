@@ -6,10 +6,10 @@ use std::time::Duration;
 use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, to_requests};
 use raftq_client::{Call, ClientError, Method};
 use raftq_common::clock::boottime::Boottime;
-use raftq_types::job::Needs;
+use raftq_types::{job::Needs, limits::CLAIM_MAX};
 use tokio::time::Instant;
 
-use super::{CLAIM_TIMEOUT, RemoteWorker, SHUTDOWN_GRACE, task_input};
+use super::{CLAIM_TIMEOUT, RemoteWorker, SHUTDOWN_GRACE, starts::GrantedJob, task_input};
 use crate::leases::{LeaseGrant, actions};
 use crate::older_nodes::rejects_field;
 
@@ -22,10 +22,9 @@ const RESOURCE_CLAIM_WAIT: Duration = Duration::from_millis(250);
 
 impl RemoteWorker<'_> {
     /// Sends a long poll for free slots.
-    pub(super) fn send_claim(&mut self) {
-        let now = Instant::now();
+    pub(super) fn send_claim(&mut self, now: Instant) {
         let is_asking = self.claiming.is_some() || (self.telling.is_some() && self.telling_claims);
-        if is_asking || now < self.not_before {
+        if is_asking || now < self.next_request_at() {
             return;
         }
         let wait = if self.holder.uses_resources() { RESOURCE_CLAIM_WAIT } else { CLAIM_WAIT };
@@ -37,9 +36,9 @@ impl RemoteWorker<'_> {
         self.claiming = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
     }
 
-    /// Builds the next claim. A claim that accompanies a finish starts its jobs immediately, because the worker is
-    /// known to be running. A long poll can complete while the worker is frozen, so its jobs are started by a separate
-    /// call and use no attempt until then.
+    /// Builds the next claim. A claim that accompanies a finish starts its jobs immediately and can prefetch, because
+    /// the worker is known to be running. A long poll can complete while the worker is frozen, so its jobs are started
+    /// by a separate call and use no attempt until then.
     pub(super) fn next_claim(&mut self, wait: Duration) -> Option<ClaimRequest> {
         let room = match self.config.disk_mb {
             Some(_) => self.room,
@@ -47,7 +46,10 @@ impl RemoteWorker<'_> {
         };
         self.disk.update(room.disk_mb);
         let left = room.remaining_after(self.holder.table().resource_requests());
-        if left.slots == 0 || self.ending_since.is_some() || self.fault.is_some() {
+        let may_prefetch = wait.is_zero() && self.sends_new_fields && self.can_prefetch;
+        let prefetch = if may_prefetch { self.holder.prefetch_capacity(room.slots) } else { 0 };
+        let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(left.slots));
+        if left.slots + prefetch == 0 || !self.accepts_jobs() {
             return None;
         }
         let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + SHUTDOWN_GRACE).as_secs());
@@ -56,6 +58,7 @@ impl RemoteWorker<'_> {
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
             max: Some(left.slots),
+            prefetch,
             wait_ms: wait.as_millis() as u64,
             lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
             start: wait.is_zero(),
@@ -66,14 +69,14 @@ impl RemoteWorker<'_> {
         })
     }
 
-    pub(super) fn handle_claim_response(&mut self, answer: Result<ClaimAnswer, ClientError>) {
+    pub(super) fn handle_claim_response(&mut self, sent: Boottime, answer: Result<ClaimAnswer, ClientError>) {
         self.claiming = None;
         match answer {
             Ok(answer) => {
                 self.idle = answer.jobs.is_empty() && self.offers_everything;
                 self.record_success();
                 self.claims_apart = false;
-                for grant in self.take_grants(answer.jobs) {
+                for grant in self.take_grants(sent, answer.jobs, None) {
                     match self.ending_since {
                         None => self.holder.reserve(grant, actions::start(&self.me.host, self.me.pid)),
                         Some(_) => self.holder.release(grant, actions::release()),
@@ -85,29 +88,39 @@ impl RemoteWorker<'_> {
         }
     }
 
-    /// Allocates the resources of each granted lease, and stores its job until it runs.
-    pub(super) fn take_grants(&mut self, jobs: Vec<ClaimedJob>) -> Vec<LeaseGrant> {
+    /// Allocates the resources of each granted lease, and stores its job until it runs. The jobs after the first
+    /// `slots` are prefetched.
+    pub(super) fn take_grants(
+        &mut self,
+        claimed_at: Boottime,
+        jobs: Vec<ClaimedJob>,
+        slots: Option<u32>,
+    ) -> Vec<LeaseGrant> {
         let mut grants = Vec::new();
-        for claimed in jobs {
-            let Some(grant) = task_input::to_grant(&claimed) else {
+        for (position, claimed) in (0..).zip(jobs) {
+            let Some(mut grant) = task_input::to_grant(&claimed) else {
                 let id = claimed.job.id;
                 self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
                 continue;
             };
             self.idle = false;
-            // Nodes report this field since the same release in which they accept a finish's facts.
-            self.sends_facts = claimed.job.scheduled_at.is_some();
+            let is_prefetched = slots.is_some_and(|slots| position >= slots);
+            // The cluster prefetches only jobs that can be rerun.
+            grant.reruns |= is_prefetched;
+            // Nodes report this field since the same release in which they accept the new fields.
+            self.sends_new_fields = claimed.job.scheduled_at.is_some();
             if self.holder.allocate_resources(grant, &to_requests(&claimed.job.resources)) {
-                self.granted.insert(grant.lease, claimed);
+                self.granted.insert(grant.lease, GrantedJob { claimed, claimed_at, is_prefetched });
                 grants.push(grant);
             }
         }
         grants
     }
 
-    /// Stops requesting large jobs first if the cluster runs a release that rejects the field. Returns whether the
+    /// Stops sending an optional field of a claim if a node runs a release that rejects the field. Returns whether the
     /// error was such a rejection.
     pub(super) fn drop_rejected_preference(&mut self, error: &ErrorBody) -> bool {
-        rejects_field(error, "largest_first") && std::mem::take(&mut self.largest_first)
+        let preferences = [("largest_first", &mut self.largest_first), ("prefetch", &mut self.can_prefetch)];
+        preferences.into_iter().any(|(field, is_enabled)| rejects_field(error, field) && std::mem::take(is_enabled))
     }
 }

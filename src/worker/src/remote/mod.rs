@@ -7,6 +7,7 @@ mod lease_deadlines;
 mod lease_requests;
 mod live_output;
 mod output_upload;
+mod starts;
 mod stop_signals;
 mod task_input;
 
@@ -15,7 +16,7 @@ pub use heartbeat::TTL_MS;
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use raftq_api::{ClaimAnswer, ClaimedJob, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef};
+use raftq_api::{ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef};
 use raftq_client::{Call, ClientError, Method};
 use raftq_common::{clock::boottime::Boottime, os::systemd};
 use tokio::time::Instant;
@@ -25,11 +26,12 @@ use self::{
     lease_deadlines::LeaseRenewals,
     live_output::LiveOutputCollector,
     output_upload::OutputUploader,
+    starts::GrantedJob,
     stop_signals::{StopSignal, StopSignals},
 };
 use crate::{
-    Capacity, ClusterAccess, Runner, SupervisorHandle,
-    leases::{FinishedTasks, HolderInstruction, LeaseGrant, LeaseHolder, RejectionKind},
+    Capacity, Runner, SupervisorHandle,
+    leases::{FinishedTasks, HolderInstruction, LeaseHolder, RejectionKind},
     resources::ResourceInventory,
 };
 
@@ -79,8 +81,7 @@ struct RemoteWorker<'a> {
     holder: LeaseHolder,
     renewals: LeaseRenewals,
     live: LiveOutputCollector,
-    /// Granted jobs that do not run yet.
-    granted: BTreeMap<LeaseId, ClaimedJob>,
+    granted: BTreeMap<LeaseId, GrantedJob>,
     telling: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
     /// Whether the request in flight carries a claim.
     telling_claims: bool,
@@ -92,9 +93,13 @@ struct RemoteWorker<'a> {
     /// idle, because jobs might be waiting for the resources that were in use.
     offers_everything: bool,
     largest_first: bool,
-    /// Whether the cluster is known to accept the facts of a finish.
-    sends_facts: bool,
+    /// False once a node has rejected `prefetch`. A follower decodes a request before the leader does.
+    can_prefetch: bool,
+    /// Whether the leader is known to accept the facts of a finish and `prefetch`, which older releases reject.
+    sends_new_fields: bool,
+    /// The end of the pause after a failure.
     not_before: Instant,
+    reported_at: Instant,
     /// The last problem that was printed, so that an outage is reported once instead of on every retry.
     problem: Option<String>,
     ends_at: Option<Instant>,
@@ -195,8 +200,10 @@ impl<'a> RemoteWorker<'a> {
             claiming: None,
             offers_everything: true,
             largest_first: config.largest_first,
-            sends_facts: false,
+            can_prefetch: true,
+            sends_new_fields: false,
             not_before: now,
+            reported_at: now,
             problem: None,
             ends_at: config.max_time.map(|time| now + time),
             ending_since: None,
@@ -213,15 +220,17 @@ impl<'a> RemoteWorker<'a> {
         systemd::notify("READY=1\nSTATUS=accepting jobs");
         self.context.observer.worker_started(&self.config.queues, self.room.slots);
         loop {
-            self.send_reports();
+            self.start_prefetched();
+            let now = Instant::now();
+            self.send_reports(now);
             if self.is_done() || self.shutdown_deadline().is_some_and(|at| Instant::now() >= at) {
                 return self.finish();
             }
-            self.send_claim();
-            let wake = self.wake_at();
+            self.send_claim(now);
+            let wake = self.wake_at(now);
             tokio::select! {
                 (sent, (request, answer)) = await_response(&mut self.telling) => self.handle_report_response(sent, &request, answer),
-                (_, answer) = await_response(&mut self.claiming) => self.handle_claim_response(answer),
+                (sent, answer) = await_response(&mut self.claiming) => self.handle_claim_response(sent, answer),
                 event = self.holder.next_event() => {
                     let ended = self.holder.handle_event(event).await;
                     self.handle_exit(&ended);
@@ -285,10 +294,13 @@ impl<'a> RemoteWorker<'a> {
         [Some(told_by), unserved_by, hastened_by].into_iter().flatten().min()
     }
 
+    fn accepts_jobs(&self) -> bool {
+        self.ending_since.is_none() && self.fault.is_none()
+    }
+
     fn is_done(&self) -> bool {
         let quiet = self.holder.table().is_idle() && self.telling.is_none() && self.claiming.is_none();
-        let ends = self.ending_since.is_some() || self.fault.is_some();
-        quiet && (ends || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
+        quiet && (!self.accepts_jobs() || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
     }
 
     /// Returns whether the worker has been idle long enough to exit. Time without a responding node also qualifies,
@@ -307,25 +319,30 @@ impl<'a> RemoteWorker<'a> {
         }
     }
 
-    fn wake_at(&self) -> Instant {
-        let now = Instant::now();
+    /// The earliest time for the next report or claim.
+    fn next_request_at(&self) -> Instant {
+        self.not_before.max(self.reported_at + self.holder.table().request_interval(self.room.cores_milli))
+    }
+
+    fn wake_at(&self, now: Instant) -> Instant {
+        let request_at = self.next_request_at();
         let touch = self.renewals.next_due().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
         let news = self.holder.next_touch_at().map(Instant::from_std);
         let told = [touch, news].into_iter().flatten().min().filter(|_| self.telling.is_none());
         let end = self.ends_at.filter(|_| self.ending_since.is_none()).map(|at| at - SHUTDOWN_GRACE.min(at - now));
-        let pause = Some(self.not_before).filter(|at| *at > now);
+        let pause = Some(request_at).filter(|at| *at > now);
         // Node availability can change without an event, so a stopping worker polls.
         let look = if self.ending_since.is_some() { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
         // No report is sent before the pause is over.
-        let told = told.map(|at| at.max(self.not_before));
-        let soonest = [told, end, pause].into_iter().flatten().min();
+        let told = told.map(|at| at.max(request_at));
+        let release = self.holder.prefetch_deadline().map(Instant::from_std);
+        let soonest = [told, end, pause, release].into_iter().flatten().min();
         soonest.unwrap_or(now + look).min(now + look)
     }
 
-    /// Sends all pending reports in one request. Adds a claim if a slot is free and no other claim is in flight.
-    fn send_reports(&mut self) {
-        let now = Instant::now();
-        if self.telling.is_some() || now < self.not_before {
+    /// Sends all pending reports in one request. Adds a claim if a job has finished and no other claim is in flight.
+    fn send_reports(&mut self, now: Instant) {
+        if self.telling.is_some() || now < self.next_request_at() {
             return;
         }
         self.renewals.take_due(Boottime::now()).into_iter().for_each(|lease| self.holder.renew(lease));
@@ -334,11 +351,11 @@ impl<'a> RemoteWorker<'a> {
         }
         let calls = self.holder.take_request();
         let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live));
-        let items: Vec<_> = items.map(|item| if self.sends_facts { item } else { item.without_facts() }).collect();
+        let items: Vec<_> = items.map(|item| if self.sends_new_fields { item } else { item.without_facts() }).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
         let may_claim = finishes && self.claiming.is_none() && !self.claims_apart;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };
-        self.telling_claims = claim.is_some();
+        (self.telling_claims, self.reported_at) = (claim.is_some(), now);
         let request = LeasesRequest { items, claim };
         let totals = self.live.take_totals();
         let call = Call::write(Method::POST, "/v1/leases", &request, now + REPORT_TIMEOUT)
@@ -374,7 +391,8 @@ impl<'a> RemoteWorker<'a> {
                 self.report_rejections(request, &answer);
                 self.context.observer.leases_reported(request, &answer);
                 let results: Vec<_> = answer.results.iter().map(lease_requests::to_lease_result).collect();
-                let grants = self.take_grants(answer.jobs);
+                let slots = request.claim.as_ref().and_then(|claim| claim.max);
+                let grants = self.take_grants(sent, answer.jobs, slots);
                 self.holder.handle_response(&results, &grants)
             }
             Err(ClientError::Refused(error)) => self.handle_rejection(error),
@@ -426,7 +444,7 @@ impl<'a> RemoteWorker<'a> {
     fn execute_instructions(&mut self, sent: Boottime, instructions: Vec<HolderInstruction>) {
         for instruction in instructions {
             match instruction {
-                HolderInstruction::Run(grant) => self.start(sent, grant),
+                HolderInstruction::Run(grant) => self.start_or_hold(sent, grant),
                 HolderInstruction::Renewed(lease) => {
                     if let Some(until) = self.renewals.record_renewal(lease, sent) {
                         self.runner.extend_lease(lease, until);
@@ -436,18 +454,6 @@ impl<'a> RemoteWorker<'a> {
                 // The holder has stopped the command already.
                 HolderInstruction::Stop(..) | HolderInstruction::Kill(_) => {}
             }
-        }
-    }
-
-    fn start(&mut self, sent: Boottime, grant: LeaseGrant) {
-        let Some(claimed) = self.granted.remove(&grant.lease) else { return };
-        let until = self.renewals.insert(grant.lease, claimed.lease_ms.unwrap_or(0), sent);
-        self.context.observer.job_started(&claimed);
-        let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
-        let handle = self.holder.start(task_input::to_task(claimed, grant, cluster, until));
-        self.live.insert(handle);
-        if self.ending_since.is_some() {
-            self.holder.interrupt(grant.lease, SHUTDOWN_GRACE);
         }
     }
 

@@ -89,7 +89,10 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, look: RenderContext
     }
     let row = |worker: &WorkerJson| {
         let pool = activity.pool.as_ref().filter(|_| is_pool(worker));
-        let slots = worker.slots.map_or_else(|| worker.held.to_string(), |slots| format!("{}/{slots}", worker.held));
+        // A worker that prefetches holds more jobs than it has slots.
+        let slots = worker
+            .slots
+            .map_or_else(|| worker.held.to_string(), |slots| format!("{}/{slots}", worker.held.min(slots.into())));
         let queues = match pool {
             Some(pool) => pool.queues.join(", "),
             None => humanize::value("", &worker.raw["metadata"]["queues"]),

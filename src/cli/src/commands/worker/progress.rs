@@ -5,6 +5,7 @@ use std::{cell::RefCell, io::IsTerminal};
 use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, OpView};
 
 use raftq_client::Client;
+use raftq_types::fail_reason;
 use raftq_worker::remote::Observer;
 
 use crate::{
@@ -56,7 +57,7 @@ impl Observer for ProgressPrinter {
     /// Reports the finishes that the cluster accepted.
     fn leases_reported(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
         let taken = request.items.iter().zip(&answer.results).filter(|(_, result)| result.error.is_none());
-        for (item, _) in taken.filter(|(item, _)| &*item.verb == "finish") {
+        for (item, _) in taken.filter(|(item, _)| &*item.verb == "finish" && !is_released_unstarted(item)) {
             self.print(|| format!("job {} {}", item.job, outcome(item)));
         }
     }
@@ -69,6 +70,11 @@ impl Observer for ProgressPrinter {
 fn command(claimed: &ClaimedJob) -> String {
     let op: OpView = serde_json::to_value(&claimed.op).and_then(serde_json::from_value).unwrap_or_default();
     table::command(&[op])
+}
+
+/// Whether the worker returns a job that never started, such as a prefetched job that found no slot.
+fn is_released_unstarted(item: &LeaseItem) -> bool {
+    item.process_started == Some(false) && item.fail_reason.as_deref() == Some(fail_reason::INTERRUPTED)
 }
 
 fn outcome(item: &LeaseItem) -> String {

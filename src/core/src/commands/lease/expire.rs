@@ -106,8 +106,8 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
 /// Expires a lease that its holder did not renew. A reserved job is requeued, and a started job is recorded as a lost
 /// attempt.
 ///
-/// A job that the pool prefetched has not started according to the log, so it is treated as reserved. If that job
-/// crashes its node every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is
+/// A prefetched job has not started according to the log, so it is treated as reserved. If that job
+/// crashes its worker every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is
 /// counted.
 pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
     let lease = step.change(AuthorizedJob::system(id), |job, writer| {

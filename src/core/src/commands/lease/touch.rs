@@ -14,7 +14,8 @@ use crate::{
     step::{ApplyContext, attempt::append_log, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
-/// Moves a reserved op to running. For a running op, the call is a retry and can only update the host and process ID.
+/// Moves a reserved op to running. For a running op, the call reports the start of a prefetched job, or updates the
+/// host and process ID.
 pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
     let job = step.live_job(named.id()).expect("a job under a lease is live");
     if matches!(job.current_op().status, OpStatus::Reserved(_)) {
@@ -23,7 +24,7 @@ pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, 
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
         });
-    } else if host.is_some() || pid.is_some() {
+    } else if host.is_some() || pid.is_some() || job.lease().is_some_and(|lease| lease.holder.prefetched) {
         step.change_silently(named, |job, _| set_holder(job, host, pid));
     }
 }
@@ -33,19 +34,14 @@ fn current_lease(job: &mut Job) -> &mut Lease {
 }
 
 fn set_holder(job: &mut Job, host: Option<&str>, pid: Option<u32>) {
-    if host.is_some() || pid.is_some() {
-        let lease = current_lease(job);
-        lease.holder = Arc::new(with_host_and_pid(&lease.holder, host, pid));
+    let lease = current_lease(job);
+    let host = host.map_or_else(|| lease.holder.host.clone(), Into::into);
+    let holder =
+        LeaseOwner { host, pid: pid.unwrap_or(lease.holder.pid), prefetched: false, ..(*lease.holder).clone() };
+    // The jobs of a claim share their holder for as long as it is unchanged.
+    if holder != *lease.holder {
+        lease.holder = Arc::new(holder);
     }
-}
-
-fn with_host_and_pid(holder: &LeaseOwner, host: Option<&str>, pid: Option<u32>) -> LeaseOwner {
-    let mut holder = holder.clone();
-    if let Some(host) = host {
-        holder.host = host.into();
-    }
-    holder.pid = pid.unwrap_or(holder.pid);
-    holder
 }
 
 /// Renews the lease. The new deadline is measured from now, not from the old deadline.

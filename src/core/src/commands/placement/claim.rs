@@ -2,7 +2,7 @@
 //!
 //! A claim repeatedly takes the first job that the [`crate::scheduler`] finds for its remaining resources.
 //!
-//! The leader's pool also prefetches jobs, so that a slot does not wait for the log between two short commands.
+//! A worker can also prefetch jobs, so that a slot does not wait for the log between two short commands.
 //! Prefetching must not delay other jobs. A prefetched job therefore needs nothing but a slot, and prefetching never
 //! skips a job with a higher priority.
 
@@ -120,10 +120,10 @@ fn search(
     result.best.map(|best| best.rank)
 }
 
-/// Prefetches jobs for the pool. Stops at the first job that cannot be prefetched, whether or not that job fits.
+/// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
 fn prefetch(step: &mut ApplyContext, taker: &mut ClaimContext, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
-    // A process ID of 0 is the stored form of `LeasePhase::Prefetched`.
-    taker.holder = Arc::new(LeaseOwner { pid: 0, ..(*taker.holder).clone() });
+    let prefetched = step.state.rules().worker_prefetch;
+    taker.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*taker.holder).clone() });
     if !step.state.rules().unified_placement {
         return legacy::claim::prefetch(step, taker, queues, max);
     }

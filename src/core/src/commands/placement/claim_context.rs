@@ -25,7 +25,8 @@ pub struct ClaimContext<'a> {
 impl<'a> ClaimContext<'a> {
     pub fn new(step: &ApplyContext, claim: &'a Claim) -> Self {
         let leader_term = claim.pool.then_some(step.leader_term);
-        let holder = LeaseOwner { worker: claim.worker.clone(), host: claim.host.clone(), pid: claim.pid, leader_term };
+        let (worker, host) = (claim.worker.clone(), claim.host.clone());
+        let holder = LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false };
         Self { claim, holder: Arc::new(holder), capacity: Capacity::of_claim(claim) }
     }
 
@@ -57,7 +58,7 @@ impl<'a> ClaimContext<'a> {
 }
 
 /// Returns whether a job can be prefetched. The job must need nothing but a slot. It must also be safe to rerun,
-/// because it is unknown whether the job ran if the pool is lost. A failure limit could not put a prefetched job on
+/// because it is unknown whether the job ran if the worker is lost. A failure limit could not put a prefetched job on
 /// hold.
 pub fn can_prefetch(step: &ApplyContext, id: JobId) -> bool {
     let job = step.live_job(id).expect("a ready job is live");

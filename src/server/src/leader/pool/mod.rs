@@ -14,7 +14,7 @@
 //! (docs/jobs.md, Lost workers).
 //!
 //! While commands are short, the pool also prefetches jobs, so that no slot waits for the log between two commands
-//! (`session/prefetched.rs`).
+//! ([`LeaseHolder::take_prefetched`]).
 //!
 //! When the leader term is over, the pool stops every command, with at most [`LEADERSHIP_LOSS_GRACE`] between SIGTERM
 //! and SIGKILL. Once the process trees have exited, the pool reports late outcomes and interruptions to the new leader.
@@ -32,7 +32,6 @@
 
 mod calls;
 mod live_output;
-mod prefetch;
 mod session;
 mod task_input;
 mod work_available;

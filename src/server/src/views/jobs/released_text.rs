@@ -29,7 +29,11 @@ pub fn why(parts: &JobParts, obstacles: &[Obstacle]) -> Vec<String> {
         Status::Success | Status::Error | Status::Canceled | Status::Buried => explain_outcome(parts, obstacles),
         Status::Delayed => [held_by, explain_last_failure(parts)].concat(),
         _ if parts.job.lease_phase() == Some(LeasePhase::Prefetched) => {
-            vec!["the pool has it, and starts it as soon as a slot is free".to_owned()]
+            let is_pool = parts.job.lease().is_some_and(|lease| lease.holder.leader_term.is_some());
+            vec![format!(
+                "the {} has it, and starts it as soon as a slot is free",
+                if is_pool { "pool" } else { "worker" }
+            )]
         }
         Status::Blocked | Status::Reserved | Status::Running | Status::Canceling => held_by,
     };

@@ -24,21 +24,11 @@ use raftq_worker::{
 use tokio::sync::{broadcast, watch};
 
 use super::{
-    DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, calls, prefetch::Prefetch, task_input::TaskInput,
+    DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, calls, task_input::TaskInput,
     work_available::WorkAvailability,
 };
 use crate::leader::queue_handle::{ProposalOutcome, QueueHandle};
 
-/// The minimum interval between two requests of a busy pool, so that one request reports several completions. An entry
-/// costs three nodes about as much as a short command, no matter how few reports it carries. With 32 slots, this
-/// batching increases the throughput of short commands by a quarter.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
-/// The minimum interval while jobs are prefetched. It applies to pools of any size, because no slot waits for the
-/// response. The prefetched jobs must last until the next response ([`Prefetch::target_count`]). With 8 ms, two slots
-/// ran a sixth fewer short commands.
-const PREFETCH_REQUEST_INTERVAL: Duration = Duration::from_millis(32);
-/// The pool is busy if it runs more than this many commands per core. Pacing requests then leaves no core idle.
-const BUSY_PER_CORE: u64 = 2;
 /// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The time between SIGTERM and SIGKILL for jobs that a planned leadership transfer interrupts.
@@ -69,7 +59,8 @@ pub struct PoolSession<'a, Q> {
     sent_at: Option<Instant>,
     not_before: Instant,
     supply: WorkAvailability,
-    ahead: Prefetch,
+    /// Whether a claim might find jobs to prefetch.
+    prefetch_supply: WorkAvailability,
     /// The lease table might differ from the state, so reconcile them after the next response.
     must_compare: bool,
     has_interrupted: bool,
@@ -116,7 +107,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             sent_at: None,
             not_before: Instant::now(),
             supply: WorkAvailability::default(),
-            ahead: Prefetch::default(),
+            prefetch_supply: WorkAvailability::default(),
             must_compare: true,
             has_interrupted: false,
         }
@@ -127,15 +118,15 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         loop {
             self.interrupt_if_overdue();
             self.start_prefetched();
-            self.send();
+            let now = Instant::now();
+            self.send(now);
             self.publish_progress();
-            let wake = self.wake_at();
+            let wake = self.wake_at(now);
             tokio::select! {
                 biased;
                 proposed = await_response(&mut self.sending) => self.handle_response(proposed),
                 event = self.holder.next_event() => {
-                    let has_next = self.holder.table().waiting().next().is_some();
-                    let ended = if has_next { self.holder.handle_single_event(event) } else { self.holder.handle_event(event).await };
+                    let ended = self.holder.handle_event(event).await;
                     self.handle_exit(&ended);
                 }
                 batch = next_batch(&mut self.effects) => self.handle_batch(batch.as_deref()),
@@ -147,7 +138,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     /// Stops every command and waits for the process trees.
     pub async fn shut_down(mut self) -> PendingHandback {
-        self.release_prefetched();
+        self.holder.release_prefetched();
         let unanswered = self.sending.take().is_some() || self.must_compare;
         if let Err(error) = self.runner.kill_all(super::LEADERSHIP_LOSS_GRACE).await {
             tracing::error!(%error, "cannot stop the commands of the previous leader term");
@@ -168,8 +159,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         if unanswered { PendingHandback::Grants } else { PendingHandback::Reports }
     }
 
-    fn send(&mut self) {
-        if self.sending.is_some() || Instant::now() < self.next_request_at() {
+    fn send(&mut self, now: Instant) {
+        if self.sending.is_some() || now < self.next_request_at() {
             return;
         }
         let has_mail = self.holder.collect_touches();
@@ -180,14 +171,15 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             return;
         }
         let level = self.queue.with_state(|state, _| state.level());
-        let claims_ahead = may_claim && level.rules().prefetch && (slots > 0 || self.ahead.supply.should_claim());
-        let ahead = if claims_ahead { self.prefetch_capacity() } else { 0 };
+        let items = calls::to_lease_items(self.holder.take_request(), self.options.read_spec, level);
+        let may_prefetch = may_claim && level.rules().prefetch && self.accepts_jobs();
+        let claims_ahead = may_prefetch && (slots > 0 || self.prefetch_supply.should_claim());
+        let ahead = if claims_ahead { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
         let asked = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
         let claim = (asked.all > 0).then(|| self.claim(asked));
-        let items = calls::to_lease_items(self.holder.take_request(), self.options.read_spec, level);
         let command = Command::Leases { items, claim };
         let queue = self.queue.clone();
-        self.sent_at = Some(Instant::now());
+        self.sent_at = Some(now);
         self.sending = Some((Box::pin(async move { queue.propose(command).await }), asked));
     }
 
@@ -241,7 +233,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                     self.supply.record_short_claim(index);
                 }
                 if claimed.len() < asked.all as usize {
-                    self.ahead.supply.record_short_claim(index);
+                    self.prefetch_supply.record_short_claim(index);
                 }
                 let granted = self.queue.with_state(|state, _| to_grants(state, &claimed));
                 let instructions = self.holder.handle_response(&calls::to_lease_results(&results), &granted);
@@ -292,7 +284,6 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     fn handle_exit(&mut self, ended: &FinishedTasks) {
         for lease in &ended.leases {
             self.live.remove(*lease);
-            self.ahead.record_finish(*lease);
         }
         if ended.leaves_room {
             self.supply.record_freed_capacity();
@@ -341,7 +332,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     fn record_work_available(&mut self, index: u64) {
         self.supply.record_work(index);
-        self.ahead.supply.record_work(index);
+        self.prefetch_supply.record_work(index);
     }
 
     fn reload(&mut self) {
@@ -386,7 +377,6 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                     tracing::debug!(job = grant.job.0, op = grant.op, lease = grant.lease.0, "pool runs");
                     let handle = self.holder.start(work.into_task(grant, (self.options.cluster)()));
                     self.live.insert(grant.job, handle);
-                    self.ahead.record_start(grant.lease);
                 }
                 None => {
                     tracing::warn!(job = grant.job.0, "a claimed job was deleted before it started");
@@ -421,26 +411,22 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     /// When the session must wake up even if no event arrives.
-    fn wake_at(&self) -> Option<Instant> {
+    fn wake_at(&self, now: Instant) -> Option<Instant> {
         let interrupt = match *self.mode.borrow() {
             PoolMode::Draining { until } if !self.has_interrupted => Some(until),
             PoolMode::Draining { .. } | PoolMode::Running => None,
         };
         let request = self.next_request_at();
-        let held = (request > Instant::now()).then_some(request);
+        let held = (request > now).then_some(request);
         let touch = self.holder.next_touch_at().filter(|_| held.is_none());
         let due = held.or(touch).filter(|_| self.sending.is_none());
-        [interrupt, due, self.prefetch_deadline()].into_iter().flatten().min()
+        [interrupt, due, self.holder.prefetch_deadline()].into_iter().flatten().min()
     }
 
     /// The earliest time for the next request.
     fn next_request_at(&self) -> Instant {
-        let table = self.holder.table();
-        let is_busy = table.occupied_slots() as u64 * 1000 > BUSY_PER_CORE * self.options.machine.cores_milli;
-        let has_jobs = table.waiting().next().is_some();
-        let interval = if has_jobs { Some(PREFETCH_REQUEST_INTERVAL) } else { is_busy.then_some(REQUEST_INTERVAL) };
-        let paced = self.sent_at.zip(interval).map(|(sent, interval)| sent + interval);
-        self.not_before.max(paced.unwrap_or(self.not_before))
+        let interval = self.holder.table().request_interval(self.options.machine.cores_milli);
+        self.sent_at.map_or(self.not_before, |sent| self.not_before.max(sent + interval))
     }
 }
 

@@ -1,10 +1,6 @@
-//! Prefetched jobs, which wait in the pool so that no slot waits for the log between two short commands.
-//!
-//! The queue treats these jobs as started. No other node can run them, and a cancellation is acknowledged as complete
-//! only after the pool has reported that the job never ran (docs/guarantees.md, P4). If anything prevents a job from
-//! starting, the pool releases the job without using up an attempt.
+//! The pool's part in prefetching. The pool has the state, so it checks each prefetched job again before the start.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use raftq_core::State;
 use raftq_types::job::{Job, Status};
@@ -14,21 +10,12 @@ use super::PoolSession;
 use crate::leader::queue_handle::QueueHandle;
 
 impl<Q: QueueHandle> PoolSession<'_, Q> {
-    /// How many more jobs to claim than there are free slots.
-    pub(super) fn prefetch_capacity(&self) -> u32 {
-        let waiting = self.holder.table().waiting().count() as u32;
-        if self.accepts_jobs() { self.ahead.target_count(self.settings.size).saturating_sub(waiting) } else { 0 }
-    }
-
     /// Holds prefetched grants and starts the rest. The state records which grants were prefetched, even if the
     /// response to the claim was lost.
     pub(super) fn start_or_hold(&mut self, grants: Vec<LeaseGrant>) {
         let (waiting, starting): (Vec<LeaseGrant>, Vec<LeaseGrant>) =
             self.queue.with_state(|state, _| grants.into_iter().partition(|grant| is_prefetched(state, grant)));
-        if let Some(last) = waiting.iter().map(|grant| grant.lease).max() {
-            self.ahead.record_prefetch(last);
-            waiting.iter().for_each(|grant| self.holder.wait_for_slot(grant.lease));
-        }
+        waiting.into_iter().for_each(|grant| self.holder.wait_for_slot(grant));
         if !starting.is_empty() {
             self.start(starting);
         }
@@ -36,41 +23,15 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
 
     /// Starts prefetched jobs in the free slots.
     pub(super) fn start_prefetched(&mut self) {
-        let Some(first) = self.holder.table().waiting().next() else { return };
-        let slots = (self.settings.size as usize).saturating_sub(self.holder.table().occupied_slots());
-        if !self.accepts_jobs() || (slots == 0 && self.ahead.is_stuck()) || self.ahead.is_overdue(first.lease) {
-            return self.release_prefetched();
+        if !self.accepts_jobs() {
+            return self.holder.release_prefetched();
         }
-        if slots == 0 {
-            return;
-        }
-        let (mut starting, mut declined) = (Vec::new(), Vec::new());
-        self.queue.with_state(|state, _| {
-            let kinds = self.options.claimed_kinds(state.access());
-            for grant in self.holder.table().waiting() {
-                let those = if can_start(state, &kinds, &grant) { &mut starting } else { &mut declined };
-                those.push(grant);
-                // Fill every free slot. Otherwise, both a claim and the next prefetched job would take the same slot.
-                if starting.len() == slots {
-                    break;
-                }
-            }
+        let starting = self.holder.take_prefetched(self.settings.size, |grant| {
+            self.queue.with_state(|state, _| can_start(state, &self.options.claimed_kinds(state.access()), grant))
         });
-        declined.iter().for_each(|grant| self.holder.decline(grant.lease));
-        starting.iter().for_each(|grant| self.holder.mark_running(grant.lease));
         if !starting.is_empty() {
             self.start(starting);
         }
-    }
-
-    pub(super) fn release_prefetched(&mut self) {
-        let waiting: Vec<LeaseGrant> = self.holder.table().waiting().collect();
-        waiting.iter().for_each(|grant| self.holder.decline(grant.lease));
-    }
-
-    /// When to release the prefetched jobs.
-    pub(super) fn prefetch_deadline(&self) -> Option<Instant> {
-        self.holder.table().waiting().next().map(|_| self.ahead.release_deadline())
     }
 }
 

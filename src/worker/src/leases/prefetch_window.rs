@@ -1,4 +1,4 @@
-//! Decides how many jobs the pool prefetches: enough to keep its slots busy for about 50 ms, and none while commands
+//! Decides how many jobs a holder prefetches: enough to keep its slots busy for about 50 ms, and none while commands
 //! are slow.
 
 use std::{
@@ -7,8 +7,6 @@ use std::{
 };
 
 use raftq_types::ids::LeaseId;
-
-use super::work_available::WorkAvailability;
 
 /// How long the prefetched jobs should keep the slots busy. They must last until the response to the next claim
 /// arrives. A higher-priority job can be delayed by the same amount.
@@ -23,32 +21,24 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(50);
 /// the time of the claim.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-pub struct Prefetch {
-    /// Whether a claim might find jobs to prefetch.
-    pub supply: WorkAvailability,
+pub struct PrefetchWindow {
     /// The start time of each running command.
     began: BTreeMap<LeaseId, Instant>,
     /// The exponential moving average of command durations. Each sample is capped at [`STALL_TIMEOUT`].
     usual: Duration,
     /// When a job last started or was prefetched.
     moved_at: Instant,
-    /// When jobs were prefetched, keyed by the last lease of each claim.
+    /// When each job was prefetched.
     came_at: BTreeMap<LeaseId, Instant>,
 }
 
-impl Default for Prefetch {
+impl Default for PrefetchWindow {
     fn default() -> Self {
-        Self {
-            supply: WorkAvailability::default(),
-            began: BTreeMap::new(),
-            usual: STALL_TIMEOUT,
-            moved_at: Instant::now(),
-            came_at: BTreeMap::new(),
-        }
+        Self { began: BTreeMap::new(), usual: STALL_TIMEOUT, moved_at: Instant::now(), came_at: BTreeMap::new() }
     }
 }
 
-impl Prefetch {
+impl PrefetchWindow {
     pub fn record_start(&mut self, lease: LeaseId) {
         self.moved_at = Instant::now();
         self.began.insert(lease, self.moved_at);
@@ -64,15 +54,14 @@ impl Prefetch {
         self.usual = (self.usual * 7 + time.min(STALL_TIMEOUT)) / 8;
     }
 
-    /// Records that jobs up to lease `last` were prefetched.
-    pub fn record_prefetch(&mut self, last: LeaseId) {
+    pub fn record_prefetch(&mut self, lease: LeaseId) {
         self.moved_at = Instant::now();
-        self.came_at.insert(last, self.moved_at);
+        self.came_at.insert(lease, self.moved_at);
     }
 
     /// Whether the oldest prefetched job has waited too long.
     pub fn is_overdue(&mut self, first: LeaseId) -> bool {
-        self.came_at.retain(|last, _| *last >= first);
+        self.came_at = self.came_at.split_off(&first);
         self.came_at.values().next().is_some_and(|came| came.elapsed() >= WAIT_MAX)
     }
 
@@ -107,7 +96,7 @@ mod tests {
 
     #[test]
     fn prefetch_requires_short_commands_and_slot_turnover() {
-        let mut ahead = Prefetch::default();
+        let mut ahead = PrefetchWindow::default();
         assert_eq!(ahead.target_count(2), 0, "at the beginning nobody knows how long commands take");
         (0..40).for_each(|_| ahead.record_duration(Duration::from_millis(2)));
         assert_eq!(ahead.target_count(2), 42);
@@ -127,7 +116,7 @@ mod tests {
 
     #[test]
     fn only_first_waiting_claim_can_be_overdue() {
-        let mut ahead = Prefetch::default();
+        let mut ahead = PrefetchWindow::default();
         let long_ago = Instant::now().checked_sub(WAIT_MAX).expect("the machine has run for longer");
         // The second one is not overdue however slowly this test runs.
         ahead.came_at.extend([(LeaseId(5), long_ago), (LeaseId(9), Instant::now() + Duration::from_secs(3600))]);
