@@ -1,6 +1,7 @@
 //! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
 
 use raftq_api::{JobDetails, WaitCause, attempt_signal, summary_line};
+use raftq_core::rows::RowReader;
 use raftq_types::{
     fail_reason,
     job::{Attempt, LeasePhase, Status},
@@ -9,7 +10,7 @@ use raftq_types::{
 use super::history;
 
 /// Explains a job whose wait reasons, attempts and reasons are loaded.
-pub fn explain(parts: &JobDetails) -> Vec<String> {
+pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
     if job.lease().is_none() {
@@ -18,7 +19,7 @@ pub fn explain(parts: &JobDetails) -> Vec<String> {
     if job.status().is_final() || job.wait.suspension.is_some() {
         lines.extend(history::last_reason(parts).map(|reason| format!("reason ({}): {}", reason.source, reason.text)));
     }
-    lines.extend(next_step(parts));
+    lines.extend(next_step(rows, parts));
     if lines.is_empty() {
         lines.push(if job.status().is_final() { "the job has finished" } else { "the job is waiting" }.to_owned());
     }
@@ -27,7 +28,7 @@ pub fn explain(parts: &JobDetails) -> Vec<String> {
 
 fn describe_wait(parts: &JobDetails) -> Vec<String> {
     if parts.job.lease_phase() == Some(LeasePhase::Prefetched) {
-        return vec!["the pool starts the job as soon as a slot is free".to_owned()];
+        return vec!["the worker starts the job as soon as a slot is free".to_owned()];
     }
     if parts.job.status() == Status::Queued && parts.wait_reasons.is_empty() {
         return vec!["ready to run when a worker claims the job".to_owned()];
@@ -72,14 +73,16 @@ fn describe_failure(attempt: &Attempt, reason: &str) -> String {
     }
 }
 
-fn next_step(parts: &JobDetails) -> Option<String> {
+fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
     let (job, id) = (&parts.job, parts.job.id);
     Some(match job.extras().replaced_by {
         Some(successor) => format!("replaced by job {successor}"),
         None if job.is_on_hold() => format!("lift the hold with `raftq unhold {id}`"),
         None if job.is_unschedulable() => "the job resumes when a large enough worker registers".to_owned(),
         None if job.has_failed() || job.status() == Status::Canceled => {
-            format!("retry the job with `raftq retry {id}`")
+            let first =
+                if history::has_failed_dependency(rows, job) { "retry the dependency first, and then " } else { "" };
+            format!("{first}retry the job with `raftq retry {id}`")
         }
         None if history::was_interrupted(parts) => format!(
             "if the job runs longer than a worker's --max-time, set its run time with `raftq edit {id} --set \

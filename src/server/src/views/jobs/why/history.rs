@@ -1,10 +1,13 @@
 //! The facts from a job's past that help to explain its status.
 
 use raftq_api::{JobParts, spec::exec_args};
-use raftq_core::query::groups::MAX_FAILS_SOURCE;
+use raftq_core::{
+    query::groups::MAX_FAILS_SOURCE,
+    rows::{Row, RowKey, RowReader},
+};
 use raftq_types::{
     fail_reason::INTERRUPTED,
-    job::{Payload, Reason, Status, is_command},
+    job::{Job, Payload, Reason, Status, dependency, is_command},
 };
 use serde_json::Value;
 
@@ -12,6 +15,12 @@ use serde_json::Value;
 pub fn was_interrupted(parts: &JobParts) -> bool {
     let reason = parts.last_attempt().and_then(|attempt| attempt.fail_reason.as_deref());
     parts.job.status() == Status::Queued && reason == Some(INTERRUPTED)
+}
+
+/// Returns whether the job stopped because a dependency did not finish as required.
+pub fn has_failed_dependency(rows: &dyn RowReader, job: &Job) -> bool {
+    let Some(Row::Dependencies(dependencies)) = rows.get(&RowKey::Dependencies(job.id)) else { return false };
+    dependency::first_failed(&dependencies, job.current()).is_some()
 }
 
 /// Returns the newest reason that was recorded after the submission, such as the reason for a hold or a cancel.

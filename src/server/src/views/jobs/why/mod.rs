@@ -56,7 +56,7 @@ pub fn explain_job(
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
-        explanation: explanation::explain(parts),
+        explanation: explanation::explain(rows, parts),
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
         root_causes,
         ready_at: parts.ready_at.map(|at| at.0),

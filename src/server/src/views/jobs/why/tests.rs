@@ -322,3 +322,14 @@ fn explanation_of_failure_is_plain_text_with_retry_hint() {
     ];
     assert_eq!(explain(&queue, id, &Redaction::default()).explanation, expected);
 }
+
+#[test]
+fn explanation_of_canceled_dependent_says_to_retry_the_dependency_first() {
+    let mut queue = TestQueue::default();
+    let dependency = queue.submit(json!({ "kind": "x" }));
+    let dependent = queue.submit(json!({ "kind": "x", "depends": [[dependency, ["success"]]] }));
+    queue.apply(Command::Cancel { ids: vec![dependency], how: CancelHow::Kill, reason: None });
+    let next_step = |id| explain(&queue, id, &Redaction::default()).explanation.pop().expect("a next step");
+    assert_eq!(next_step(dependency), "retry the job with `raftq retry 1`");
+    assert_eq!(next_step(dependent), "retry the dependency first, and then retry the job with `raftq retry 2`");
+}
