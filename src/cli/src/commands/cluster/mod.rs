@@ -141,7 +141,9 @@ enum ClusterCommand {
 }
 
 pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
-    let answer = match args.what.unwrap_or(ClusterCommand::Status) {
+    let command = args.what.unwrap_or(ClusterCommand::Status);
+    let confirmation = command.confirmation();
+    let answer = match command {
         ClusterCommand::Status => return status::status(context).await,
         ClusterCommand::Backup(args) => return backup::backup(context, &args).await,
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,
@@ -174,8 +176,25 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         }
         ClusterCommand::Snapshot => context.post("/v1/cluster/snapshot", &json!({})).await?,
     };
-    context.output.document(&answer)?;
+    match confirmation {
+        Some(sentence) => context.output.outcome(&sentence, &answer)?,
+        None => context.output.document(&answer)?,
+    }
     Ok(ExitKind::Ok)
+}
+
+impl ClusterCommand {
+    /// Returns the sentence that confirms a membership change, whose response only repeats the arguments.
+    fn confirmation(&self) -> Option<String> {
+        Some(match self {
+            Self::Add { id, promote: true, .. } => format!("Added node {id} as a voter."),
+            Self::Add { id, .. } => format!("Added node {id}."),
+            Self::Promote { id } => format!("Promoted node {id} to a voter."),
+            Self::Replace { old, new, .. } => format!("Replaced node {old} with node {new}."),
+            Self::Remove { id } => format!("Removed node {id}."),
+            _ => return None,
+        })
+    }
 }
 
 /// Gives a slow node the full timeout, because a retry would fail with an already initialized cluster.

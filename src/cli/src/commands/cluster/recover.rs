@@ -11,7 +11,7 @@ use super::fetch_status;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::confirm,
+    output::{confirm, humanize},
 };
 
 const PATH: &str = "/v1/cluster/recover";
@@ -45,9 +45,13 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
     let request = json!({ "accept_data_loss": true, "after_job": args.after_job });
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RECOVERY_TIMEOUT);
     let call = Call::write(Method::POST, PATH, &request, deadline)?.without_key().waiting(RECOVERY_TIMEOUT);
-    let recovered: Value = survivor.call(call).await?.json()?;
-    context.output.document(&recovered)?;
-    let recovered: RecoverResponse = serde_json::from_value(recovered).map_err(anyhow::Error::from)?;
+    let answer = survivor.call(call).await?;
+    let (response, recovered): (Value, RecoverResponse) = (answer.json()?, answer.json()?);
+    let RecoverResponse { node, cluster, .. } = &recovered;
+    let last_write = humanize::value("last_write_at", &response["last_write_at"]);
+    let sentence =
+        format!("Recovered node {node} as the only member of cluster {cluster}. Its last write was at {last_write}.");
+    context.output.outcome(&sentence, &response)?;
     next_steps(&recovered).iter().for_each(|step| context.output.note(step));
     Ok(ExitKind::Ok)
 }
