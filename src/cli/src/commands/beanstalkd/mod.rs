@@ -97,9 +97,9 @@ pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
         output.line(&format!("beanstalkd {} (raftq {})", raftq_beanstalkd::VERSION, env!("CARGO_PKG_VERSION")))?;
         return Ok(ExitKind::Ok);
     }
-    args.warn_ignored_flags(output);
-    let bound = args.bind(output)?;
     let has_cluster = has_explicit_cluster();
+    args.warn_ignored_flags(output, has_cluster);
+    let bound = args.bind(output)?;
     // Read the token before switching users, because the new user may not have access to the file.
     let token = if has_cluster { token_source::find(common)? } else { None };
     if let Some(user) = &args.user {
@@ -113,7 +113,10 @@ pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
 
 impl BeanstalkdArgs {
     /// Warns about flags that have no effect.
-    fn warn_ignored_flags(&self, output: Console) {
+    fn warn_ignored_flags(&self, output: Console, has_cluster: bool) {
+        if has_cluster && self.data_dir.is_some() {
+            output.note("-b has no effect: jobs are stored in the cluster that --server or RAFTQ_SERVER specifies");
+        }
         for (flag, is_given) in [
             ("-f", self.sync_ms.is_some()),
             ("-F", self.never_sync),
