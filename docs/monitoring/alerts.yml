@@ -86,7 +86,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The output of {{ $value | humanize }} attempts on {{ $labels.instance }} has no verified copy on another node."
-          help: "configuration.md#second-copies"
+          help: "configuration.md#output-replication"
 
       - alert: RaftqWorkerLosesOutput
         expr: max(raftq_workers_losing_output and on (instance) raftq_has_leader == 1) > 0

@@ -21,7 +21,7 @@ hosts: []
 clusterDomain: cluster.local
 # Where the nodes listen. A cluster that has only IPv6 needs "[::]".
 listen: 0.0.0.0
-# Holds back what a new version brings, so that you can go back: docs/operations.md, "Hold the level"
+# Disables the features of a new version, so that you can roll back: docs/operations.md, "Pin the feature level"
 featureLevelMax: null
 # An upgrade that restarts the nodes fails unless all of them are ready. true disables this check until you reset it.
 # To skip the check only once, use `helm upgrade --no-hooks`.

@@ -45,7 +45,7 @@ fn sections_referenced_by_messages_exist() {
 fn each_runbook_is_referenced_by_a_message() {
     let page = read("docs/operations.md");
     let (_, below) = page.split_once("\n## In an emergency\n").expect("the part is there");
-    let (emergencies, _) = below.split_once("\n### Something else\n").expect("it ends the list");
+    let (emergencies, _) = below.split_once("\n### Other failures\n").expect("it ends the list");
     let emergencies: Vec<&str> = emergencies.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     assert!(emergencies.len() > 4, "{emergencies:?}");
     let named = named();

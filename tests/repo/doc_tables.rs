@@ -99,14 +99,14 @@ const DOCUMENTED_LIMITS: &[(&str, u64)] = &[
     ("schedules", limits::SCHEDULES_MAX as u64),
     ("tokens", limits::TOKENS_MAX as u64),
     ("queues that a token names", limits::TOKEN_QUEUES_MAX as u64),
-    ("ms from slot to slot", limits::SCHEDULE_EVERY_MS_MIN),
+    ("ms between scheduled runs", limits::SCHEDULE_EVERY_MS_MIN),
     ("environments", limits::ENVIRONMENTS_MAX as u64),
     ("bytes of an environment", limits::ENVIRONMENT_BYTES_MAX as u64),
-    ("answers", limits::KEY_ANSWERS),
+    ("stored responses", limits::KEY_ANSWERS),
     ("finishes with `remove`", limits::REMOVALS_KEPT),
     ("ms that an unused idempotency name", limits::KEY_UNUSED_MS),
     ("idempotency names", limits::KEY_NAMES_MAX as u64),
-    ("names of one request each", limits::KEY_SINGLES_MAX as u64),
+    ("single-use idempotency keys", limits::KEY_SINGLES_MAX as u64),
     ("size of the pool", limits::POOL_SIZE_MAX as u64),
     ("`pool_timeout_ms`", limits::POOL_TIMEOUT_MS_MAX),
     ("`pool_timeout_ms`, at least", limits::POOL_TIMEOUT_MS_MIN),
@@ -255,10 +255,10 @@ fn cell(text: &str) -> String {
     code.unwrap_or(text).to_owned()
 }
 
-/// Parses numbers such as `10 000`, `256 KiB` and `86 400 000 (24 h)`.
+/// Parses numbers such as `10,000`, `256 KiB` and `86,400,000 (24 h)`.
 fn number(cell: &str) -> u64 {
     let digits: String =
-        cell.chars().take_while(|char| char.is_ascii_digit() || *char == ' ').filter(char::is_ascii_digit).collect();
+        cell.chars().take_while(|char| char.is_ascii_digit() || *char == ',').filter(char::is_ascii_digit).collect();
     let unit = match cell.rsplit(' ').next() {
         Some("KiB") => 1 << 10,
         Some("MiB") => 1 << 20,

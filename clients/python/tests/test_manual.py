@@ -1,4 +1,4 @@
-"""Runs the examples in docs/python.md, and the Python example in docs/workers.md."""
+"""Runs the examples in docs/python.md, and the Python examples in docs/workers.md and docs/patterns.md."""
 
 from __future__ import annotations
 
@@ -70,6 +70,17 @@ print(job.wait(60).result)
 REQUEST = """
 import asyncio, web
 print(asyncio.run(web.mail("ann")), [route.path for route in web.app.routes if route.path == "/mail"])
+"""
+# Restoring the row simulates a relay that crashed before it deleted the row.
+RELAY_TWICE = """
+import json
+from outbox import db, relay, sign_up
+sign_up("ann")
+(spec,) = db.execute("SELECT spec FROM outbox").fetchone()
+relay()
+db.execute("INSERT INTO outbox (spec) VALUES (?)", [spec])
+relay()
+print(db.execute("SELECT count(*) FROM outbox").fetchone()[0], json.loads(spec)["unique"])
 """
 
 Start = Callable[..., "subprocess.Popen[str]"]
@@ -148,6 +159,14 @@ def test_worker_without_client_library_runs_job(client: raftq.Client, manual: pa
         finally:
             process.kill()
         assert process.communicate()[0] == "sending to ann\n"
+
+
+def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathlib.Path, environment: dict[str, str]) -> None:
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/patterns.md").read_text(), re.DOTALL)
+    (manual / "outbox.py").write_text(program)
+    remaining, key = run(sys.executable, "-c", RELAY_TWICE, cwd=manual, env=environment).split()
+    assert remaining == "0"
+    assert len([job for job in client.jobs(queue="default") if job.fields.get("unique") == key]) == 1
 
 
 def test_tracing_example_continues_trace_in_worker(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:

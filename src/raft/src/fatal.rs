@@ -60,7 +60,7 @@ pub enum FatalError {
         "node {node} is running twice: another process responds at {at} with the same data, and the members connect \
          to that process, so this process is stopping. If this process is the stale copy, disable the service on \
          this machine and delete {}. Otherwise, stop the other process and delete its data, then restart this node \
-         and run `raftq cluster add {node} --api {api} --peer {peer}` (docs/operations.md, `A copy of a node runs`)", path.display()
+         and run `raftq cluster add {node} --api {api} --peer {peer}` (docs/operations.md, `A duplicate node is running`)", path.display()
     )]
     Cloned { node: u64, at: String, path: PathBuf, api: String, peer: String },
     #[error(

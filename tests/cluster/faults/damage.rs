@@ -62,7 +62,7 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
         let log = node.log();
         let last = log.lines().last().expect("it says why");
-        for part in says.iter().chain(&["nothing was deleted", "`A file is damaged`"]) {
+        for part in says.iter().chain(&["nothing was deleted", "`A file is corrupt`"]) {
             assert!(last.contains(part), "{part}: {last}");
         }
     };
@@ -118,5 +118,5 @@ fn backup_from_corrupt_node_stops_it_and_uses_the_next_node() {
     let (code, said) = Process::said(&cluster, &["cluster", "backup", "--out", backup.to_str().expect("text")]);
     assert_eq!(code, Some(0), "{said}");
     assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
-    assert!(node.log().contains("`A file is damaged`"), "{}", node.log());
+    assert!(node.log().contains("`A file is corrupt`"), "{}", node.log());
 }

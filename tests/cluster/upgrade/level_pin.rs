@@ -28,7 +28,7 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     is_at(&cluster, PINNED_LEVEL);
     let load = load(&cluster);
     let holder = cluster.node(2);
-    page_says(&cluster, holder, "### Hold the level");
+    page_says(&cluster, holder, "### Pin the feature level");
 
     restart_all(&cluster, None);
     let newest = cluster.status(cluster.node(1))["feature_level_known"].as_u64().expect("a node knows levels");

@@ -12,7 +12,7 @@ pub enum StorageError {
     Locked { path: PathBuf },
     #[error(
         "{path} is corrupt ({reason}); nothing was deleted. Save it for analysis, and rejoin with an empty data \
-         directory and a new ID: raftq cluster replace (docs/operations.md, `A file is damaged`)"
+         directory and a new ID: raftq cluster replace (docs/operations.md, `A file is corrupt`)"
     )]
     Corrupt { path: PathBuf, reason: String },
     #[error(

@@ -165,7 +165,7 @@ fn wrong_leader_clock_procedure_restores_timed_jobs() {
 
 #[test]
 fn corrupt_file_procedure_replaces_node_without_loss() {
-    let [] = commands("A file is damaged");
+    let [] = commands("A file is corrupt");
     let [replace] = commands("Replace a node");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -177,7 +177,7 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
     fs::write(&file, &damaged).expect("writable");
     node.start_with(&[]);
     assert!(!node.wait_exit(Duration::from_secs(30)).success(), "it started");
-    for part in [file.to_str().expect("text"), "docs/operations.md, `A file is damaged`"] {
+    for part in [file.to_str().expect("text"), "docs/operations.md, `A file is corrupt`"] {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
 
@@ -194,7 +194,7 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
 /// After a node has moved, its old machine restarts while the members still use the old address.
 #[test]
 fn start_moved_node_while_old_copy_runs_fails_with_hint() {
-    let [add, status] = commands("A copy of a node runs");
+    let [add, status] = commands("A duplicate node is running");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -216,7 +216,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     node.start_with(&[]);
     assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
     let add = format!("{add} 3 --api {} --peer {}", node.api, node.peer);
-    for part in [&*add, "docs/operations.md, `A copy of a node runs`"] {
+    for part in [&*add, "docs/operations.md, `A duplicate node is running`"] {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
     assert_eq!(copy.end_with(Signal::SIGTERM, SETTLE), Some(0));

@@ -14,7 +14,7 @@ const ELSEWHERE: [(&str, &str); 6] = [
     ("Three machines from scratch", "tests/system/package/upgrade-scenario"),
     ("Without the package", "tests/system/package/upgrade-scenario"),
     ("Upgrade", "tests/cluster/upgrade/rolling.rs"),
-    ("Hold the level", "tests/cluster/upgrade/level_pin.rs"),
+    ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),
     ("Metrics", "tests/repo/doc_tables.rs"),
 ];

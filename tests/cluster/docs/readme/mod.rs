@@ -1,6 +1,7 @@
 //! Runs the examples in README.md and in the pages under `docs/` exactly as they are written.
 
 mod walkthroughs;
+mod workers;
 
 use std::{
     fs,
@@ -159,7 +160,7 @@ fn http_examples_run_as_written() {
         return;
     }
     let cluster = Cluster::start();
-    let examples = blocks("docs/http.md", "## By hand").swap_remove(0);
+    let examples = blocks("docs/http.md", "## Quick start with curl").swap_remove(0);
     assert!(examples.len() > 10, "{} are left", examples.len());
     for Example { command, printed } in examples {
         let servers = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"].into_iter().zip(cluster.servers());
