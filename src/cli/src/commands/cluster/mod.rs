@@ -188,7 +188,7 @@ impl ClusterCommand {
     fn confirmation(&self) -> Option<String> {
         Some(match self {
             Self::Add { id, promote: true, .. } => format!("Added node {id} as a voter."),
-            Self::Add { id, .. } => format!("Added node {id}."),
+            Self::Add { id, api, .. } => format!("Node {id} is now a member at {api}."),
             Self::Promote { id } => format!("Promoted node {id} to a voter."),
             Self::Replace { old, new, .. } => format!("Replaced node {old} with node {new}."),
             Self::Remove { id } => format!("Removed node {id}."),

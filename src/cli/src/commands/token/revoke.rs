@@ -80,6 +80,9 @@ async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> 
     for id in ids {
         let request = RevokeRequest { at: None, release };
         context.post(&format!("/v1/tokens/{}/revoke", path_segment(id)), &request).await?;
+        if context.output.is_terminal() {
+            context.output.line(&format!("Revoked token {id}."))?;
+        }
     }
     Ok(())
 }
