@@ -70,12 +70,12 @@ fn claim_with_prefetch_grants_additional_jobs_until_their_start() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); 4]);
-    let held = world.claim_with(json!({"max": 1, "prefetch": 2, "start": true}));
-    let phases = || Value::from_iter(ids.iter().map(|id| world.job(*id)["lease_phase"].clone()));
+    let held = world.claim_with(json!({"max": 3, "prefetch": 2, "start": true}));
+    let phases = || ids.iter().map(|id| world.job(*id)["lease_phase"].clone()).collect::<Value>();
     assert_eq!(phases(), json!(["running", "prefetched", "prefetched", null]));
 
     world.start(&held[1]);
-    assert_eq!(world.claim_with(json!({"max": 0, "prefetch": 5, "start": true})).len(), 1);
+    assert_eq!(world.claim_with(json!({"max": 5, "prefetch": 5, "start": true})).len(), 1);
     assert_eq!(phases(), json!(["running", "running", "prefetched", "prefetched"]));
 }
 
@@ -86,7 +86,7 @@ fn claim_with_prefetch_below_level_11_grants_only_free_slots() {
     cluster.settle();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task(1); 4]);
-    let granted = [1, 0].map(|max| world.claim_with(json!({"max": max, "prefetch": 2, "start": true})).len());
+    let granted = [3, 2].map(|max| world.claim_with(json!({"max": max, "prefetch": 2, "start": true})).len());
     assert_eq!(granted, [1, 0]);
 }
 
@@ -98,7 +98,7 @@ fn claim_with_invalid_prefetch_is_rejected() {
         json!({"prefetch": 1}),
         json!({"prefetch": 1, "start": true, "wait_ms": 1}),
         json!({"prefetch": 1, "start": true, "queues": null, "ids": [1]}),
-        json!({"prefetch": 1000, "start": true}),
+        json!({"prefetch": 2, "start": true}),
     ] {
         let response = world.post("/v1/claim", &world.claim_body(fields.clone()));
         response.refused(400, "invalid");

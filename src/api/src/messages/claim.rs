@@ -60,7 +60,7 @@ pub struct ClaimRequest {
     /// Prefers jobs that use a large part of `free` over jobs that are earlier in the queue.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     pub largest_first: bool,
-    /// How many jobs to claim in addition to `max`, to run as slots become free. Older nodes reject this field.
+    /// How many of the `max` jobs would have to wait for a slot. Older nodes reject this field.
     #[serde(default, skip_serializing_if = "is_zero", deserialize_with = "object::or_absent")]
     pub prefetch: u32,
 }
@@ -103,7 +103,12 @@ impl ClaimRequest {
         if self.prefetch > 0 && (self.ids.is_some() || !self.start || self.wait_ms > 0) {
             return Err(Refusal::invalid("prefetch", "this option requires `queues` and `start`, and no `wait_ms`"));
         }
-        let slots = self.max.unwrap_or(1);
+        let max = match self.max {
+            Some(0) => return Err(Refusal::invalid("max", "must be at least 1")),
+            max => max.unwrap_or(1),
+        };
+        let slots =
+            max.checked_sub(self.prefetch).ok_or_else(|| Refusal::invalid("prefetch", "must be at most `max`"))?;
         let wanted = match (self.queues, self.ids) {
             (Some(_), Some(_)) => return Err(Refusal::invalid("ids", "expected queues or ids, not both")),
             (Some(queues), None) if queues.is_empty() => {
@@ -119,14 +124,6 @@ impl ClaimRequest {
                 return Err(Refusal::invalid("queues", "expected the queues to claim from, or the ids to claim"));
             }
         };
-        let max = slots.saturating_add(self.prefetch);
-        if max == 0 {
-            return Err(Refusal::invalid("max", "must be at least 1"));
-        }
-        if self.prefetch > 0 && max > limits::CLAIM_MAX {
-            let message = format!("`max` and `prefetch` together must be at most {}", limits::CLAIM_MAX);
-            return Err(Refusal::invalid("prefetch", message));
-        }
         Ok(Claim {
             worker: self.worker.id,
             host: self.worker.host,

@@ -57,7 +57,7 @@ impl RemoteWorker<'_> {
             worker: self.me.clone(),
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
-            max: Some(left.slots),
+            max: Some(left.slots + prefetch),
             prefetch,
             wait_ms: wait.as_millis() as u64,
             lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),

@@ -391,7 +391,7 @@ impl<'a> RemoteWorker<'a> {
                 self.report_rejections(request, &answer);
                 self.context.observer.leases_reported(request, &answer);
                 let results: Vec<_> = answer.results.iter().map(lease_requests::to_lease_result).collect();
-                let slots = request.claim.as_ref().and_then(|claim| claim.max);
+                let slots = request.claim.as_ref().and_then(|claim| Some(claim.max? - claim.prefetch));
                 let grants = self.take_grants(sent, answer.jobs, slots);
                 self.holder.handle_response(&results, &grants)
             }
