@@ -166,7 +166,7 @@ def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathli
     (manual / "outbox.py").write_text(program)
     remaining, key = run(sys.executable, "-c", RELAY_TWICE, cwd=manual, env=environment).split()
     assert remaining == "0"
-    assert len([job for job in client.jobs(queue="default") if job.fields.get("unique") == key]) == 1
+    assert [job.fields["unique"] for job in client.jobs(queue="default", fields="id,unique")].count(key) == 1
 
 
 def test_tracing_example_continues_trace_in_worker(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
