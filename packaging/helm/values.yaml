@@ -1,25 +1,25 @@
 # docs/kubernetes.md shows how to use this chart.
 
-# An image that packaging/container/Dockerfile makes, in a registry that your cluster reaches.
+# An image built from packaging/container/Dockerfile, in a registry that your cluster can access.
 image:
   repository: ""
   tag: ""          # that of the chart's appVersion
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Nodes of the queue: 3 or 5. `founders` of them form the cluster at first; never change that number later.
+# The number of nodes: 3 or 5. `founders` is the number of initial members, and must never change.
 replicas: 3
 founders: 3
-# Whether new nodes form a cluster by themselves. false lets you restore a backup.
+# Whether new nodes initialize a cluster automatically. Set this to false to restore a backup.
 initialize: true
-# Ids of nodes that replace lost ones, by the number of their pod: { "1": 6 }
+# The IDs of replacement nodes, by pod number: { "1": 6 }
 ids: {}
 
-# Further names under which clients reach the nodes, such as that of an ingress.
+# Additional hostnames that clients use, such as the hostname of an ingress.
 hosts: []
 # The DNS domain of the Kubernetes cluster, as in raftq-api.NAMESPACE.svc.cluster.local.
 clusterDomain: cluster.local
-# Where the nodes listen. A cluster that has only IPv6 needs "[::]".
+# The listen address of the nodes. An IPv6-only cluster requires "[::]".
 listen: 0.0.0.0
 # Disables the features of a new version, so that you can roll back: docs/operations.md, "Pin the feature level"
 featureLevelMax: null
@@ -30,20 +30,20 @@ skipUpgradeCheck: false
 storage:
   size: 10Gi
   className: null      # the default one
-# How strictly the nodes stay on different machines: required or preferred
+# Whether the nodes must run on different machines: required or preferred
 spread: preferred
 
-# With too little memory a node is killed, and another one leads. A CPU limit would delay heartbeats.
+# A node that exceeds its memory limit is killed, which can cause a failover. A CPU limit would delay heartbeats.
 resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }
 
-# Pods that run jobs. Your commands need their programs: name an image that has these and raftq.
+# The pods that run jobs. The image must contain raftq and the programs that your jobs use.
 worker:
   replicas: 1
   image: ""            # that of the nodes
   queues: [default]
-  # Jobs at once in a pod. If one takes more memory than the pod has, the kernel may kill all of them.
+  # Concurrent jobs per pod. If a job exhausts the pod's memory, the kernel can kill all jobs in the pod.
   slots: 1
   args: []             # further flags of `raftq worker`
   scratch: 10Gi
@@ -58,7 +58,7 @@ backup:
   schedule: "7 * * * *"
   size: 10Gi
   className: null
-  # A shell line that copies $RAFTQ_BACKUP out of the cluster
+  # A shell command that copies $RAFTQ_BACKUP out of the cluster
   then: ""
   # The limits default to the limits of the nodes, because verifying a backup loads all unfinished jobs.
   resources:
@@ -71,10 +71,10 @@ setup:
     requests: { cpu: 10m, memory: 64Mi }
     limits: { memory: 256Mi }
 
-# Lets only the nodes reach the port between nodes.
+# Allows only the nodes to connect to the peer port.
 networkPolicy: true
 
-# The user of all containers. null leaves the choice to the platform, as OpenShift wants it.
+# The user of all containers. null leaves the choice to the platform, as OpenShift requires.
 user: 10001
 
 # These apply to all pods except the workers, which use worker.nodeSelector and worker.tolerations.
