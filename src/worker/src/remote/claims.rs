@@ -17,7 +17,7 @@ use crate::older_nodes::rejects_field;
 /// a dropped response are treated as lost.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
 /// The long-poll duration while jobs use named resources. A resource that becomes free during a poll stays idle until
-/// the next poll offers it.
+/// the next poll.
 const RESOURCE_CLAIM_WAIT: Duration = Duration::from_millis(250);
 
 impl RemoteWorker<'_> {
@@ -36,9 +36,9 @@ impl RemoteWorker<'_> {
         self.claiming = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
     }
 
-    /// Builds the next claim. A claim that accompanies a finish starts its jobs immediately and can prefetch, because
-    /// the worker is known to be running. A long poll can complete while the worker is frozen, so its jobs are started
-    /// by a separate call and use no attempt until then.
+    /// Builds the next claim. A claim that is sent with a job's result starts the granted jobs immediately and can
+    /// prefetch, because the worker is known to be running. A long poll can complete while the worker is frozen, so a
+    /// long poll only reserves jobs. The attempt is counted when the worker sends `start`.
     pub(super) fn next_claim(&mut self, wait: Duration) -> Option<ClaimRequest> {
         let room = match self.config.disk_mb {
             Some(_) => self.room,
@@ -88,8 +88,8 @@ impl RemoteWorker<'_> {
         }
     }
 
-    /// Allocates the resources of each granted lease, and stores its job until it runs. The jobs after the first
-    /// `slots` are prefetched.
+    /// Allocates the resources of each granted lease, and stores each job until the job starts. If `slots` is set,
+    /// that many jobs are for free slots, and the remaining jobs are prefetched.
     pub(super) fn take_grants(
         &mut self,
         claimed_at: Boottime,
@@ -107,7 +107,7 @@ impl RemoteWorker<'_> {
             let is_prefetched = slots.is_some_and(|slots| position >= slots);
             // The cluster prefetches only jobs that can be rerun.
             grant.reruns |= is_prefetched;
-            // Nodes report this field since the same release in which they accept the new fields.
+            // `scheduled_at` was added in the same version as `prefetch` and the attempt facts.
             self.sends_new_fields = claimed.job.scheduled_at.is_some();
             if self.holder.allocate_resources(grant, &to_requests(&claimed.job.resources)) {
                 self.granted.insert(grant.lease, GrantedJob { claimed, claimed_at, is_prefetched });
@@ -117,8 +117,8 @@ impl RemoteWorker<'_> {
         grants
     }
 
-    /// Stops sending an optional field of a claim if a node runs a release that rejects the field. Returns whether the
-    /// error was such a rejection.
+    /// Disables an optional claim field if an older node rejected the field. Returns whether a field was disabled, in
+    /// which case the request can be retried.
     pub(super) fn drop_rejected_preference(&mut self, error: &ErrorBody) -> bool {
         let preferences = [("largest_first", &mut self.largest_first), ("prefetch", &mut self.can_prefetch)];
         preferences.into_iter().any(|(field, is_enabled)| rejects_field(error, field) && std::mem::take(is_enabled))
