@@ -227,13 +227,17 @@ rules! {
         /// Any worker can prefetch jobs, and a lease stores that its job is prefetched.
         worker_prefetch,
     }
+    12 => {
+        /// While tokens are required, a request that reached the API without a token is rejected.
+        anonymous_requests_are_rejected,
+    }
 }
 
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(11);
+    pub const NEWEST: Self = Self(12);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
     pub fn rules(self) -> &'static Rules {

@@ -8,7 +8,7 @@ use std::{
 };
 
 /// The commit of the latest release. `scripts/lib/releases` lists all releases.
-pub const LATEST_RELEASE: &str = "cc49442";
+pub const LATEST_RELEASE: &str = "44643c4";
 
 /// The nextest profiles for which `scripts/test` builds the releases that the selected tests need.
 const PROFILES_WITH_RELEASES: [&str; 2] = ["all", "release"];
