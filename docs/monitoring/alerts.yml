@@ -29,7 +29,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: No node leads. Nothing is accepted and no job is handed out.
-          help: "operations.md#two-of-three-are-down"
+          help: "operations/runbooks.md#two-of-three-are-down"
 
       - alert: RaftqNodeDown
         expr: up{job="raftq"} == 0
@@ -37,7 +37,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} does not answer. With three nodes, the next loss stops the cluster."
-          help: "operations.md#one-machine-is-down"
+          help: "operations/runbooks.md#one-machine-is-down"
 
       - alert: RaftqMemberUnreachable
         # The nodes answer Prometheus all the same. Otherwise RaftqNodeDown says it.
@@ -46,14 +46,14 @@ groups:
         labels: { severity: page }
         annotations:
           summary: Node {{ $labels.member }} does not answer the leader. `raftq cluster status` says why. With three nodes, the next loss stops the cluster.
-          help: "operations.md#one-machine-is-down"
+          help: "operations/runbooks.md#one-machine-is-down"
 
       - alert: RaftqLeaderChanges
         expr: increase(max(raftq_term)[15m:15s]) > 3
         labels: { severity: ticket }
         annotations:
           summary: The leader has changed {{ $value | humanize }} times in 15 minutes.
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqMemberBehind
         expr: max by (member) (raftq_member_lag) > 100000
@@ -61,7 +61,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Node {{ $labels.member }} lacks {{ $value | humanize }} entries. If another node is lost, the cluster waits for it.
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqDiskFillsUp
         expr: raftq_disk_free_bytes < 2 * raftq_disk_low_bytes
@@ -69,7 +69,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left. New jobs are refused when a majority has half of that."
-          help: "operations.md#a-disk-is-full"
+          help: "operations/runbooks.md#a-disk-is-full"
 
       - alert: RaftqOutputLost
         expr: increase(raftq_output_lost_bytes_total[15m]) > 0
@@ -77,7 +77,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has no room for what commands write, and has dropped {{ $value | humanize1024 }}B of it."
-          help: "configuration.md#outputs"
+          help: "reference/output-storage.md#output-storage"
 
       - alert: RaftqOutputUnreplicated
         # A single node has nowhere to copy its output, and a restarted node needs time to verify its copies.
@@ -86,7 +86,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The output of {{ $value | humanize }} attempts on {{ $labels.instance }} has no verified copy on another node."
-          help: "configuration.md#output-replication"
+          help: "reference/output-storage.md#output-replication"
 
       - alert: RaftqWorkerLosesOutput
         expr: max(raftq_workers_losing_output and on (instance) raftq_has_leader == 1) > 0
@@ -94,7 +94,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} workers have dropped output of their commands; `raftq workers --json` shows them with loses_output."
-          help: "configuration.md#outputs"
+          help: "reference/output-storage.md#output-storage"
 
       - alert: RaftqQueueFillsUp
         expr: sum by (instance) (raftq_jobs) > on (instance) 0.9 * raftq_live_jobs_max and on (instance) raftq_has_leader == 1
@@ -102,7 +102,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value | humanize }} jobs have not ended yet. New ones are refused when the cluster has `--live-jobs-max` of `raftq policy`."
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqClosed
         expr: max(raftq_drained and on (instance) raftq_has_leader == 1) == 1 or max(raftq_all_paused and on (instance) raftq_has_leader == 1) == 1
@@ -110,7 +110,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: For two hours new jobs have been refused, or all queues were paused. `raftq status` says who wanted that.
-          help: "operations.md#drain-and-pause"
+          help: "operations/maintenance.md#drain-and-pause"
 
       - alert: RaftqVersionsDiffer
         expr: count(count by (version) (raftq_version)) > 1
@@ -118,7 +118,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The nodes run different versions. Some were not restarted after the last upgrade.
-          help: "operations.md#upgrade"
+          help: "operations/upgrades.md#upgrades"
 
       - alert: RaftqSlowDisk
         expr: rate(raftq_log_sync_seconds_sum[5m]) / rate(raftq_log_sync_seconds_count[5m]) > 0.1
@@ -126,7 +126,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write to its disk. Each acknowledgement waits for that."
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqWrongClock
         expr: max by (member) (abs(raftq_wall_clock_ahead_seconds)) > 5
@@ -134,7 +134,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The clock of node {{ $labels.member }} is {{ $value | humanizeDuration }} off. From 10 s on it submits no scheduled jobs while it leads.
-          help: "operations.md#a-clock-is-wrong"
+          help: "operations/runbooks.md#a-clock-is-wrong"
 
       - alert: RaftqCertificateEnds
         # Tools that renew certificates by themselves have mostly done so by then.
@@ -143,7 +143,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The certificate `{{ $labels.use }}` of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}. After that nobody can connect."
-          help: "security.md#when-certificates-expire"
+          help: "operations/certificates.md#when-certificates-expire"
 
       - alert: RaftqCertificateReloadFailed
         expr: max by (instance) (raftq_certificate_reload_failed) == 1
@@ -151,7 +151,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} can't use its new certificates, and keeps the old ones until they end. Its log says why."
-          help: "security.md#when-certificates-expire"
+          help: "operations/certificates.md#when-certificates-expire"
 
       - alert: RaftqTokenEnds
         expr: min by (token) (raftq_token_expires_seconds) - time() < 14 * 86400
@@ -159,7 +159,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Token {{ $labels.token }} ends in {{ $value | humanizeDuration }}. `raftq token list` says whose it is, and `raftq token renew` makes a new one."
-          help: "security.md#tokens"
+          help: "operations/tokens.md#tokens"
 
       - alert: RaftqFails
         # A node that is new, or was away, hears of it later than the others.
@@ -167,7 +167,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: raftq itself fails on something, and leaves it out. The log of each node says on what; please report it.
-          help: "operations.md#a-request-that-raftq-fails-on"
+          help: "operations/runbooks.md#a-request-that-raftq-fails-on"
 
       - alert: RaftqInsecure
         # Leave this out if you have said `insecure = true` because nobody else reaches your network.
@@ -176,7 +176,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Whoever reaches {{ $labels.instance }} can run commands there.
-          help: "security.md#from-a-running-cluster-to-a-secure-one"
+          help: "operations/security.md#from-a-running-cluster-to-a-secure-one"
 
       - alert: RaftqJobsWait
         expr: max by (queue) (raftq_queue_oldest_waiting_seconds and on (instance) raftq_has_leader == 1) > 3600
@@ -184,7 +184,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A job of queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}. `raftq why ID` says for what."
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqNoWorkers
         # Workers that speak HTTP need not register. So nobody holds a job either, and none was handed out.
@@ -197,7 +197,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Jobs wait, and no worker is there to take them.
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqWorkerTroubled
         expr: max(raftq_workers_troubled and on (instance) raftq_has_leader == 1) > 0
@@ -205,7 +205,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: A worker failed to start jobs that ran on other workers. `raftq status` shows the worker and the cause.
-          help: "failures.md#missing-programs-and-directories"
+          help: "guides/failed-jobs.md#missing-programs-and-directories"
 
       - alert: RaftqJobsFail
         # One for nine that succeed.
@@ -216,7 +216,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: More than a tenth of the jobs fail. `raftq list --status buried,error` shows them.
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqJobsLost
         expr: >-
@@ -225,7 +225,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Jobs were given up that may be all right ({{ $labels.reason }}): workers were lost, can't start commands, or are too small."
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqJobsBuried
         # Leave this out where commands fail every day and nobody minds.
@@ -234,14 +234,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Jobs were buried and wait for somebody. `raftq list --status buried` shows them.
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqLeasesExpire
         expr: max(increase(raftq_leases_expired_total[15m])) > 10
         labels: { severity: ticket }
         annotations:
           summary: Workers die or are cut off. Their jobs run again.
-          help: "operations.md#what-to-watch"
+          help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqScheduleMissed
         expr: time() - max by (schedule) (raftq_schedule_next_slot_seconds and on (instance) raftq_has_leader == 1) > 120
@@ -249,7 +249,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Schedule {{ $labels.schedule }} is {{ $value | humanizeDuration }} late.
-          help: "operations.md#a-clock-is-wrong"
+          help: "operations/runbooks.md#a-clock-is-wrong"
 
       - alert: RaftqNoBackup
         # The timer makes one every hour. Each node knows only the backups that it was told of, so the newest counts, also that
@@ -258,7 +258,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The last backup is {{ $value | humanizeDuration }} old.
-          help: "operations.md#automatic-backups"
+          help: "operations/automatic-backups.md#automatic-backups"
 
       - alert: RaftqNeverBackedUp
         expr: max(raftq_has_leader) == 1 unless max(max_over_time(raftq_last_backup_seconds[7d]))
@@ -266,4 +266,4 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: No node knows of a backup within the last seven days.
-          help: "operations.md#automatic-backups"
+          help: "operations/automatic-backups.md#automatic-backups"

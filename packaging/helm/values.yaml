@@ -1,4 +1,4 @@
-# docs/kubernetes.md shows how to use this chart.
+# docs/operations/kubernetes.md shows how to use this chart.
 
 # An image built from packaging/container/Dockerfile, in a registry that your cluster can access.
 image:
@@ -21,7 +21,7 @@ hosts: []
 clusterDomain: cluster.local
 # The listen address of the nodes. An IPv6-only cluster requires "[::]".
 listen: 0.0.0.0
-# Disables the features of a new version, so that you can roll back: docs/operations.md, "Pin the feature level"
+# Disables the features of a new version, so that you can roll back: docs/operations/upgrades.md, "Pin the feature level"
 featureLevelMax: null
 # An upgrade that restarts the nodes fails unless all of them are ready. true disables this check until you reset it.
 # To skip the check only once, use `helm upgrade --no-hooks`.

@@ -1,7 +1,7 @@
 //! End-to-end tests that run the binary as real processes. [`harness`] describes the setup.
 //!
 //! Tests named `scenario_NN_...` are numbered acceptance scenarios. Tests named `promise_NN_...` verify
-//! docs/guarantees.md.
+//! docs/about/guarantees.md.
 
 mod admin;
 mod cli;

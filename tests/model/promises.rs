@@ -1,5 +1,5 @@
-//! Checks the guarantees of docs/guarantees.md without the model, using only the requests, the responses, and the rows
-//! before and after each entry.
+//! Checks the guarantees of docs/about/guarantees.md without the model, using only the requests, the responses, and the
+//! rows before and after each entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -20,14 +20,18 @@ fn documented_routes_match_openapi() {
         let methods = methods.as_object().expect("methods").keys();
         methods.map(move |method| format!("{} {path}", method.to_uppercase()))
     });
-    compare("docs/http.md, Routes", known, table("docs/http.md", "Routes").into_iter().map(|row| row[0].clone()));
+    compare(
+        "docs/reference/http-api.md, Routes",
+        known,
+        table("docs/reference/http-api.md", "Routes").into_iter().map(|row| row[0].clone()),
+    );
 }
 
 #[test]
 fn documented_error_codes_match_the_api() {
-    let listed = table("docs/http.md", "Errors").into_iter().map(|row| (row[0].clone(), row[1].clone()));
+    let listed = table("docs/reference/errors.md", "Errors").into_iter().map(|row| (row[0].clone(), row[1].clone()));
     let known = raftq_api::CODES.map(|(code, status)| (code.to_owned(), status.to_string()));
-    compare("docs/http.md, Errors", known, listed);
+    compare("docs/reference/errors.md, Errors", known, listed);
 }
 
 /// An error code that is missing from `CODES` would be sent with status 500.
@@ -45,11 +49,11 @@ fn error_codes_in_source_are_registered() {
 
 #[test]
 fn documented_failure_reasons_match_the_code() {
-    let rows = table("docs/workers.md", "Reasons");
+    let rows = table("docs/reference/worker-protocol.md", "Reasons");
     let of_queue = [DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE].map(str::to_owned);
     let known = FailureReason::all().map(|reason| reason.to_string()).chain(of_queue);
     let listed = rows.iter().map(|row| row[0].clone()).filter(|reason| reason != "any other");
-    compare("docs/workers.md, Reasons", known, listed);
+    compare("docs/reference/worker-protocol.md, Reasons", known, listed);
     for reason in FailureReason::all() {
         let row = rows.iter().find(|row| row[0] == reason.as_str()).expect("listed");
         let says_no = row[2].starts_with("no retry") || row[2].starts_with("as `release`");
@@ -57,7 +61,7 @@ fn documented_failure_reasons_match_the_code() {
     }
 }
 
-/// The limits that a client can reach, with their row labels in `docs/http.md`.
+/// The limits that a client can reach, with their row labels in `docs/reference/http-api.md`.
 const DOCUMENTED_LIMITS: &[(&str, u64)] = &[
     ("jobs of a submission", limits::JOBS_PER_REQUEST_MAX as u64),
     ("jobs of a claim", limits::CLAIM_MAX as u64),
@@ -115,13 +119,13 @@ const DOCUMENTED_LIMITS: &[(&str, u64)] = &[
 
 #[test]
 fn documented_limits_match_the_code() {
-    let rows = table("docs/http.md", "Limits");
+    let rows = table("docs/reference/http-api.md", "Limits");
     let others =
         [("`wait_ms`", raftq_api::WAIT_MS_MAX), ("`lease_ms`", LEASE_MS_MAX), ("`lease_ms`, at least", LEASE_MS_MIN)];
     for (name, limit) in DOCUMENTED_LIMITS.iter().copied().chain(others) {
         let is_it = |row: &Vec<String>| row[0].replace('`', "").starts_with(&name.replace('`', ""));
         let is_listed = rows.iter().any(|row| is_it(row) && number(&row[1]) == limit);
-        assert!(is_listed, "docs/http.md, Limits: no row `{name}` says {limit}");
+        assert!(is_listed, "docs/reference/http-api.md, Limits: no row `{name}` says {limit}");
     }
 }
 
@@ -135,15 +139,15 @@ fn each_limit_is_documented() {
     let names = constants.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
     let is_own = |name: &&str| name.ends_with("_CHUNK") || *name == "CHECKPOINT_JSON_BYTES_MAX";
     let undocumented: Vec<_> = names.filter(|name| !is_own(name) && !documented.contains(name)).collect();
-    assert!(undocumented.is_empty(), "{undocumented:?}: add them to DOCUMENTED_LIMITS and docs/http.md");
+    assert!(undocumented.is_empty(), "{undocumented:?}: add them to DOCUMENTED_LIMITS and docs/reference/http-api.md");
 }
 
 #[test]
 fn documented_metrics_match_the_code() {
     let known = ["text.family(", "text.single("].into_iter().flat_map(|call| strings_after("src", call));
     let known = known.map(|texts| (texts[0].clone(), texts[1].clone()));
-    let listed = table("docs/operations.md", "Metrics").into_iter().filter(|row| row.len() == 4);
-    compare("docs/operations.md, Metrics", known, listed.map(|row| (row[0].clone(), row[1].clone())));
+    let listed = table("docs/reference/metrics.md", "Metrics").into_iter().filter(|row| row.len() == 4);
+    compare("docs/reference/metrics.md, Metrics", known, listed.map(|row| (row[0].clone(), row[1].clone())));
 }
 
 /// Every alert must link to a runbook section.
@@ -154,7 +158,6 @@ fn alerts_link_to_existing_sections() {
     let named: Vec<_> = named.filter_map(|name| name.split_once('#')).collect();
     assert_eq!(named.len(), alerts.matches("- alert:").count());
     for (page, part) in named {
-        let page = if page.is_empty() { "operations.md" } else { page };
         let text = read(&format!("docs/{page}"));
         let headings = text.lines().filter(|line| line.starts_with('#'));
         let mut headings = headings.map(|line| line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-"));
@@ -173,35 +176,36 @@ fn each_alert_has_a_rule_test() {
 
 #[test]
 fn documented_configuration_keys_match_the_parser() {
-    let rows = table("docs/configuration.md", "Keys");
+    let rows = table("docs/reference/configuration.md", "Keys");
     let sections = ["member", "pool", "raft", "log", "tls", "commands", "output"];
     let inner = sections.iter().flat_map(|section| {
         let header = if *section == "member" { "[[member]]".to_owned() } else { format!("[{section}]") };
         keys_of(&header).into_iter().map(move |key| format!("{section}.{key}"))
     });
     let outer = keys_of("").into_iter().filter(|key| !sections.contains(&key.as_str()));
-    compare("docs/configuration.md, Keys", outer.chain(inner), rows.iter().map(|row| row[0].clone()));
+    compare("docs/reference/configuration.md, Keys", outer.chain(inner), rows.iter().map(|row| row[0].clone()));
 
-    let all =
-        table("docs/configuration.md", "Keys").into_iter().chain(table("docs/configuration.md", "Startup options"));
+    let all = table("docs/reference/configuration.md", "Keys")
+        .into_iter()
+        .chain(table("docs/reference/configuration.md", "Startup options"));
     let words = all.flatten().filter(|cell| cell.starts_with("RAFTQ_") || cell.starts_with("--"));
     let (flags, variables): (Vec<_>, Vec<_>) = words.partition(|word| word.starts_with("--"));
     let known = Overrides::variables().into_iter().map(|name| format!("RAFTQ_{}", name.to_uppercase()));
     let known =
         known.chain(strings_after("src/cli/src/commands/node.rs", "env =").into_iter().map(|texts| texts[0].clone()));
-    compare("docs/configuration.md: variables", known, variables);
+    compare("docs/reference/configuration.md: variables", known, variables);
     let arguments = read("src/cli/src/commands/node.rs");
     let arguments = arguments.lines().filter_map(|line| {
         let (name, kind) = line.strip_prefix("    ")?.strip_suffix(',')?.split_once(": ")?;
         let is_one = ["Option<", "bool", "PathBuf"].iter().any(|known| kind.starts_with(known));
         is_one.then(|| format!("--{}", name.replace('_', "-")))
     });
-    compare("docs/configuration.md: flags", arguments, flags);
+    compare("docs/reference/configuration.md: flags", arguments, flags);
 }
 
 #[test]
 fn documented_timers_match_the_profiles() {
-    for row in table("docs/configuration.md", "Timers") {
+    for row in table("docs/reference/configuration.md", "Timers") {
         let text = format!("id = 1\ndata_dir = \"d\"\napi = \"a:1\"\npeer = \"a:2\"\n[raft]\nprofile = \"{}\"", row[0]);
         let config = load(&text).expect("valid");
         let timing = config.timing;
@@ -214,14 +218,14 @@ fn documented_timers_match_the_profiles() {
 #[test]
 fn tests_named_in_guarantees_exist() {
     let files = [sources("tests"), sources("src")].concat();
-    let names = read("docs/guarantees.md");
+    let names = read("docs/internals/guarantee-tests.md");
     let names =
         names.lines().filter(|line| line.starts_with("| P")).flat_map(|line| line.split('`').skip(1).step_by(2));
     let names: BTreeSet<&str> = names.filter(|name| name.matches('_').count() > 2).collect();
     assert!(names.len() > 12, "{names:?}");
     let is_there = |name: &str| files.iter().any(|file| file.text.contains(&format!("fn {name}(")));
     let gone: Vec<_> = names.into_iter().filter(|name| !is_there(name)).collect();
-    assert!(gone.is_empty(), "docs/guarantees.md names tests that are not there: {gone:?}");
+    assert!(gone.is_empty(), "docs/internals/guarantee-tests.md names tests that are not there: {gone:?}");
 }
 
 #[track_caller]

@@ -1,9 +1,10 @@
-//! Checks that every claim in docs/security.md is mapped to the tests that verify it, because operators read that page
-//! once and then rely on it for years.
+//! Checks that every claim in the security pages is mapped to the tests that verify it, because operators read those
+//! pages once and then rely on them for years.
 //!
-//! Every paragraph, list item and table row on the page ends with a stable ID, written as `<!-- claim: ID -->`, so the
-//! text can be reworded without changing the mapping. In a table row, the marker goes inside the last cell. Elsewhere
-//! it follows the text on the same line, because Markdown treats a comment at the start of a line as a separate block.
+//! Every paragraph, list item and table row on these pages ends with a stable ID, written as `<!-- claim: ID -->`, so
+//! the text can be reworded without changing the mapping. In a table row, the marker goes inside the last cell.
+//! Elsewhere it follows the text on the same line, because Markdown treats a comment at the start of a line as a
+//! separate block.
 //!
 //! Each line of `security.tsv` contains an ID, a tab, and a space-separated list of the tests that fail if the claim is
 //! false. A test is a function name or a path. `-` replaces the list for advice, consequences of other claims, and the
@@ -14,7 +15,13 @@ use std::collections::BTreeSet;
 
 use crate::source::{read, root, sources};
 
-const PAGE: &str = "docs/security.md";
+const PAGES: [&str; 5] = [
+    "docs/operations/security.md",
+    "docs/operations/tokens.md",
+    "docs/operations/certificates.md",
+    "docs/operations/command-isolation.md",
+    "docs/reference/security-model.md",
+];
 const TABLE: &str = "tests/repo/security.tsv";
 const MARKER_START: &str = "<!-- claim: ";
 const MARKER_END: &str = " -->";
@@ -22,16 +29,16 @@ const PLACEHOLDERS: [&str; 2] = ["-", "?"];
 
 #[test]
 fn every_security_claim_is_mapped_to_tests() {
-    let (claims, table) = (claims(&read(PAGE)), read(TABLE));
+    let (claims, table) = (claims(&PAGES.map(read).join("\n")), read(TABLE));
     let unmarked: Vec<&String> = claims.iter().filter(|claim| claim_id(claim).is_none()).collect();
-    assert!(unmarked.is_empty(), "{PAGE}: each claim must end with one `{MARKER_START}ID{MARKER_END}`: {unmarked:#?}");
+    assert!(unmarked.is_empty(), "each security claim must end with one `{MARKER_START}ID{MARKER_END}`: {unmarked:#?}");
 
-    let page_ids = unique_ids(PAGE, claims.iter().filter_map(|claim| claim_id(claim)));
+    let page_ids = unique_ids("the security pages", claims.iter().filter_map(|claim| claim_id(claim)));
     let table_ids = unique_ids(TABLE, table.lines().map(|row| columns(row).0));
     let unmapped: Vec<_> = page_ids.difference(&table_ids).collect();
-    assert!(unmapped.is_empty(), "{TABLE} lists no tests for these claims in {PAGE}: {unmapped:?}");
+    assert!(unmapped.is_empty(), "{TABLE} lists no tests for these claims: {unmapped:?}");
     let obsolete: Vec<_> = table_ids.difference(&page_ids).collect();
-    assert!(obsolete.is_empty(), "{TABLE} lists claims that are not in {PAGE}: {obsolete:?}");
+    assert!(obsolete.is_empty(), "{TABLE} lists claims that are not in {PAGES:?}: {obsolete:?}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Checks the claims of docs/security.md about the systemd units. `tests/system/package/check` runs the units.
+//! Checks the claims of docs/operations/command-isolation.md about the systemd units. `tests/system/package/check` runs
+//! the units.
 
 use std::{collections::BTreeMap, fs};
 

@@ -117,7 +117,7 @@ def test_code_of_a_later_version_is_an_api_error(mock: Mock) -> None:
 
 
 def test_every_documented_code_has_an_exception() -> None:
-    page = (pathlib.Path(__file__).parents[3] / "docs/http.md").read_text()
+    page = (pathlib.Path(__file__).parents[3] / "docs/reference/errors.md").read_text()
     table = page.split("| Code | Status |")[1].split("\n\n")[0]
     codes = set(re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE))
     assert len(codes) > 20

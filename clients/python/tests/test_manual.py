@@ -1,4 +1,4 @@
-"""Runs the examples in docs/python.md, and the Python examples in docs/workers.md and docs/patterns.md."""
+"""Runs the Python examples in docs/clients/ and docs/guides/patterns.md."""
 
 from __future__ import annotations
 
@@ -16,13 +16,18 @@ from package import PACKAGE, install, run
 
 import raftq
 
-PAGE = (ROOT / "docs/python.md").read_text()
+PAGES = ["python.md", "python-jobs.md", "python-workers.md", "python-integrations.md"]
+PAGE = "\n".join((ROOT / "docs/clients" / name).read_text() for name in PAGES)
 
 # The examples in page order. The last example is not run or type-checked, because TaskFlow has separate tests and no types.
 FILES = [
     "tasks.py",
     "call.py",
     "reports.py",
+    "submit.py",
+    "aio.py",
+    "sweep.py",
+    "loop.py",
     "half.py",
     "tracing.py",
     "test_tasks.py",
@@ -30,10 +35,6 @@ FILES = [
     "shop/tasks.py",
     "shop/views.py",
     "web.py",
-    "submit.py",
-    "aio.py",
-    "sweep.py",
-    "loop.py",
     "board.py",
 ]
 
@@ -151,7 +152,7 @@ def test_programs_of_the_manual_run(
 
 
 def test_worker_without_client_library_runs_job(client: raftq.Client, manual: pathlib.Path, queue: str, start: Start) -> None:
-    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/workers.md").read_text(), re.DOTALL)
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/clients/writing-a-worker.md").read_text(), re.DOTALL)
     (manual / "mailer.py").write_text(program.replace('"queues": ["mail"]', f'"queues": ["{queue}"]'))
     with start("mailer.py") as process:
         try:
@@ -162,7 +163,7 @@ def test_worker_without_client_library_runs_job(client: raftq.Client, manual: pa
 
 
 def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathlib.Path, environment: dict[str, str]) -> None:
-    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/patterns.md").read_text(), re.DOTALL)
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/patterns.md").read_text(), re.DOTALL)
     (manual / "outbox.py").write_text(program)
     remaining, key = run(sys.executable, "-c", RELAY_TWICE, cwd=manual, env=environment).split()
     assert remaining == "0"

@@ -12,12 +12,12 @@ JOB_PAGE = "job-fields.md"
 SCHEMAS_PAGE = "schemas.md"
 
 ROUTES_INTRODUCTION = """\
-This page lists the parameters, request body and responses of every route. The [HTTP API guide](../http.md) explains
-consistency, idempotency keys and redirects. Any route can fail with an [error](../http.md#errors). Each node also serves
+This page lists the parameters, request body and responses of every route. The [HTTP API guide](../clients/http.md) explains
+consistency, idempotency keys and redirects. Any route can fail with an [error](errors.md). Each node also serves
 this information as an OpenAPI specification at `/v1/openapi.json`."""
 JOB_INTRODUCTION = """\
 You submit a job as a [Spec](#spec), in an HTTP request, a client library or a file for `raftq submit --file`. raftq returns
-a [Job](#job), whose fields you can also select with `raftq list -o`. For the concepts, see [Jobs](../jobs.md).
+a [Job](#job), whose fields you can also select with `raftq list -o`. For the concepts, see [Jobs](jobs.md).
 
 Times are milliseconds since 1970, and durations are milliseconds unless the field name ends with `_s`."""
 SCHEMAS_INTRODUCTION = """\

@@ -10,7 +10,7 @@ from .repository import SourceError
 
 INTRODUCTION = """\
 This page contains the help of every command, which `raftq help COMMAND` also prints. For an introduction, see the
-[command line guide](../command-line.md)."""
+[command line guide](../guides/submitting-jobs.md)."""
 # The help wraps at the terminal's width and shows the values of some variables, so nothing is inherited.
 ENVIRONMENT = {"COLUMNS": "110", "NO_COLOR": "1"}
 HELP_TIMEOUT_S = 120

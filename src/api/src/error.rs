@@ -91,7 +91,7 @@ fn details(refusal: &Refusal) -> Value {
     }
 }
 
-/// Every public error code with its HTTP status (docs/http.md, Errors).
+/// Every public error code with its HTTP status (docs/reference/errors.md, Errors).
 pub const CODES: [(&str, u16); 29] = [
     ("not_leader", 307),
     ("invalid", 400),

@@ -1,4 +1,4 @@
-//! The public JSON types that clients and nodes exchange (docs/http.md).
+//! The public JSON types that clients and nodes exchange (docs/reference/http-api.md).
 //!
 //! The client and the server share these types, so they can't disagree. Decoding is strict: an unknown field is
 //! reported by name, an invalid value by path, and each job in a batch is rejected individually. User-supplied JSON

@@ -1,4 +1,4 @@
-//! Exit codes (docs/command-line.md, Exit codes) and error messages of commands.
+//! Exit codes (docs/reference/cli-conventions.md, Exit codes) and error messages of commands.
 
 use std::{io, process::ExitCode};
 
@@ -224,7 +224,7 @@ fn add_hint(error: &ClientError) -> String {
             format!("submissions are closed (drained{by}{reason}); reopen them with `raftq drain off`")
         }
         ClientError::Refused(refused) if refused.code == "no_space" => {
-            format!("{error} (docs/operations.md, `A disk is full`)")
+            format!("{error} (docs/operations/runbooks.md, `A disk is full`)")
         }
         ClientError::Refused(refused) if refused.code == "gone" => {
             match refused.details.get("oldest").and_then(|oldest| oldest.as_str()) {

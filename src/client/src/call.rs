@@ -23,7 +23,7 @@ pub fn path_with_query(path: &str, query: &[(&str, String)]) -> String {
     form_urlencoded::Serializer::for_suffix(format!("{path}?"), start).extend_pairs(query).finish()
 }
 
-/// How fresh a read must be (docs/http.md, Consistency).
+/// How fresh a read must be (docs/clients/http.md, Consistency).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
     #[default]

@@ -1,4 +1,4 @@
-//! Idempotency keys `NAME/N` (docs/http.md, Idempotency keys). NAME is random, and N counts up.
+//! Idempotency keys `NAME/N` (docs/clients/http.md, Idempotency keys). NAME is random, and N counts up.
 //!
 //! The cluster remembers only the last 1,024 numbers of a name. If concurrent writes shared a name, fast writes could
 //! expire the key of a write that is still being retried. Each name therefore serves one write at a time.

@@ -24,7 +24,7 @@
 //! - A *lease* grants one op to one holder. The lease is part of the op's status.
 //! - Jobs that a claim cannot distinguish form a *class*. Claims compare classes, not jobs ([`scheduler`]).
 //!
-//! P1 to P12 refer to the guarantees in docs/guarantees.md.
+//! P1 to P12 refer to the guarantees in docs/about/guarantees.md.
 //!
 //! # How an entry is applied
 //!

@@ -30,7 +30,7 @@ pub enum FatalError {
     #[error(
         "the Raft library failed; see the preceding log message. Nothing was deleted. Restart the node; if it keeps \
          failing, save its data directory for analysis and replace the node: raftq cluster replace \
-         (docs/operations.md, `Replace a node`)"
+         (docs/operations/membership.md, `Replace a node`)"
     )]
     RaftPanicked,
     #[error(
@@ -45,13 +45,13 @@ pub enum FatalError {
     #[error(
         "the data directory {} belongs to cluster {own}, but {at} belong to cluster {other}. Use this node's \
          original data directory, or correct its [[member]] entries; if that directory is lost, start the node with \
-         an empty directory and a new ID: raftq cluster replace (docs/operations.md, `Replace a node`)", path.display()
+         an empty directory and a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a node`)", path.display()
     )]
     ClusterMismatch { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
     /// A member of this node's cluster has bootstrapped a new cluster from the same disk.
     #[error(
         "cannot rejoin: node {survivor} replaced this node's cluster with cluster {cluster} (raftq cluster recover). Move {} \
-         aside, restart this node, and add it with `raftq cluster add` (docs/operations.md, `Two of three are down`)",
+         aside, restart this node, and add it with `raftq cluster add` (docs/operations/runbooks.md, `Two of three are down`)",
         path.display()
     )]
     Superseded { survivor: u64, cluster: ClusterId, path: PathBuf },
@@ -60,12 +60,12 @@ pub enum FatalError {
         "node {node} is running twice: another process responds at {at} with the same data, and the members connect \
          to that process, so this process is stopping. If this process is the stale copy, disable the service on \
          this machine and delete {}. Otherwise, stop the other process and delete its data, then restart this node \
-         and run `raftq cluster add {node} --api {api} --peer {peer}` (docs/operations.md, `A duplicate node is running`)", path.display()
+         and run `raftq cluster add {node} --api {api} --peer {peer}` (docs/operations/runbooks.md, `A duplicate node is running`)", path.display()
     )]
     Cloned { node: u64, at: String, path: PathBuf, api: String, peer: String },
     #[error(
         "this node's state differs from the other members' at index {index}; its data is preserved for analysis. \
-         Rejoin with an empty data directory and a new ID: raftq cluster replace (docs/operations.md, `Replace a \
+         Rejoin with an empty data directory and a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a \
          node`)"
     )]
     Diverged { index: u64 },

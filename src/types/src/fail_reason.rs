@@ -1,4 +1,4 @@
-//! The failure reasons that workers report, the state machine evaluates, and docs/jobs.md lists.
+//! The failure reasons that workers report, the state machine evaluates, and docs/reference/scheduling.md lists.
 //!
 //! Reasons are strings instead of an enum because workers can report custom reasons.
 

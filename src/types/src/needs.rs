@@ -1,5 +1,5 @@
 //! Resource requests: the submitted values, the usage learned by a resource group, and increases after failures
-//! (docs/jobs.md, Resource requests).
+//! (docs/guides/resources.md, Resource requests).
 //!
 //! Histograms use integers and coarse buckets, so every replica computes the same recommendation. A shape holds the
 //! requests as submitted. The effective requests are computed when a claim examines the shape, so queued jobs benefit

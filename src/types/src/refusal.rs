@@ -1,6 +1,7 @@
 //! Rejections. A rejection is a value, not an error: the command changes nothing and reports the reason.
 //!
-//! The codes are public (docs/http.md, Errors). If several rejections apply, the command's first failing check wins.
+//! The codes are public (docs/reference/errors.md, Errors). If several rejections apply, the command's first failing
+//! check wins.
 
 use serde::{Deserialize, Serialize};
 
@@ -135,7 +136,7 @@ impl Refusal {
         }
     }
 
-    /// The public code (docs/http.md, Errors).
+    /// The public code (docs/reference/errors.md, Errors).
     pub fn code(&self) -> &'static str {
         match self {
             Refusal::Invalid { .. } => "invalid",

@@ -1,4 +1,4 @@
-//! Runs the numbered steps of docs/security.md command by command, as an operator would.
+//! Runs the numbered steps of docs/operations/security.md command by command, as an operator would.
 //!
 //! Each node simulates a machine with separate directories. The test replaces the documented addresses and paths with
 //! its own. The harness takes the role of systemd, and everything runs as one user.
@@ -19,7 +19,7 @@ use crate::{
     harness::{Cluster, Node, Process, SETTLE, eventually},
 };
 
-pub const PAGE: &str = "docs/security.md";
+const PAGE: &str = "docs/operations/security.md";
 pub const NEW_CLUSTER: &str = "\n## A new secure cluster\n";
 pub const RUNNING_CLUSTER: &str = "\n## From a running cluster to a secure one\n";
 

@@ -1,4 +1,4 @@
-//! Tests that try to violate each of the twelve guarantees in docs/guarantees.md.
+//! Tests that try to violate each of the twelve guarantees in docs/about/guarantees.md.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,5 +1,5 @@
 //! Tests of the log, the state store, renames and `CURRENT` under power failures of one node, a majority and all nodes
-//! (docs/guarantees.md, P1).
+//! (docs/about/guarantees.md, P1).
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},

@@ -1,4 +1,4 @@
-//! An HTTP client that is based only on docs/http.md and shares no code with raftq.
+//! An HTTP client that is based only on docs/clients/http.md and shares no code with raftq.
 //!
 //! Calls rotate through the servers, so that a test exercises every node. The client follows redirects and retries with
 //! the same idempotency key until it gets a definite response or times out. [`Client::once`] does not retry and can

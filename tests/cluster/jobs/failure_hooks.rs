@@ -1,4 +1,4 @@
-//! Tests of commands that run when a job fails (docs/jobs.md, Failure notifications).
+//! Tests of commands that run when a job fails (docs/guides/retries.md, Failure notifications).
 
 use std::{fs, time::Duration};
 

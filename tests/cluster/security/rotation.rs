@@ -1,10 +1,10 @@
-//! Tests the rotation of certificates and CAs from docs/security.md while clients keep running.
+//! Tests the rotation of certificates and CAs from docs/operations/certificates.md while clients keep running.
 
 use std::{fs, path::Path, process::Command};
 
 use crate::{
     docs::{
-        procedure::{Operator, PAGE},
+        procedure::Operator,
         readme::{blocks, run},
     },
     harness::{Cluster, Load, Process},
@@ -25,7 +25,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
     let load = whole_lives(&cluster, &trusted);
     load.goes_on();
 
-    let blocks = blocks(PAGE, "\n## When certificates expire\n");
+    let blocks = blocks("docs/operations/certificates.md", "\n## When certificates expire\n");
     // The four steps are: renew the certificates, trust both CAs, switch to the new CAs, and remove the old CAs.
     for (step, block) in blocks[..4].iter().enumerate() {
         for example in block {

@@ -1,4 +1,4 @@
-//! Follows docs/operations.md, `Upgrade` and `Downgrade`, under load: pins the feature level, upgrades, rolls back,
+//! Follows docs/operations/upgrades.md, under load: pins the feature level, upgrades, rolls back,
 //! upgrades again and removes the pin. No request may fail.
 
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::{
     upgrade::rolling::restart_with,
 };
 
-const PAGE: &str = "docs/operations.md";
+const PAGE: &str = "docs/operations/upgrades.md";
 /// The level that the example in the documentation pins.
 const PINNED_LEVEL: u64 = 9;
 
@@ -28,7 +28,7 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     is_at(&cluster, PINNED_LEVEL);
     let load = load(&cluster);
     let holder = cluster.node(2);
-    page_says(&cluster, holder, "### Pin the feature level");
+    page_says(&cluster, holder, "## Pin the feature level");
 
     restart_all(&cluster, None);
     let newest = cluster.status(cluster.node(1))["feature_level_known"].as_u64().expect("a node knows levels");

@@ -1,4 +1,4 @@
-//! Resubmission of a job list (docs/jobs.md, Unique keys).
+//! Resubmission of a job list (docs/guides/deduplication.md, Unique keys).
 
 use std::sync::Arc;
 

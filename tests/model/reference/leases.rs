@@ -435,8 +435,8 @@ pub struct Failure<'a> {
     pub report: &'a FinishReport,
 }
 
-/// The table in docs/workers.md, Reasons. Any other reason is a custom reason, for which the worker specifies
-/// whether to retry. A worker can forbid a retry, but cannot request a retry that the table excludes.
+/// The table in docs/reference/worker-protocol.md, Reasons. Any other reason is a custom reason, for which the worker
+/// specifies whether to retry. A worker can forbid a retry, but cannot request a retry that the table excludes.
 fn rule_of(reason: &str, retryable: Option<bool>) -> Rule {
     match table(reason) {
         Rule { counts_as_attempt, retry: Retry::Yes } if retryable == Some(false) => {

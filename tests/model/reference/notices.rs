@@ -1,4 +1,4 @@
-//! Failures that require a notification (docs/jobs.md, Failure notifications).
+//! Failures that require a notification (docs/guides/retries.md, Failure notifications).
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Capacity reservations for a job that lower-priority jobs would starve (docs/scheduling.md, Order).
+//! Capacity reservations for a job that lower-priority jobs would starve (docs/reference/scheduling.md, Order).
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -157,7 +157,7 @@ impl Model {
     }
 
     /// Assigns a deadline to the previous pool's leases on the first entry of a new leader process
-    /// (docs/jobs.md, Lost workers).
+    /// (docs/guides/retries.md, Lost workers).
     pub(super) fn enter_leader_term(&mut self, leader_term: LeaderTerm) {
         self.leader_term = leader_term;
         let deadline = self.now.cluster.after(self.pool.timeout_ms);

@@ -1,4 +1,4 @@
-"""Builds the requests for the routes of docs/http.md. The blocking and asyncio clients both send these requests."""
+"""Builds the requests for the routes of docs/reference/routes.md. The blocking and asyncio clients both send these requests."""
 
 from __future__ import annotations
 

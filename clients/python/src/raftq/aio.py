@@ -168,7 +168,7 @@ class Client(PicklableClient):
         return self._loops[loop]
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
-        """Calls any route of docs/http.md, for example `await client.request("GET", "/v1/stats")`."""
+        """Calls any route of docs/reference/routes.md, for example `await client.request("GET", "/v1/stats")`."""
         return await self.call(endpoints.custom_request(method, path, body, query))
 
     async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:

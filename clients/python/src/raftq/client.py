@@ -117,7 +117,7 @@ class Client(PicklableClient):
         return Session(self._nodes, self._user)
 
     def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
-        """Calls any route of docs/http.md, for example `client.request("GET", "/v1/stats")`."""
+        """Calls any route of docs/reference/routes.md, for example `client.request("GET", "/v1/stats")`."""
         return self.call(endpoints.custom_request(method, path, body, query))
 
     def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:
@@ -377,7 +377,7 @@ class Client(PicklableClient):
 
 
 class Job(JobFields):
-    """A handle to a job. Methods that change the job return the handle, and raise the errors described in docs/http.md."""
+    """A handle to a job. Methods that change the job return the handle, and raise the errors in docs/reference/errors.md."""
 
     def __init__(self, client: Client, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         super().__init__(job_id, existed, fields)

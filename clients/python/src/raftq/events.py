@@ -29,7 +29,7 @@ class Event(NamedTuple):
     id: str
     #: The event type, such as `posted`, `started`, `finished` or `removed`.
     kind: str
-    #: The payload, with fields such as `job` and `status`; see docs/http.md.
+    #: The payload, with fields such as `job` and `status`; see docs/reference/http-api.md.
     data: dict[str, Any]
 
 

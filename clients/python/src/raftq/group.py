@@ -35,7 +35,7 @@ class GroupFields:
 
     def __init__(self, name: str, fields: dict[str, Any] | None = None) -> None:
         self.name = name
-        #: The group's fields, including `total`, `progress` and `eta_ms`; see docs/http.md.
+        #: The group's fields, including `total`, `progress` and `eta_ms`; see docs/reference/http-api.md.
         self.fields: dict[str, Any] = fields or {}
 
     @property

@@ -30,7 +30,7 @@ class JobFields:
         self.submit_outcome: str | None = None
         #: The submitted limits that differ from those of existing limit groups, each with `name`, `requested` and `actual`.
         self.limit_differences: list[dict[str, Any]] = []
-        #: The job's fields; see docs/jobs.md.
+        #: The job's fields; see docs/reference/job-fields.md.
         self.fields: dict[str, Any] = fields or {}
 
     def with_submission(self, submitted: endpoints.Submitted) -> Self:

@@ -1,4 +1,4 @@
-"""The types of a job spec, with the field names of docs/jobs.md."""
+"""The types of a job spec, with the field names of docs/reference/job-fields.md."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ class LimitSettings(TypedDict, total=False):
 
 
 class Timing(TypedDict, total=False):
-    """When a schedule submits its job; see docs/schedules.md."""
+    """When a schedule submits its job; see docs/guides/schedules.md."""
 
     cron: str
     time_zone: str
@@ -100,9 +100,9 @@ class Timing(TypedDict, total=False):
 
 
 class FunctionOptions(Options, Shorthands, Timing, total=False):
-    """The job options plus the function options of docs/python.md, Functions.
+    """The job options plus the function options of docs/clients/python.md, Functions.
 
-    `cron` or `every_ms` makes a function periodic, with the fields of docs/schedules.md.
+    `cron` or `every_ms` makes a function periodic, with the fields of docs/guides/schedules.md.
     """
 
     timeout_s: float
@@ -190,7 +190,7 @@ def unknown_field(fields: Mapping[str, Any], *types: type) -> tuple[str, str] | 
     for name in fields:
         if name not in known:
             similar = difflib.get_close_matches(name, known, n=1)
-            return name, f"unknown name; did you mean {similar[0]}?" if similar else "unknown name; see docs/jobs.md"
+            return name, f"unknown name; did you mean {similar[0]}?" if similar else "unknown name; see docs/reference/jobs.md"
     return None
 
 

@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    const SECURITY_PAGE: &str = include_str!("../../../../docs/security.md");
+    const SECURITY_PAGE: &str = include_str!("../../../../docs/operations/security.md");
 
     #[test]
     fn describe_invalid_field_rewords_message_and_keeps_field_prefix() {

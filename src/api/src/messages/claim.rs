@@ -23,8 +23,8 @@ use crate::{
     },
 };
 
-/// The longest time that a request can wait for work or for a change (docs/workers.md, Claim). Proxies and clients drop
-/// connections that are idle for longer.
+/// The longest time that a request can wait for work or for a change (docs/reference/worker-protocol.md, Claim).
+/// Proxies and clients drop connections that are idle for longer.
 pub const WAIT_MS_MAX: u64 = 60_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -207,7 +207,7 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// The job as its worker receives it. The fields documented in docs/workers.md are always present.
+/// The job as its worker receives it. The fields documented in docs/reference/worker-protocol.md are always present.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClaimedSummary {
     pub id: JobId,

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{ResourceAmounts, WaitReasonView, inferred_facts};
 
-/// The commonly used fields of a job (docs/http.md). Times are in milliseconds since the Unix epoch.
+/// The commonly used fields of a job (docs/reference/http-api.md). Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct JobView {

@@ -70,7 +70,8 @@ impl OpDoc<'_> {
     }
 }
 
-/// The result of a successful op. If the op submitted jobs, the result lists them (docs/commands.md, Files).
+/// The result of a successful op. If the op submitted jobs, the result lists them (docs/reference/job-environment.md,
+/// Files).
 pub(crate) struct ResultDoc<'a>(pub &'a OpResult);
 
 impl Serialize for ResultDoc<'_> {

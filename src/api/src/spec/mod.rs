@@ -1,4 +1,4 @@
-//! A spec and its ops as a submitter writes them (docs/jobs.md, Job specs).
+//! A spec and its ops as a submitter writes them (docs/reference/jobs.md, Job specs).
 //!
 //! Every field is optional, and an absent one has its default. An op's arguments are in `args`, or `exec` and `sleep`
 //! have them as fields of the op or of the job. One flat type covers all forms, because serde's tagged and flattened

@@ -1,4 +1,5 @@
-//! `raftq certs`: creates and shows a cluster's certificates (docs/security.md). The command contacts no node.
+//! `raftq certs`: creates and shows a cluster's certificates (docs/operations/certificates.md). The command contacts no
+//! node.
 
 use std::path::{Path, PathBuf};
 

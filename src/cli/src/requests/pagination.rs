@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::job_json::JobJson;
 use crate::{context::CliContext, error::CliError};
 
-/// The maximum number of jobs per page and of IDs per request (docs/http.md, Listings).
+/// The maximum number of jobs per page and of IDs per request (docs/reference/http-api.md, Listings).
 pub const PAGE_MAX: usize = 1000;
 /// The per-node timeout when querying several nodes. A slower node is treated as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Tests that the CLI accepts the commands in `docs/*.md`, including commands that no cluster test can run.
+//! Tests that the CLI accepts the commands in the manual, including commands that no cluster test can run.
 
 use std::{fs, path::Path};
 
@@ -46,17 +46,22 @@ fn parse_manual_inline_commands_and_flags_exist() {
     }
 }
 
-/// Returns the path and text of each page, with continuation lines joined and table escapes removed.
+/// Returns the path and text of each handwritten page, with continuation lines joined and table escapes removed.
 fn pages() -> Vec<(String, String)> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let mut directories = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")];
     let mut pages = Vec::new();
-    for entry in fs::read_dir(directory).expect("the manual exists") {
-        let path = entry.expect("the directory is readable").path();
-        if path.extension().is_some_and(|extension| extension == "md") {
-            let text = fs::read_to_string(&path).expect("the page is text");
-            pages.push((path.display().to_string(), text.replace("\\\n", " ").replace("\\|", "|")));
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).expect("the manual exists") {
+            let path = entry.expect("the directory is readable").path();
+            if path.is_dir() && !path.ends_with("internals") {
+                directories.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "md") {
+                let text = fs::read_to_string(&path).expect("the page is text");
+                pages.push((path.display().to_string(), text.replace("\\\n", " ").replace("\\|", "|")));
+            }
         }
     }
+    pages.retain(|(_, text)| !text.starts_with("<!-- Generated"));
     pages
 }
 

@@ -1,4 +1,4 @@
-//! Tests that the CLI accepts the commands in `docs/coming-from.md`.
+//! Tests that the CLI accepts the commands in the migration guides.
 
 use clap::Parser;
 
@@ -7,7 +7,11 @@ use crate::Cli;
 
 #[test]
 fn migration_guide_commands_parse() {
-    let page = include_str!("../../../../docs/coming-from.md").replace("\\|", "|");
+    let pages = [
+        include_str!("../../../../docs/about/migrating-from-batch-tools.md"),
+        include_str!("../../../../docs/about/migrating-from-job-queues.md"),
+    ];
+    let page = pages.concat().replace("\\|", "|");
     // Code is enclosed in backticks and can be a pipeline. Skip lines with `$(...)`, which require a shell.
     let code = page.split('`').skip(1).step_by(2).flat_map(|code| code.split(" | "));
     let lines: Vec<&str> = code.filter(|line| line.starts_with("raftq ") && !line.contains("$(")).collect();

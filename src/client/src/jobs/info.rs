@@ -6,7 +6,7 @@ use raftq_api::{JobId, WallMs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The stage of a job's life (docs/jobs.md).
+/// The stage of a job's life (docs/reference/jobs.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! Defines and manages schedules, which the cluster runs (docs/schedules.md).
+//! Defines and manages schedules, which the cluster runs (docs/guides/schedules.md).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One check for each guarantee in docs/guarantees.md that a history can verify.
+//! One check for each guarantee in docs/about/guarantees.md that a history can verify.
 
 use std::time::Duration;
 

@@ -156,7 +156,7 @@ impl Observations {
     }
 }
 
-/// A job with one op, as docs/jobs.md describes it.
+/// A job with one op, as docs/reference/jobs.md describes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct JobModel {
     phase: JobPhase,

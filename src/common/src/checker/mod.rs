@@ -1,5 +1,5 @@
 //! Checks a client history: whether some order of the calls explains every response, and whether the guarantees in
-//! docs/guarantees.md held.
+//! docs/about/guarantees.md held.
 //!
 //! ```text
 //!   clients ──► History: start, end and outcome of each call ──► check_guarantees ──► the first violation

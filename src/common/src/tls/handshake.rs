@@ -192,7 +192,7 @@ impl TrustStore {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../../../docs/security.md");
+    const PAGE: &str = include_str!("../../../../docs/operations/security.md");
 
     /// Users search the documentation for the error message, so the page must quote it exactly.
     #[test]

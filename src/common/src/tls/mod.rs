@@ -1,4 +1,4 @@
-//! Certificates and TLS (docs/security.md).
+//! Certificates and TLS (docs/operations/security.md).
 //!
 //! ```text
 //!   raftq certs ──► ca ──► cert_dir ──► files of a node ──► Credentials

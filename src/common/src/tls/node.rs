@@ -20,7 +20,7 @@ const EXPIRY_WARNING_S: u64 = 30 * 86_400;
 
 /// The advice for a node whose certificate does not cover the host that clients connect to.
 pub const NEW_HOST_HINT: &str = "issue a certificate for this host before the node becomes the leader, with `raftq certs renew --host` or your \
-     own CA (docs/operations.md, `Move a node`)";
+     own CA (docs/operations/membership.md, `Move a node`)";
 
 /// The TLS settings from a node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -118,7 +118,7 @@ impl CertReloader {
 /// Returns advice on replacing an expiring certificate from [`TlsPorts::certificates`].
 pub fn renewal_hint(of: &str) -> &'static str {
     match of.ends_with("-ca") {
-        true => "replace this CA as in docs/security.md, `When certificates expire`",
+        true => "replace this CA as in docs/operations/certificates.md, `When certificates expire`",
         false => "renew it with `raftq certs renew` or your own CA",
     }
 }

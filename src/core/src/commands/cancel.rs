@@ -1,5 +1,5 @@
 //! The `cancel` command. A waiting job is canceled immediately, and the holder of a running job is signaled to stop
-//! (docs/jobs.md, Lifecycle and statuses).
+//! (docs/concepts.md, Lifecycle and statuses).
 
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},

@@ -1,7 +1,7 @@
 //! The state machine's commands, one per file, and their shared helpers.
 //!
 //! Each command contains only its rule and its checks, in order of precedence. [`crate::step`] does the
-//! bookkeeping. docs/jobs.md describes the commands' behavior.
+//! bookkeeping. docs/reference/jobs.md describes the commands' behavior.
 
 pub mod admin;
 pub mod archive;

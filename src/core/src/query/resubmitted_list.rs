@@ -1,4 +1,5 @@
-//! Compares a resubmitted list with the existing jobs that have its unique keys (docs/jobs.md, Unique keys).
+//! Compares a resubmitted list with the existing jobs that have its unique keys (docs/guides/deduplication.md, Unique
+//! keys).
 //!
 //! Most existing jobs only receive the new settings ([`updated_spec`]). Some jobs have dependencies that no longer
 //! match the list, for example after a line was corrected ([`outdated_jobs`]). These jobs would wait forever or run too

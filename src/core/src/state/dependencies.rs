@@ -1,4 +1,4 @@
-//! Dependencies between jobs, and the outcomes that are known so far (docs/jobs.md, Dependencies).
+//! Dependencies between jobs, and the outcomes that are known so far (docs/guides/pipelines.md, Dependencies).
 //!
 //! When a job finishes, its outcome is stored with each dependent, and later changes to the finished job do not affect
 //! the stored outcome. A finished job wakes exactly its dependents. If that finishes a dependent, the wakeup cascades

@@ -1,4 +1,5 @@
-//! Group dependencies: the live members of each group and the jobs that wait for a group (docs/jobs.md, Dependencies).
+//! Group dependencies: the live members of each group and the jobs that wait for a group (docs/guides/pipelines.md,
+//! Dependencies).
 //!
 //! A job that depends on a group waits for the live members with lower IDs. IDs increase, so cycles are impossible, and
 //! the job can run once the lowest live member's ID is not below its own. Submitting or finishing a member inspects

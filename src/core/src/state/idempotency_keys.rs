@@ -1,5 +1,5 @@
 //! Idempotency keys: a write that is retried with the same key is applied once and gets the same response (P7;
-//! docs/http.md, Idempotency keys).
+//! docs/clients/http.md, Idempotency keys).
 //!
 //! A key consists of a name and an increasing number. For each name, memory holds the highest number, and rows hold the
 //! responses for the last 1024 numbers. A number above the highest is new and does not require a read.

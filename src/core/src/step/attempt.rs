@@ -1,4 +1,4 @@
-//! Records attempts, enforces a job's size limit, and handles failed attempts (docs/scheduling.md, Retries).
+//! Records attempts, enforces a job's size limit, and handles failed attempts (docs/reference/scheduling.md, Retries).
 
 use raftq_types::{
     command::FinishReport,
@@ -201,7 +201,7 @@ pub fn fail(job: &mut Job, writer: &mut JobRowWriter) {
 const LONG_RUN_MS: u64 = 86_400_000;
 
 /// Counts a lost attempt of the current op, whose lease has already been removed. Requeues the job or applies its
-/// failure policy (docs/jobs.md, Lost workers).
+/// failure policy (docs/guides/retries.md, Lost workers).
 pub fn record_loss(job: &mut Job, writer: &mut JobRowWriter) {
     let limit = job.policy.lost_limit;
     let runs = job.current_op_mut().runs_mut();

@@ -6,7 +6,7 @@ use crate::step::{ApplyContext, authorized_job::AuthorizedJob};
 
 impl ApplyContext<'_> {
     /// Sets a deadline on the leases of the previous leader's pool. Runs on the first entry from a new leader
-    /// (docs/jobs.md, Lost workers).
+    /// (docs/guides/retries.md, Lost workers).
     pub(super) fn set_old_pool_deadlines(&mut self) {
         let deadline = self.now().after(self.state.pool.timeout_ms);
         let ours = (self.leader_term.node, self.leader_term.incarnation);

@@ -1,4 +1,4 @@
-//! Tests for jobs that lower-priority jobs would starve without a reservation (docs/scheduling.md, Order).
+//! Tests for jobs that lower-priority jobs would starve without a reservation (docs/reference/scheduling.md, Order).
 
 use std::sync::Arc;
 

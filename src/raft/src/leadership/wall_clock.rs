@@ -1,5 +1,5 @@
 //! Determines the time when the members' wall clocks disagree. Actions triggered by wall time cannot be undone
-//! (docs/operations.md, A clock is wrong).
+//! (docs/operations/runbooks.md, A clock is wrong).
 //!
 //! Every node compares its clock with the other members' clocks, and the leader does so once per second. The agreed
 //! time is the time that a majority of the voters reports. An unreachable voter is represented by its last reading, so

@@ -1,6 +1,6 @@
-//! Compares the members' rows one slice at a time (docs/guarantees.md, P9). The leader requests the hash of the same
-//! slice from every member. A member whose rows differ from the majority stops, just as it does for a differing state
-//! hash.
+//! Compares the members' rows one slice at a time (docs/about/guarantees.md, P9). The leader requests the hash of the
+//! same slice from every member. A member whose rows differ from the majority stops, just as it does for a differing
+//! state hash.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

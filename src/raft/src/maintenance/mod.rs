@@ -308,12 +308,12 @@ impl NodeCore {
         if changed {
             let free: BTreeMap<u64, u64> =
                 self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect();
-            tracing::warn!(?space, free_mb_by_node = ?free, "the disk space status of the majority changed (docs/operations.md, `A disk is full`)");
+            tracing::warn!(?space, free_mb_by_node = ?free, "the disk space status of the majority changed (docs/operations/runbooks.md, `A disk is full`)");
         }
     }
 
     /// Determines the time from the members' clocks. While the leader's clock is wrong, actions triggered by wall time
-    /// are suspended (docs/operations.md, A clock is wrong).
+    /// are suspended (docs/operations/runbooks.md, A clock is wrong).
     fn compare_wall_clocks(&self, replies: &BTreeMap<u64, StatusReply>) {
         let clock = &self.options.clock;
         let ahead_ms =
@@ -330,7 +330,7 @@ impl NodeCore {
             (false, true) => tracing::error!(
                 members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect::<BTreeMap<_, _>>(),
                 "this node's wall clock differs from the other members' by more than 10 s; while this node is the \
-                 leader, schedules and start times are delayed (docs/operations.md, `A clock is wrong`)"
+                 leader, schedules and start times are delayed (docs/operations/runbooks.md, `A clock is wrong`)"
             ),
             (true, false) => tracing::info!("this node's wall clock agrees with most members' again"),
             (false, false) | (true, true) => {}

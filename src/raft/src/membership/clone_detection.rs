@@ -98,7 +98,7 @@ impl NodeCore {
         let id = self.options.id;
         Some(format!(
             "the other members follow a copy of this node, which runs at {from}; stop that copy and delete its \
-             data, or both will act as node {id} (docs/operations.md, `A duplicate node is running`)"
+             data, or both will act as node {id} (docs/operations/runbooks.md, `A duplicate node is running`)"
         ))
     }
 

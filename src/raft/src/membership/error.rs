@@ -77,7 +77,7 @@ pub enum MembershipError {
     InsecureCluster { address: String },
     #[error(
         "cannot add the node: other machines can reach {address} without TLS, so anyone on the network could run commands on this \
-         cluster. Set up TLS (docs/security.md), or accept the risk by restarting node {leader} with --insecure"
+         cluster. Set up TLS (docs/operations/security.md), or accept the risk by restarting node {leader} with --insecure"
     )]
     InsecureMember { address: String, leader: u64 },
     #[error("{0}")]

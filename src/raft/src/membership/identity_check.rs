@@ -84,7 +84,7 @@ impl NodeCore {
         let (then, new) = match id == node {
             true => (
                 "If that disk is lost, give this node an unused ID, remove the [[member]] entries from its \
-                 configuration, start it (docs/operations.md, `Replace a node`), and run",
+                 configuration, start it (docs/operations/membership.md, `Replace a node`), and run",
                 "NEW_ID".to_owned(),
             ),
             false => ("To replace that node with this node, run", id.to_string()),

@@ -27,7 +27,7 @@ const MARKER: &str = "protected";
 pub enum ExposureError {
     #[error(
         "cannot start: other machines can reach {address} without TLS, so anyone on the network could run commands on this \
-         cluster. Set up TLS (docs/security.md), use an address such as 127.0.0.1, or accept the risk with --insecure"
+         cluster. Set up TLS (docs/operations/security.md), use an address such as 127.0.0.1, or accept the risk with --insecure"
     )]
     Insecure { address: String },
     #[error("cannot update {}: {source}; check the disk and its permissions", path.display())]

@@ -323,7 +323,7 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Stops this node if most members agree on a state hash that is not its own (docs/guarantees.md, P9).
+    /// Stops this node if most members agree on a state hash that is not its own (docs/about/guarantees.md, P9).
     fn check_hash(&self, applied: &AppliedPosition, mark: u64, hashes: &[(u64, u128)]) {
         let Some((_, own)) = applied.mark.filter(|&(index, _)| index == mark) else { return };
         let agreeing = |hash: u128| hashes.iter().filter(|&&(_, other)| other == hash).count();

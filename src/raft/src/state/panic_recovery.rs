@@ -125,6 +125,6 @@ fn failed_on(current: &CurrentState, chunk: &impl RetryableApply) -> (u64, Strin
 const RETRY_MESSAGE: &str =
     "this node panicked on a log entry, because of a bug in raftq or a memory fault; reloading the state and retrying";
 const SKIPPED_MESSAGE: &str = "raftq panics on this request; all members skip it and continue. Please report the \
-                               preceding message (docs/operations.md, `A request that raftq fails on`)";
+                               preceding message (docs/operations/runbooks.md, `A request that raftq fails on`)";
 const VERSION_MISMATCH_MESSAGE: &str = "raftq panics on this request and cannot skip it, because the members ran different versions when it was \
-     written; see docs/operations.md, `A request that raftq fails on`";
+     written; see docs/operations/runbooks.md, `A request that raftq fails on`";

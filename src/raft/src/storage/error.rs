@@ -12,30 +12,30 @@ pub enum StorageError {
     Locked { path: PathBuf },
     #[error(
         "{path} is corrupt ({reason}); nothing was deleted. Save it for analysis, and rejoin with an empty data \
-         directory and a new ID: raftq cluster replace (docs/operations.md, `A file is corrupt`)"
+         directory and a new ID: raftq cluster replace (docs/operations/runbooks.md, `A file is corrupt`)"
     )]
     Corrupt { path: PathBuf, reason: String },
     #[error(
         "cannot use the data directory: {path} was {change} while the node was running. If you moved the data, move it \
-         back and restart the node; otherwise, use raftq cluster replace (docs/operations.md, `Replace a node`)"
+         back and restart the node; otherwise, use raftq cluster replace (docs/operations/membership.md, `Replace a node`)"
     )]
     Lost { path: PathBuf, change: &'static str },
     #[error(
         "no space is left for {path} ({reason}); free disk space, or delete files if `df -i` shows no free inodes, \
-         and restart the node (docs/operations.md, `A disk is full`)"
+         and restart the node (docs/operations/runbooks.md, `A disk is full`)"
     )]
     NoSpace { path: PathBuf, reason: String },
     #[error("cannot read or write {path}: {reason}; check the disk and its permissions, then restart the node")]
     Io { path: PathBuf, reason: String },
     #[error(
         "the data directory {path} is incomplete: {missing} is missing. If it was moved, move it back; if it is \
-         lost, empty the directory and rejoin with a new ID: raftq cluster replace (docs/operations.md, `Replace a \
+         lost, empty the directory and rejoin with a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a \
          node`)"
     )]
     StoreMissing { path: PathBuf, missing: &'static str },
     #[error(
         "the two stores in {path} are from different disks ({reason}). Restore a matching pair, or empty the \
-         directory and rejoin with a new ID: raftq cluster replace (docs/operations.md, `Replace a node`)"
+         directory and rejoin with a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a node`)"
     )]
     Mismatched { path: PathBuf, reason: String },
     #[error("{path} belongs to node {found}, but this is node {wanted}; correct the data directory or the ID")]

@@ -1,4 +1,4 @@
-//! A process that dies at any of its writes loses nothing that it acknowledged (docs/guarantees.md, P1).
+//! A process that dies at any of its writes loses nothing that it acknowledged (docs/about/guarantees.md, P1).
 //!
 //! The test runs itself as a child process that writes and aborts, and then opens the child's data directory.
 

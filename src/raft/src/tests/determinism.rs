@@ -1,4 +1,4 @@
-//! The same log produces the same rows, however it is split into chunks (docs/guarantees.md, P9).
+//! The same log produces the same rows, however it is split into chunks (docs/about/guarantees.md, P9).
 
 use std::sync::Arc;
 

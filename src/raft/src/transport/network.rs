@@ -212,7 +212,7 @@ impl RaftClient {
                     member = self.envelope.to,
                     entry = before,
                     "this member has lost entries that it had acknowledged: it uses an old copy of its data, or its \
-                     disk loses synced writes. It can also have lost its votes; replace it (docs/operations.md, \
+                     disk loses synced writes. It can also have lost its votes; replace it (docs/operations/membership.md, \
                      `Replace a node`)"
                 );
             }

@@ -141,7 +141,7 @@ impl NodeCore {
         }
         match now {
             Some(LocalPinEffect::Active(max)) => {
-                tracing::info!(%max, "this node pins the cluster's feature level (docs/operations.md, `Pin the feature level`)");
+                tracing::info!(%max, "this node pins the cluster's feature level (docs/operations/upgrades.md, `Pin the feature level`)");
             }
             Some(LocalPinEffect::TooLate(max)) => tracing::warn!(
                 %max, %in_force,

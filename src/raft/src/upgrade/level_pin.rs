@@ -1,5 +1,5 @@
 //! Pinning of the feature level. An operator pins the level on a node before an upgrade, and rollback remains possible
-//! until the level is unpinned (docs/operations.md, Upgrade).
+//! until the level is unpinned (docs/operations/upgrades.md, Upgrade).
 
 use std::sync::{
     Arc,

@@ -7,7 +7,7 @@ use super::{ConfigError, macros::settings};
 settings! {
     /// The raw settings for which commands a node runs, and as which user.
     pub struct RawCommands {
-        /// [User that commands run as](security.md#running-commands-as-another-user).
+        /// [User that commands run as](../operations/command-isolation.md).
         ///
         /// Type: user. Default: the node's user.
         user: String = "RAFTQ_COMMANDS_USER",

@@ -1,9 +1,9 @@
 //! Declares the settings of one section. Each is written once: its key in the file, its type, and the variable that
 //! overrides it.
 //!
-//! `scripts/dev/generate-reference` builds the table of keys in docs/configuration.md from the settings' doc comments,
-//! so their links are relative to that page. The last line of each comment has the form `Type: TYPE. Default: VALUE.`
-//! or `Type: TYPE. Required.`
+//! `scripts/dev/generate-reference` builds the table of keys in docs/reference/configuration.md from the settings' doc
+//! comments, so their links are relative to that page. The last line of each comment has the form `Type: TYPE. Default:
+//! VALUE.` or `Type: TYPE. Required.`
 
 use std::{path::PathBuf, str::FromStr};
 

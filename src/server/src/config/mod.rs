@@ -1,9 +1,9 @@
 //! The configuration of a node. `raw` holds the raw values, and [`Config`] holds the validated result.
 //!
-//! Each node has one TOML file (docs/configuration.md). Drop-in files override that file ([`drop_ins`]), `RAFTQ_*`
-//! variables override both, and flags take the highest precedence. Each source is parsed into [`Overrides`]. Parsing
-//! rejects unknown keys, and [`Config::load`] validates everything else before anything on disk changes. Every error
-//! message is one sentence that suggests a fix ([`ConfigError`]).
+//! Each node has one TOML file (docs/reference/configuration.md). Drop-in files override that file ([`drop_ins`]),
+//! `RAFTQ_*` variables override both, and flags take the highest precedence. Each source is parsed into [`Overrides`].
+//! Parsing rejects unknown keys, and [`Config::load`] validates everything else before anything on disk changes. Every
+//! error message is one sentence that suggests a fix ([`ConfigError`]).
 //!
 //! Relative paths are resolved against the current directory, as on a command line, and not against the file's
 //! location. The same file therefore works in a checkout and in an installation.

@@ -53,18 +53,18 @@ settings! {
         ///
         /// Type: `auto` or a path. Default: `auto`.
         shell: String = "RAFTQ_SHELL",
-        /// Allows an [open cluster](operations.md#three-machines-from-scratch), which other machines can reach without
-        /// TLS. Required to initialize an open cluster, or to open a cluster that started with TLS or on loopback
-        /// addresses.
+        /// Allows an [open cluster](../operations/deployment.md#three-machines-from-scratch), which other machines can
+        /// reach without TLS. Required to initialize an open cluster, or to open a cluster that started with TLS or on
+        /// loopback addresses.
         ///
         /// Type: boolean. Default: false.
         insecure: bool = "RAFTQ_INSECURE",
-        /// Highest feature level that this node allows the cluster to use. See [upgrades](operations.md#upgrade).
+        /// Highest feature level that this node allows the cluster to use. See [upgrades](../operations/upgrades.md).
         ///
         /// Type: integer ≥ 1. Default: none.
         feature_level_max: u32 = "RAFTQ_FEATURE_LEVEL_MAX",
-        /// Index of a log entry that [causes a panic](operations.md#a-request-that-raftq-fails-on). The node skips the
-        /// part of the entry that fails.
+        /// Index of a log entry that [causes a panic](../operations/runbooks.md#a-request-that-raftq-fails-on). The
+        /// node skips the part of the entry that fails.
         ///
         /// Type: integer ≥ 1. Default: none.
         leave_out_of: u64 = "RAFTQ_LEAVE_OUT_OF",
@@ -141,12 +141,12 @@ settings! {
 settings! {
     /// The retention limits for command output.
     pub struct RawOutput {
-        /// Maximum [stored output](#outputs) per stream of a command. With 0, raftq stores only the part that fits in
-        /// the job record.
+        /// Maximum [stored output](output-storage.md) per stream of a command. With 0, raftq stores only the part that
+        /// fits in the job record.
         ///
         /// Type: MiB. Default: 64.
         stream_mb: u64 = "RAFTQ_OUTPUT_STREAM_MB",
-        /// Maximum total [output](#outputs) on this node.
+        /// Maximum total [output](output-storage.md) on this node.
         ///
         /// Type: MiB. Default: 10% of the disk.
         node_mb: u64 = "RAFTQ_OUTPUT_NODE_MB",

@@ -10,7 +10,8 @@ use super::{ConfigError, home, macros::settings};
 settings! {
     /// The raw settings for the TLS mode and files of each port.
     pub struct RawTls {
-        /// Directory with the node's certificates, created by `raftq certs node`. See [security](security.md).
+        /// Directory with the node's certificates, created by `raftq certs node`. See
+        /// [security](../operations/security.md).
         ///
         /// Type: path. Default: none.
         dir: PathBuf = "RAFTQ_TLS_DIR",

@@ -1,4 +1,4 @@
-//! The HTTP API (docs/http.md): JSON over HTTP/1 and HTTP/2.
+//! The HTTP API (docs/clients/http.md): JSON over HTTP/1 and HTTP/2.
 //!
 //! ```text
 //!   listener ─► hyper ─► middleware ─► router ─► handler: decode ─► one call ─► encode

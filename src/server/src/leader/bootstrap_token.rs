@@ -1,4 +1,5 @@
-//! Creates the first token of a new cluster, for operators without a shell on a node (docs/security.md, Tokens).
+//! Creates the first token of a new cluster, for operators without a shell on a node (docs/operations/tokens.md,
+//! Tokens).
 //!
 //! The token is created before the initial settings, which mark the cluster as bootstrapped. After that the token file
 //! is ignored, because an old file must not restore a token that was revoked and deleted.

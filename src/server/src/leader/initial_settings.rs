@@ -1,6 +1,6 @@
 //! The initial settings of a cluster. The first leader that finds no settings in the state proposes the settings from
 //! its configuration file. After that, these values in the file are ignored
-//! (docs/configuration.md, Replicated settings).
+//! (docs/reference/configuration.md, Replicated settings).
 //!
 //! Bootstrapping the cluster and applying the settings are separate steps. After a crash between them, the next leader
 //! applies the settings.

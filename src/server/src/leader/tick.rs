@@ -76,7 +76,7 @@ fn next_check_delay(next: NextDeadline, now: EntryClocks) -> Duration {
 }
 
 /// An estimate of the cluster clock: the stamp of the newest entry, plus the time since this task noticed that entry.
-/// The estimate is a little behind the proposer's clock, so nothing expires too early (docs/guarantees.md, P10).
+/// The estimate is a little behind the proposer's clock, so nothing expires too early (docs/about/guarantees.md, P10).
 struct ClockEstimate {
     newest: ClusterMs,
     at: Boottime,

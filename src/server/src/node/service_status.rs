@@ -27,7 +27,7 @@ pub async fn report_status(node: Node) {
         if now.role == RaftRole::Pristine || is_led {
             (led_at, has_warned) = (Instant::now(), false);
         } else if led_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!("{sentence}; see `Two of three are down` in docs/operations.md");
+            tracing::warn!("{sentence}; see `Two of three are down` in docs/operations/runbooks.md");
         }
         if sentence != told {
             systemd::set_status(&sentence);

@@ -15,7 +15,7 @@ use tokio::{
 use super::ShutdownPhase;
 use crate::leader::PoolDrainHandle;
 
-/// How long running jobs can take to finish during a graceful shutdown (docs/operations.md, Restart).
+/// How long running jobs can take to finish during a graceful shutdown (docs/operations/maintenance.md, Restart).
 pub(crate) const JOBS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a follower waits for permission. A leader needs less time to drain its pool and transfer leadership.
 const PERMISSION_TIMEOUT: Duration = Duration::from_secs(18);

@@ -1,5 +1,5 @@
-//! Read-only queries, which turn a view of the queue into API types (docs/http.md). `cluster` reports the status of the
-//! members.
+//! Read-only queries, which turn a view of the queue into API types (docs/reference/http-api.md). `cluster` reports the
+//! status of the members.
 //!
 //! ```text
 //!   StateView ─► jobs::read ─► read_scope, redaction: what this reader can see ─► jobs::{select, list, failures}

@@ -78,7 +78,7 @@ impl Role {
         }
     }
 
-    /// Describes what the role permits, in the wording of docs/security.md.
+    /// Describes what the role permits, in the wording of docs/operations/tokens.md.
     pub fn description(self) -> &'static str {
         match self {
             Self::Read => "see jobs, queues, workers, schedules, settings, events and metrics",

@@ -1,5 +1,5 @@
-//! The permission table shown in docs/security.md. The state machine authorizes each command against its row, and each
-//! API route declares a row.
+//! The permission table shown in docs/operations/tokens.md. The state machine authorizes each command against its row,
+//! and each API route declares a row.
 
 use std::{slice, sync::Arc};
 
@@ -40,7 +40,7 @@ pub struct Requirement {
 }
 
 impl AccessAction {
-    /// The title of the action's row in docs/security.md.
+    /// The title of the action's row in docs/operations/tokens.md.
     #[cfg(test)]
     pub fn title(self) -> &'static str {
         match self {
@@ -213,7 +213,7 @@ pub fn command_name(command: &Command) -> &'static str {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../../../docs/security.md");
+    const PAGE: &str = include_str!("../../../../docs/operations/tokens.md");
 
     #[test]
     fn documentation_lists_permissions_for_each_action() {

@@ -51,7 +51,7 @@ pub struct CommandRequest {
     pub command: Command,
 }
 
-/// An idempotency key `NAME/N` (docs/http.md, Idempotency keys).
+/// An idempotency key `NAME/N` (docs/clients/http.md, Idempotency keys).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey {
     #[serde(deserialize_with = "text::shared")]

@@ -1,4 +1,4 @@
-//! Worker requests: claims and lease operations (docs/workers.md).
+//! Worker requests: claims and lease operations (docs/reference/worker-protocol.md).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
 /// One job of a batch: its spec, or the API's reason for rejecting the job.
 pub type BatchItem = Result<Arc<Spec>, Refusal>;
 
-/// A request for jobs from queues or by ID (docs/workers.md, Claim).
+/// A request for jobs from queues or by ID (docs/reference/worker-protocol.md, Claim).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub worker: Box<str>,
@@ -99,7 +99,7 @@ pub struct Free {
     pub time_s: Option<u64>,
 }
 
-/// One operation by a lease holder (docs/workers.md, The calls).
+/// One operation by a lease holder (docs/clients/writing-a-worker.md, The calls).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseItem {
     pub job: JobId,

@@ -54,7 +54,7 @@ pub struct Lease {
     pub holder: Arc<LeaseOwner>,
     /// The lease duration. A touch sets the deadline this far in the future.
     pub length_ms: u64,
-    /// `None` for a pool lease until another process becomes the leader (docs/jobs.md, Lost workers).
+    /// `None` for a pool lease until another process becomes the leader (docs/guides/retries.md, Lost workers).
     pub deadline: Option<ClusterMs>,
     /// The next expected `log_seq`. Lines with a lower number are duplicates and are dropped.
     pub log_next: u64,
@@ -233,7 +233,7 @@ order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant
 );
 
-/// A job's status as users see it, computed from its ops (docs/jobs.md, Lifecycle and statuses).
+/// A job's status as users see it, computed from its ops (docs/concepts.md, Lifecycle and statuses).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Status {
     Queued,

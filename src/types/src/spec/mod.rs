@@ -72,7 +72,7 @@ pub enum OnFailure {
     Error,
 }
 
-/// [`OnFailure`] combined with the job's failure hook (docs/jobs.md, Failure notifications).
+/// [`OnFailure`] combined with the job's failure hook (docs/guides/retries.md, Failure notifications).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FailureRule {
     /// `Bury` and `Error` use the cluster's hook, if any.

@@ -2,7 +2,7 @@
 //! jobs.
 //!
 //! The entry includes the maximum worker size, so the cluster can identify jobs that fit no worker
-//! (docs/jobs.md, Resource requests).
+//! (docs/guides/resources.md, Resource requests).
 
 use std::{cell::RefCell, time::Duration};
 

@@ -1,8 +1,8 @@
 //! Prefetched jobs, which wait in the holder so that no slot waits for the log between two short commands.
 //!
 //! The queue treats these jobs as started. No other worker can run them, and a cancellation is acknowledged as complete
-//! only after the holder has reported the outcome (docs/guarantees.md, P4). If anything prevents a job from starting,
-//! the holder releases the job without using up an attempt.
+//! only after the holder has reported the outcome (docs/about/guarantees.md, P4). If anything prevents a job from
+//! starting, the holder releases the job without using up an attempt.
 
 use std::time::Instant;
 

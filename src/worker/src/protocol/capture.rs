@@ -15,7 +15,7 @@ pub const TAIL_BYTES: usize = 32 * 1024;
 /// truncated at a character boundary.
 const LINE_BYTES: usize = LOG_LINE_BYTES_MAX + 64;
 
-/// The prefix of lines that are addressed to raftq (docs/commands.md, Progress and log lines).
+/// The prefix of lines that are addressed to raftq (docs/reference/job-environment.md, Progress and log lines).
 macro_rules! prefix {
     () => {
         "::raftq "

@@ -1,4 +1,4 @@
-//! The reasons for a failure that a runner can find out (docs/workers.md, Reasons, has all).
+//! The reasons for a failure that a runner can find out (docs/reference/worker-protocol.md, Reasons, has all).
 //!
 //! Less obvious cases: arguments that do not parse and a `stdin_file` that cannot be opened are `env_invalid`, because
 //! nothing ran and nothing would the next time. A result or jobs file that breaks its rules is `invalid_exit`, because

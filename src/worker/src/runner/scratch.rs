@@ -23,8 +23,8 @@ use serde::de::IgnoredAny;
 use super::{jobs_file, scratch_root::ScratchRoot};
 use crate::sys::user::OsUser;
 
-/// Together with the kept output of both streams, these stay below the 2 MiB that a job may have in all (docs/jobs.md,
-/// Limits).
+/// Together with the kept output of both streams, these stay below the 2 MiB that a job may have in all
+/// (docs/reference/jobs.md, Limits).
 pub const RESULT_BYTES_MAX: u64 = 512 * 1024;
 pub const JOBS_BYTES_MAX: u64 = 1024 * 1024;
 

@@ -19,7 +19,7 @@ use crate::{
 /// Runs a command until its error output refers to the section `heading`.
 fn is_sent_to(site: &Site, command: &str, heading: &str) {
     let words: Vec<&str> = command.split(' ').skip(1).collect();
-    let pointer = format!("docs/operations.md, `{heading}`");
+    let pointer = format!("docs/operations/runbooks.md, `{heading}`");
     eventually(&format!("`{command}` names `{heading}`"), SETTLE, || {
         Process::said(&site.cluster, &words).1.contains(&pointer).then_some(())
     });
@@ -27,7 +27,7 @@ fn is_sent_to(site: &Site, command: &str, heading: &str) {
 
 #[test]
 fn status_with_machines_down_points_to_procedure() {
-    let [status] = commands("In an emergency");
+    let [status] = commands("Runbooks");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -129,7 +129,7 @@ fn full_disk_procedure_restores_service() {
     let full = site.cluster.leader();
     full.fail(Fault::FullDisk);
     assert_eq!(full.wait_exit(SETTLE).code(), Some(1), "{}", full.log());
-    assert!(full.log().contains("docs/operations.md, `A disk is full`"), "{}", full.log());
+    assert!(full.log().contains("docs/operations/runbooks.md, `A disk is full`"), "{}", full.log());
     traffic.goes_on();
     full.mend(Fault::FullDisk);
     site.start(full.id);
@@ -177,7 +177,7 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
     fs::write(&file, &damaged).expect("writable");
     node.start_with(&[]);
     assert!(!node.wait_exit(Duration::from_secs(30)).success(), "it started");
-    for part in [file.to_str().expect("text"), "docs/operations.md, `A file is corrupt`"] {
+    for part in [file.to_str().expect("text"), "docs/operations/runbooks.md, `A file is corrupt`"] {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
 
@@ -216,7 +216,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     node.start_with(&[]);
     assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
     let add = format!("{add} 3 --api {} --peer {}", node.api, node.peer);
-    for part in [&*add, "docs/operations.md, `A duplicate node is running`"] {
+    for part in [&*add, "docs/operations/runbooks.md, `A duplicate node is running`"] {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
     assert_eq!(copy.end_with(Signal::SIGTERM, SETTLE), Some(0));

@@ -1,9 +1,9 @@
-//! Tests of the procedures in docs/operations.md. The tests extract the commands from the page and run them as written,
+//! Tests of the procedures in docs/operations/. The tests extract the commands from the pages and run them as written,
 //! while clients submit jobs and workers run them.
 //!
 //! ```text
-//!   docs/operations.md ──► page (commands of a section) ──► site (substitutes test addresses and paths) ──► sh
-//!                          traffic (background jobs) ──► afterward: a check of every job
+//!   docs/operations/ ──► page (commands of a section) ──► site (substitutes addresses and paths) ──► sh
+//!                        traffic (background jobs) ──► afterward: a check of every job
 //! ```
 //!
 //! Each test binds every command of its section to a variable, so a new command fails the test until it is covered.

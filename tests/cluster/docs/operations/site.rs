@@ -1,4 +1,4 @@
-//! Simulates the machines of docs/operations.md with the test harness.
+//! Simulates the machines of docs/operations/ with the test harness.
 
 use std::{
     cell::RefCell,

@@ -60,7 +60,8 @@ pub fn run(cluster: &Cluster, command: &str) -> Output {
 #[test]
 fn command_line_examples_run_as_written() {
     let cluster = Cluster::of_one();
-    let examples: Vec<Example> = blocks("docs/command-line.md", "").into_iter().flatten().collect();
+    let pages = ["docs/guides/submitting-jobs.md", "docs/guides/managing-jobs.md"];
+    let examples: Vec<Example> = pages.into_iter().flat_map(|page| blocks(page, "")).flatten().collect();
     assert!(examples.len() > 50, "{} are left", examples.len());
     for example in examples {
         run(&cluster, &example.command);
@@ -70,7 +71,7 @@ fn command_line_examples_run_as_written() {
 #[test]
 fn command_and_schedule_examples_run_as_written() {
     let cluster = Cluster::of_one();
-    for page in ["docs/commands.md", "docs/schedules.md"] {
+    for page in ["docs/reference/job-environment.md", "docs/guides/schedules.md"] {
         let blocks = blocks(page, "");
         assert!(!blocks.is_empty(), "{page} has none");
         for block in blocks {
@@ -83,27 +84,52 @@ fn command_and_schedule_examples_run_as_written() {
 
 #[test]
 fn job_examples_print_the_documented_output() {
-    check_documented_output("docs/jobs.md");
+    check_documented_output("docs/concepts.md");
+}
+
+#[test]
+fn pipeline_examples_print_the_documented_output() {
+    check_documented_output("docs/guides/pipelines.md");
+}
+
+#[test]
+fn retry_examples_print_the_documented_output() {
+    check_documented_output("docs/guides/retries.md");
+}
+
+#[test]
+fn resource_examples_print_the_documented_output() {
+    check_documented_output("docs/guides/resources.md");
+}
+
+#[test]
+fn deduplication_examples_print_the_documented_output() {
+    check_documented_output("docs/guides/deduplication.md");
+}
+
+#[test]
+fn retention_examples_print_the_documented_output() {
+    check_documented_output("docs/guides/retention.md");
 }
 
 #[test]
 fn batch_examples_print_the_documented_output() {
-    check_documented_output("docs/batches.md");
+    check_documented_output("docs/guides/batches.md");
 }
 
 #[test]
 fn gpu_examples_print_the_documented_output() {
-    check_documented_output("docs/gpus.md");
+    check_documented_output("docs/guides/gpus.md");
 }
 
 #[test]
 fn limit_examples_print_the_documented_output() {
-    check_documented_output("docs/limits.md");
+    check_documented_output("docs/guides/limits-and-fairness.md");
 }
 
 #[test]
 fn pattern_examples_print_the_documented_output() {
-    check_documented_output("docs/patterns.md");
+    check_documented_output("docs/guides/patterns.md");
 }
 
 /// Runs a page's commands on a new cluster, and checks that each command prints the page's lines in order.
@@ -127,7 +153,7 @@ fn check_documented_output(page: &str) {
 fn failure_examples_have_documented_outcomes() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
-    let examples: Vec<Example> = blocks("docs/failures.md", "").into_iter().flatten().collect();
+    let examples: Vec<Example> = blocks("docs/guides/failed-jobs.md", "").into_iter().flatten().collect();
     assert!(examples.len() > 15, "{} are left", examples.len());
     for example in examples {
         let printed = String::from_utf8(run(&cluster, &example.command).stdout).expect("text");
@@ -141,7 +167,7 @@ fn failure_examples_have_documented_outcomes() {
 
 #[test]
 fn backup_examples_restore_the_jobs_on_a_new_node() {
-    let examples: Vec<Example> = blocks("docs/backup.md", "").into_iter().flatten().collect();
+    let examples: Vec<Example> = blocks("docs/operations/backup.md", "").into_iter().flatten().collect();
     let [backup, restore, resume] = &examples[..] else { panic!("expected 3 commands, found {}", examples.len()) };
     let (old, new) = (Cluster::of_one(), Cluster::of_one());
     run(&old, "raftq submit -q later -- true");
@@ -160,7 +186,7 @@ fn http_examples_run_as_written() {
         return;
     }
     let cluster = Cluster::start();
-    let examples = blocks("docs/http.md", "## Quick start with curl").swap_remove(0);
+    let examples = blocks("docs/clients/http.md", "## Quick start with curl").swap_remove(0);
     assert!(examples.len() > 10, "{} are left", examples.len());
     for Example { command, printed } in examples {
         let servers = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"].into_iter().zip(cluster.servers());

@@ -1,4 +1,4 @@
-//! Runs the commands in docs/workers.md and docs/runners.md. The Python client's tests run the complete example.
+//! Runs the commands in the pages about workers. The Python client's tests run the complete example.
 
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use crate::{
 };
 
 fn first_block(heading: &str) -> Vec<Example> {
-    blocks("docs/workers.md", heading).swap_remove(0)
+    blocks("docs/guides/workers.md", heading).swap_remove(0)
 }
 
 /// Returns the command's standard output and standard error.
@@ -22,7 +22,7 @@ fn printed_by(cluster: &Cluster, command: &str) -> String {
 fn worker_examples_start_and_drain_a_worker() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
-    let blocks = blocks("docs/workers.md", "## `raftq worker`");
+    let blocks = blocks("docs/guides/workers.md", "## `raftq worker`");
     let (start, list) = (&blocks[0][0].command, &blocks[1][0].command);
     let _worker = Process::start(&cluster, "worker", &start.split(' ').skip(1).collect::<Vec<_>>());
     eventually("the worker is listed", SETTLE, || printed_by(&cluster, list).contains("gpu-1").then_some(()));
@@ -40,7 +40,7 @@ fn worker_examples_start_and_drain_a_worker() {
 fn protocol_examples_finish_a_job_and_evict_the_worker() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
-    let calls = first_block("## The calls");
+    let calls = blocks("docs/clients/writing-a-worker.md", "## The calls").swap_remove(0);
     for Example { command, printed } in &calls {
         let output = printed_by(&cluster, command);
         assert!(printed[0].split("...").all(|part| output.contains(part)), "`{command}` printed {output}");
@@ -61,7 +61,7 @@ fn autoscaler_examples_submit_and_inspect_jobs() {
     await_newest_level(&cluster);
     // On the page, job 1 is the autoscaler's.
     run(&cluster, "raftq submit -q raftq-runners -- true");
-    let examples = blocks("docs/runners.md", "").into_iter().flatten();
+    let examples = blocks("docs/guides/slurm-and-lsf.md", "").into_iter().flatten();
     for Example { command, printed } in examples.filter(|example| !example.command.starts_with("raftq runners ")) {
         let output = printed_by(&cluster, &command);
         assert!(!command.starts_with("raftq submit ") || output.lines().any(|line| line == printed[0]), "{output}");

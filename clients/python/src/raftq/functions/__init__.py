@@ -244,7 +244,7 @@ class Pending(Generic[T]):
 
     @property
     def status(self) -> str | None:
-        """The job's current status; see docs/jobs.md."""
+        """The job's current status; see docs/reference/jobs.md."""
         return self.job.refresh().status
 
     def ready(self) -> bool:

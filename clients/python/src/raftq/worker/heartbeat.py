@@ -29,7 +29,7 @@ class Heartbeat:
         self._thread: threading.Thread | None = None
 
     def enter(self, name: str, **entry: object) -> None:
-        """Adds a registration. `entry` has the fields of docs/workers.md, Registration."""
+        """Adds a registration. `entry` has the fields of docs/reference/worker-protocol.md, Registration."""
         self._entries[name] = {**entry, "ttl_ms": int(TTL_S * 1000)}
         self._changed.set()
         if self._thread is None:

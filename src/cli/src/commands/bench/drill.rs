@@ -4,7 +4,7 @@
 //! (`--do 'scripts/cluster kill-leader'`). The gap of a round is the longest period without any response from the
 //! cluster before the next round. The drill fails if an acknowledged job is missing, or if a job was granted again
 //! during a valid lease. The drill also reads from all members, and [`raftq_common::checker`] checks the observed job states
-//! against docs/guarantees.md.
+//! against docs/about/guarantees.md.
 
 use std::{collections::HashMap, time::Duration};
 

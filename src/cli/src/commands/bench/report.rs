@@ -16,7 +16,7 @@ pub struct RunConditions {
     pub mode: &'static str,
     pub version: String,
     pub nodes: Vec<String>,
-    /// The guarantee of every acknowledgment (docs/guarantees.md, P1).
+    /// The guarantee of every acknowledgment (docs/about/guarantees.md, P1).
     pub durability: &'static str,
     pub cores: usize,
     pub batch: u32,

@@ -1,4 +1,4 @@
-//! Reports which nodes pin the feature level (docs/operations.md, Upgrade).
+//! Reports which nodes pin the feature level (docs/operations/upgrades.md, Upgrade).
 
 use raftq_api::ClusterStatus;
 

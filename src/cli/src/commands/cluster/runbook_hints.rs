@@ -1,4 +1,4 @@
-//! Maps problems in `raftq cluster status` to sections of docs/operations.md.
+//! Maps problems in `raftq cluster status` to sections of docs/operations/runbooks.md.
 
 use raftq_api::ClusterStatus;
 
@@ -8,14 +8,14 @@ pub fn runbook_hints(status: &ClusterStatus) -> Vec<&'static str> {
         return Vec::new();
     }
     if status.leader.is_none() {
-        return vec!["see docs/operations.md, `Two of three are down`"];
+        return vec!["see docs/operations/runbooks.md, `Two of three are down`"];
     }
     let is_down = status.members.iter().any(|member| member.reachable == Some(false));
     let is_full = matches!(status.space.as_deref(), Some("low" | "full"));
     let known = [
-        (is_down, "see docs/operations.md, `One machine is down`"),
-        (is_full, "see docs/operations.md, `A disk is full`"),
-        (status.clock_problem.is_some(), "see docs/operations.md, `A clock is wrong`"),
+        (is_down, "see docs/operations/runbooks.md, `One machine is down`"),
+        (is_full, "see docs/operations/runbooks.md, `A disk is full`"),
+        (status.clock_problem.is_some(), "see docs/operations/runbooks.md, `A clock is wrong`"),
     ];
     known.into_iter().filter_map(|(is_so, advice)| is_so.then_some(advice)).collect()
 }

@@ -1,4 +1,4 @@
-//! Warnings about who can run commands on a cluster (docs/security.md).
+//! Warnings about who can run commands on a cluster (docs/operations/security.md).
 
 use raftq_api::ClusterStatus;
 
@@ -6,10 +6,10 @@ use raftq_api::ClusterStatus;
 pub fn insecure_warning(status: &ClusterStatus) -> Option<String> {
     match (&status.insecure, &status.open) {
         (Some(insecure), _) if status.auth.as_deref() == Some("require") => Some(format!(
-            "{insecure} accepts connections without TLS, so others on the network can read the tokens (docs/security.md)"
+            "{insecure} accepts connections without TLS, so others on the network can read the tokens (docs/operations/security.md)"
         )),
         (Some(insecure), _) => Some(format!(
-            "anyone who can connect to {insecure} controls the cluster: set up TLS and tokens (docs/security.md)"
+            "anyone who can connect to {insecure} controls the cluster: set up TLS and tokens (docs/operations/security.md)"
         )),
         (None, Some(open)) => {
             Some(format!("anyone who can connect to {open} can run commands: require tokens with `raftq auth require`"))

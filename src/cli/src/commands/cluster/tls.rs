@@ -1,4 +1,4 @@
-//! Summaries and warnings about a node's TLS configuration (docs/security.md).
+//! Summaries and warnings about a node's TLS configuration (docs/operations/security.md).
 
 use raftq_api::{ClusterStatus, TlsPortView};
 use raftq_common::tls::{NEW_HOST_HINT, renewal_hint};
@@ -67,7 +67,7 @@ mod tests {
         let expect = [
             "clients connect to node 2 without TLS, from 10.0.0.9",
             "the certificate api of node 2 expires in 3 days; renew it with `raftq certs renew` or your own CA",
-            "the certificate peer-ca of node 2 expires in 9 days; replace this CA as in docs/security.md, `When certificates expire`",
+            "the certificate peer-ca of node 2 expires in 9 days; replace this CA as in docs/operations/certificates.md, `When certificates expire`",
             &format!("clients reject node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
         ];
         assert_eq!(tls_warnings(&status, 0), expect);

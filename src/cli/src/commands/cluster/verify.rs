@@ -1,4 +1,5 @@
-//! `raftq cluster verify` without a file: checks whether the members have the same state (docs/guarantees.md, P9).
+//! `raftq cluster verify` without a file: checks whether the members have the same state (docs/about/guarantees.md,
+//! P9).
 //!
 //! Members keep applying entries during the check, so hashes are comparable only at the same index. The leader
 //! periodically makes all members store their hash at the same entry, so the last stored hashes usually share an index.

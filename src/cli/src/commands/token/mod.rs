@@ -1,4 +1,4 @@
-//! `raftq token` and `raftq login`: API tokens and their permissions (docs/security.md).
+//! `raftq token` and `raftq login`: API tokens and their permissions (docs/operations/tokens.md).
 
 mod revoke;
 

@@ -1,4 +1,5 @@
-//! The calls that a lease holder makes: start, touch, finish, release and bury (docs/workers.md, The calls).
+//! The calls that a lease holder makes: start, touch, finish, release and bury (docs/clients/writing-a-worker.md, The
+//! calls).
 //!
 //! Every call includes its lease ID, and only the op's current lease can change anything (P3). Each op stores its last
 //! lease and how that lease terminated. A retry of the terminating call therefore succeeds, even after the job has

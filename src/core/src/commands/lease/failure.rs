@@ -1,5 +1,5 @@
 //! Handles a finish call that reports a failure. The failure reason determines whether the op is retried
-//! (docs/scheduling.md, Retries).
+//! (docs/reference/scheduling.md, Retries).
 
 use raftq_types::{
     command::FailureDetails,

@@ -66,7 +66,7 @@ pub fn touch(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction
 }
 
 /// Resets a lease's deadline. A pool lease has no deadline while its node is the leader, and the deadline that it
-/// receives afterward cannot be extended (docs/jobs.md, Lost workers).
+/// receives afterward cannot be extended (docs/guides/retries.md, Lost workers).
 fn renew(lease: &mut Lease, now: ClusterMs) {
     if lease.holder.leader_term.is_none() {
         lease.deadline = Some(now.after(lease.length_ms));

@@ -1,4 +1,5 @@
-//! The `claim` command, which reserves ready jobs for a worker with free slots (docs/workers.md, Claim).
+//! The `claim` command, which reserves ready jobs for a worker with free slots (docs/reference/worker-protocol.md,
+//! Claim).
 //!
 //! A claim repeatedly takes the first job that the [`crate::scheduler`] finds for its remaining resources.
 //!

@@ -1,4 +1,4 @@
-//! Reserves capacity for a job that lower-priority jobs would otherwise starve (docs/scheduling.md, Order).
+//! Reserves capacity for a job that lower-priority jobs would otherwise starve (docs/reference/scheduling.md, Order).
 //!
 //! A job with large needs or several limit groups could wait forever while other jobs use all capacity that becomes
 //! free. After the job has waited for a minute, one worker stops claiming lower-priority jobs until the job fits, and a

@@ -1,4 +1,4 @@
-//! Handles failures that the machine may have caused (docs/scheduling.md, Excluded workers).
+//! Handles failures that the machine may have caused (docs/reference/scheduling.md, Excluded workers).
 //!
 //! A misconfigured machine fails a job within a millisecond, so it would consume nearly all jobs in a queue. The job is
 //! therefore offered to the other workers, and fails only when none remains:

@@ -1,4 +1,4 @@
-//! Decides what happens when a submitted job's unique key is taken (docs/jobs.md, Unique keys).
+//! Decides what happens when a submitted job's unique key is taken (docs/guides/deduplication.md, Unique keys).
 
 use std::sync::Arc;
 

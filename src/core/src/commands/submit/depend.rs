@@ -1,5 +1,5 @@
 //! Resolves a batch's dependencies by ID, by relative position and by name, and rejects dependencies that can never be
-//! satisfied (docs/jobs.md, Dependencies).
+//! satisfied (docs/guides/pipelines.md, Dependencies).
 
 use std::sync::Arc;
 

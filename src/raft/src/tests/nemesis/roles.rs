@@ -11,7 +11,7 @@ use raftq_types::{
 
 use super::{super::*, TICK, client::SharedState};
 
-/// The roles that allow a client command, according to docs/security.md.
+/// The roles that allow a client command, according to docs/operations/tokens.md.
 pub fn allowed_roles(command: &Command) -> &'static [Role] {
     match command {
         Command::Claim(_) | Command::Leases { .. } => &[Role::Work, Role::Admin],

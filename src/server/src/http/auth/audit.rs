@@ -1,5 +1,5 @@
 //! The audit log: one line in the node's log for each administrative action and each denied request
-//! (docs/security.md, Audit log).
+//! (docs/reference/security-model.md, Audit log).
 //!
 //! Audit lines never contain a secret, a body, an environment or an argument. They include the request path without the
 //! query string, and the response fields listed in [`AUDITED_FIELDS`].

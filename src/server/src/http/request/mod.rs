@@ -42,8 +42,8 @@ use crate::{
     views::{read_scope::ReadScope, redaction::Redaction},
 };
 
-/// The maximum request body size (docs/http.md, Limits). This is enough for 10,000 typical jobs, and many bodies of
-/// this size fit in memory concurrently.
+/// The maximum request body size (docs/reference/http-api.md, Limits). This is enough for 10,000 typical jobs, and many
+/// bodies of this size fit in memory concurrently.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The maximum body size for requests that need no token. Only login and logout have a body, and a higher limit would
 /// let unauthenticated clients exhaust this node's memory.

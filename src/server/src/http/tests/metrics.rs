@@ -8,7 +8,7 @@ use super::*;
 
 /// The extensions of the files that can refer to metrics.
 const PAGES: [&str; 3] = ["md", "yml", "json"];
-/// The name of a package in docs/http.md.
+/// The name of a package in docs/clients/http.md.
 const GENERATED_CLIENT: &str = "raftq_api";
 /// The key in `meta` under which the Python client stores the index of an array job.
 const ARRAY_INDEX_KEY: &str = "raftq_index";

@@ -1,4 +1,4 @@
-//! Checks against a running node, for every route, that access to jobs matches docs/security.md.
+//! Checks against a running node, for every route, that access to jobs matches docs/operations/tokens.md.
 
 use std::collections::BTreeMap;
 

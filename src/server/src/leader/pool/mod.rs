@@ -11,7 +11,7 @@
 //! A [`session::PoolSession`] is the pool's work in one leader term. The outcome of each run is determined by the same
 //! [`LeaseHolder`] that remote workers use. The pool's leases are bound to (term, node, incarnation). They have no
 //! deadline during the leader term, so the pool does not renew them and a stall cannot cause a lease to expire
-//! (docs/jobs.md, Lost workers).
+//! (docs/guides/retries.md, Lost workers).
 //!
 //! While commands are short, the pool also prefetches jobs, so that no slot waits for the log between two commands
 //! ([`LeaseHolder::take_prefetched`]).

@@ -216,7 +216,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             max: asked.all,
             lease_ms: None,
             // The claim starts the jobs in the same entry. So a job whose cancel is acknowledged either has started or
-            // never will (docs/guarantees.md, P4).
+            // never will (docs/about/guarantees.md, P4).
             start: true,
             free: Some(free_capacity.to_claim_resources(None)),
             named_resources,
