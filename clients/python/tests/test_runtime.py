@@ -42,7 +42,7 @@ def own_loop():
 async def leave_task():
     before = state.get("task")
     state["task"] = asyncio.ensure_future(asyncio.sleep(600))
-    return before is None or before.cancelled()
+    return before is None or not before.done()
 
 @task
 async def slow_async():
@@ -209,7 +209,7 @@ def is_alive(process: int) -> bool:
 
 
 @pytest.mark.parametrize("mode", [(), ("--threads", "--slots", "3")], ids=["processes", "threads"])
-def test_async_jobs_share_connections_but_not_tasks(app: App, mode: tuple[str, ...]) -> None:
+def test_async_jobs_share_connections_and_tasks(app: App, mode: tuple[str, ...]) -> None:
     tasks = app.load()
     app.start(*mode)
     for _ in range(3):

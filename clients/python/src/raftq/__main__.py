@@ -6,13 +6,15 @@ import argparse
 import logging
 import os
 import sys
-from contextlib import closing
+import threading
+from contextlib import ExitStack, closing
 
 from .client import Client
 from .errors import ApiError
 from .functions.loader import LoadError, load
 from .functions.schedules import sync_in_background
 from .worker import Worker, log_setup, orphan_reaper
+from .worker.lifespan import SHUTDOWN_S
 from .worker.prefork import autoreload
 from .worker.prefork.dispatcher import Dispatcher
 from .worker.prefork.pool import ProcessPool, RecyclePolicy
@@ -22,7 +24,7 @@ log = logging.getLogger("raftq")
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Runs the command. Returns 0 after a requested stop, and 2 after a usage error or a rejected claim."""
+    """Runs the command. Returns 0 after a requested stop, 1 if a lifespan hook broke, and 2 after a usage or startup error."""
     parser = argparse.ArgumentParser(prog="raftq-python", description="Runs Python functions as raftq jobs.")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     worker = commands.add_parser("worker", help="run the functions that the modules register with @client.task")
@@ -102,14 +104,31 @@ def _run_in_threads(args: argparse.Namespace) -> int:
     client = load(args.modules)
     log_setup.set_default_levels()
     functions = client.functions
-    if functions.limits:
-        log.warning("cannot stop a thread, so these functions have no time limit: %s", ", ".join(functions.limits))
+    if functions.blocking_limits:
+        log.warning("cannot stop a thread, so these functions have no time limit: %s", ", ".join(functions.blocking_limits))
     if args.gpus:
         log.warning("threads share one device list, so each function must use only the devices in raftq.current_task().gpus")
-    with _worker(client, args, functions.queues, functions.kinds) as worker:
+    worker = _worker(client, args, functions.queues, functions.kinds)
+    # A coroutine that blocks the shared loop would keep asynchronous shutdown code from ever finishing.
+    shutdown_limit = threading.Timer(SHUTDOWN_S, _abandon_shutdown)
+    shutdown_limit.daemon = True
+    with ExitStack() as stack:
+        stack.callback(shutdown_limit.cancel)
+        try:
+            stack.enter_context(functions.lifespan.running(worker.stop))
+        except Exception as error:
+            log.exception("cannot start a lifespan hook")
+            raise LoadError(f"cannot start a lifespan hook: {error!r}") from None
+        stack.callback(shutdown_limit.start)
+        stack.enter_context(worker)
         sync_in_background(client, functions.schedules)
-        worker.run(functions.run)
-    return 0
+        worker.run(functions.run_in_thread)
+    return 1 if functions.lifespan.is_aborted else 0
+
+
+def _abandon_shutdown() -> None:
+    log.error("cannot shut down the lifespan hooks: they are still running after %g s", SHUTDOWN_S)
+    os._exit(1)
 
 
 def _worker(

@@ -6,7 +6,7 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _endpoints as endpoints
@@ -30,6 +30,7 @@ from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .testing import FakeCluster, Handler
 from .worker import Worker
+from .worker.lifespan import L
 from .worker.middleware import A
 from .worker.resources import Gpus, Resources
 from .worker.slots import blocking_wait
@@ -83,14 +84,15 @@ class Client(PicklableClient):
         if self.fake_cluster is not None:
             return self.fake_cluster.respond(call)
         self._reset_after_fork()
+        idle = self._idle  # `_redirected` can replace the attribute during the call.
         try:
-            session = self._idle.pop()
+            session = idle.pop()
         except IndexError:
             session = self.session()
         try:
             return session.call(call, self.timeout if timeout is None else timeout)
         finally:
-            self._idle.append(session)
+            idle.append(session)
 
     def _reset_after_fork(self) -> None:
         """Discards the connections, idempotency keys and queued calls that belong to the parent process."""
@@ -349,20 +351,51 @@ class Client(PicklableClient):
         """
         return self.functions.around(hook)
 
+    def lifespan(self, hook: L) -> L:
+        """Registers code that each worker process runs before its first job and after its last job.
+
+            @client.lifespan
+            async def database():
+                async with pool:
+                    yield
+
+        The hook can be synchronous or asynchronous. An asynchronous hook shares its event loop with the functions.
+        """
+        self.functions.lifespan.add(hook)
+        return hook
+
     @contextmanager
-    def testing(self, *, run: bool = True, handlers: Mapping[str, Handler] | None = None) -> Iterator[list[Job]]:
+    def testing(
+        self, *, run: bool = True, handlers: Mapping[str, Handler] | None = None, lifespan: bool = False
+    ) -> Iterator[list[Job]]:
         """Replaces the cluster with an in-memory fake, and yields the list of submitted jobs.
 
         Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
+        With `lifespan`, the lifespan hooks run around the block.
         """
         before = self.fake_cluster
         self.fake_cluster = fake = FakeCluster(
             self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers
         )
         try:
-            yield fake.jobs
+            with self.functions.lifespan.running() if lifespan else nullcontext():
+                yield fake.jobs
         finally:
             self.fake_cluster = before
+
+    @contextmanager
+    def _redirected(self, servers: str) -> Iterator[None]:
+        """Sends the requests in the block to a test node, without this client's credentials."""
+        before = self._nodes, self._idle, self.settings, self.fake_cluster
+        self._nodes, self._idle, self.fake_cluster = NodeSelector(servers, None, Credentials("")), deque(), None
+        self.settings = {**self.settings, "servers": servers, "ca": None, "token": "", "token_file": None}
+        self.functions.workers.invalidate()
+        try:
+            yield
+        finally:
+            self.close()
+            self._nodes, self._idle, self.settings, self.fake_cluster = before
+            self.functions.workers.invalidate()
 
     def close(self) -> None:
         """Closes idle connections. The client remains usable."""

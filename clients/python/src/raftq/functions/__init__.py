@@ -27,6 +27,8 @@ from .._transport.request import encoder
 from ..errors import NotFound
 from ..job import SETTLED
 from ..spec import FunctionOptions, Spec
+from ..worker.coroutine_watch import CoroutineWatch
+from ..worker.lifespan import Lifespan
 from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, is_generator_function
 from . import options as function_options
@@ -271,6 +273,7 @@ class FunctionRegistry:
         self._definitions: dict[str, Definition] = {}
         self._shadowed: list[Callable[..., Any]] = []
         self.pipeline = Pipeline()
+        self.lifespan = Lifespan(self.pipeline)
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
@@ -323,7 +326,7 @@ class FunctionRegistry:
     def _aio_client(self) -> aio.Client:
         from .. import aio  # noqa: PLC0415
 
-        if self._aio is None:
+        if self._aio is None or self._aio.settings != self._client.settings:
             self._aio = aio.Client(**self._client.settings)
         self._aio.timeout = self._client.timeout
         return self._aio
@@ -354,6 +357,11 @@ class FunctionRegistry:
         return {name: limit for name, limit in limits.items() if limit is not None}
 
     @property
+    def blocking_limits(self) -> list[str]:
+        """The synchronous functions that declare a time limit, which only a child process can enforce."""
+        return [name for name in self.limits if not isinstance(self._known[name], AsyncFunction)]
+
+    @property
     def schedules(self) -> dict[str, dict[str, Any]]:
         """The schedule of each periodic function."""
         schedules = {name: function.schedule for name, function in self._known.items()}
@@ -361,6 +369,13 @@ class FunctionRegistry:
 
     def run(self, task: Task) -> Any:
         """Runs the function that `task` refers to, and returns the result."""
+        return self._run(task, None)
+
+    def run_in_thread(self, task: Task) -> Any:
+        """Like `run`, but cancels an asynchronous function that must stop, because no parent process supervises the job."""
+        return self._run(task, CoroutineWatch)
+
+    def _run(self, task: Task, new_watch: type[CoroutineWatch] | None) -> Any:
         call = task.args if isinstance(task.args, dict) else {}
         name = str(call.get("function"))
         function = self._known.get(name)
@@ -368,9 +383,10 @@ class FunctionRegistry:
             return self._defer_unknown(task, name)
         function_options.reject_expired(call)
         task.retry_on = function.options.get("retry_on", BaseException)
+        watch = new_watch(task, function_options.time_limit(call, function.options.get("timeout_s"))) if new_watch else None
         before = _running.set(task)
         try:
-            self.pipeline.run(functools.partial(_invoke, function, call), task)
+            self.pipeline.run(functools.partial(_invoke, function, call), task, watch)
             task.is_removed = bool(call.get("remove", function.options.get("remove")))
             return self._encoded(task.result, call) if self._encodes or "hands_on" in call else task.result
         finally:

@@ -6,6 +6,7 @@ import copy
 import hashlib
 import inspect
 import json
+import math
 import time
 import traceback
 import warnings
@@ -89,6 +90,12 @@ def arguments(call: Invocation, task: Task) -> list[Any]:
     """Returns the positional arguments. In a chain, the previous step's result comes first."""
     args = list(call.get("args", ()))
     return [task.job["results"][-1], *args] if call.get("takes_result") else args
+
+
+def time_limit(call: Invocation, declared: float | None) -> float:
+    """Returns the time limit in seconds, from the invocation or else from the decorator."""
+    limit = call.get("timeout_s", declared)
+    return limit if isinstance(limit, (int, float)) else math.inf
 
 
 def reject_expired(call: Invocation) -> None:

@@ -57,6 +57,9 @@ class WorkerDirectory:
         self._refresh(PASS_ON_S)
         return self._has_legacy_workers or kind_of(function) in self._kinds
 
+    def invalidate(self) -> None:
+        self._refreshed_at = -math.inf
+
     def _refresh(self, age_max: float) -> None:
         if now() < self._refreshed_at + age_max:
             return

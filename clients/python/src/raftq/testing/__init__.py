@@ -23,6 +23,7 @@ from ..spec import Spec, unknown_field
 from ..worker.middleware import Pipeline
 from ..worker.task import Task, invoke_handler
 from . import conflicts, groups
+from .node import Node as Node
 from .settings import FakeSettings
 
 if TYPE_CHECKING:

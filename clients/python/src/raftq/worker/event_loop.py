@@ -1,18 +1,18 @@
 """Runs the coroutines of all jobs on one event loop per process, so that jobs can share connection pools.
 
-A child process runs the loop in its main thread, and only while a coroutine is active. Threaded workers and tests share a loop
-in a background thread. This module imports asyncio, which is slow, so import the module only when a job needs it.
+A child process runs the loop in its main thread, during coroutines and between jobs. Threaded workers and tests share a loop in a
+background thread. The asyncio tasks that a job creates outlive the job, because they can belong to a pool that later jobs use.
+
+This module imports asyncio, which is slow, so import the module only when a job needs it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
-import logging
 import os
 import threading
 import warnings
-import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
@@ -20,17 +20,14 @@ from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
-log = logging.getLogger("raftq")
-
-# How long the asyncio tasks that a job leaves behind have to handle their cancellation.
-CANCEL_WAIT_S = 5.0
+# How long the remaining asyncio tasks of an exiting process have to handle their cancellation.
+CANCEL_WAIT_S = 1.0
+# How often a running coroutine is checked for a reason to cancel it.
+WATCH_INTERVAL_S = 0.2
 # How often a job that has not started checks whether the shared loop is blocked.
 POLL_INTERVAL_S = 0.05
 # All slots share the loop's executor, so jobs that wait for each other could exhaust the small default pool.
 EXECUTOR_THREADS_MAX = 4096
-
-#: The asyncio tasks that the current job has created.
-_job_tasks: contextvars.ContextVar[weakref.WeakSet[asyncio.Future[Any]]] = contextvars.ContextVar("job_tasks")
 
 
 class _MainLoop:
@@ -40,7 +37,6 @@ class _MainLoop:
 
     def __init__(self) -> None:
         self.loop = _current_or_new_loop()
-        _track_tasks(self.loop)
 
     def wait(self, future: Future[Any]) -> None:
         # A synchronous function that called `asyncio.run` has unset the thread's loop.
@@ -54,7 +50,6 @@ class _ThreadLoop:
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
         self.loop.set_default_executor(ThreadPoolExecutor(EXECUTOR_THREADS_MAX, "raftq executor"))
-        _track_tasks(self.loop)
         #: Whether a coroutine is synchronously waiting for another job, which therefore can't use this loop.
         self.is_blocked = False
         self.thread = threading.Thread(target=self._run, name="raftq event loop", daemon=True)
@@ -98,6 +93,45 @@ def _process_loops() -> _Loops:
     return _loops.setdefault(os.getpid(), _Loops())
 
 
+def _main_loop() -> asyncio.AbstractEventLoop | None:
+    """Returns the main thread's loop, if a job or a lifespan hook has used one."""
+    main = _process_loops().main
+    if main is None or main.loop.is_closed():
+        return None
+    asyncio.set_event_loop(main.loop)
+    return main.loop
+
+
+def run_until_readable(descriptor: int) -> None:
+    """Runs the background tasks on the main thread's loop until `descriptor` is readable. Does nothing without a loop."""
+    loop = _main_loop()
+    if loop is None:
+        return
+    readable: list[None] = []
+
+    def stop() -> None:
+        readable.append(None)
+        loop.stop()
+
+    loop.add_reader(descriptor, stop)
+    try:
+        while not readable:
+            # A background task that raises one of these exceptions ends only itself.
+            with suppress(SystemExit, KeyboardInterrupt):
+                loop.run_forever()
+    finally:
+        loop.remove_reader(descriptor)
+
+
+def cancel_remaining_tasks() -> None:
+    """Lets the tasks on the main thread's loop clean up before the process exits."""
+    loop = _main_loop()
+    if loop is not None and (tasks := asyncio.all_tasks(loop)):
+        for task in tasks:
+            task.cancel()
+        loop.run_until_complete(asyncio.wait(tasks, timeout=CANCEL_WAIT_S))
+
+
 @contextmanager
 def blocking() -> Iterator[None]:
     """Marks a synchronous wait for another job. If the caller is blocking the shared loop, new jobs use a different loop."""
@@ -126,8 +160,13 @@ class JobPortal:
     Context variables are copied in both directions, so that synchronous and asynchronous middleware can be mixed.
     """
 
-    def __init__(self, *, owns_process: bool) -> None:
-        """`owns_process` means that the job is alone in this process, and can run the loop in the main thread."""
+    def __init__(self, *, owns_process: bool, on_cancel: Callable[[], None] = lambda: None) -> None:
+        """`owns_process` means that the job is alone in this process, and can run the loop in the main thread.
+
+        `on_cancel` is called if the asyncio task is canceled between two awaitables.
+        """
+        self._on_cancel = on_cancel
+        self._current: _Step | None = None
         self._finished: Future[None] = Future()
         self._steps: asyncio.Queue[_Step | None]
         self._task: asyncio.Task[None]
@@ -135,14 +174,20 @@ class JobPortal:
             while not self._start(_process_loops().select(owns_process=owns_process)):
                 pass
 
-    def run(self, awaitable: Awaitable[T]) -> T:
-        """Awaits `awaitable` and returns its result. An interrupt of the calling thread cancels the awaitable."""
+    def run(self, awaitable: Awaitable[T], should_cancel: Callable[[], bool] | None = None) -> T:
+        """Awaits `awaitable` and returns its result.
+
+        The awaitable is canceled if the calling thread is interrupted, or if `should_cancel` returns true. Only a loop in another
+        thread supports `should_cancel`.
+        """
         step = _Step(awaitable, contextvars.copy_context(), Future())
         self._call_soon(self._steps.put_nowait, step)
         try:
+            if should_cancel is not None:
+                self._watch(step, should_cancel)
             self._wait(step.outcome)
         except BaseException:
-            self._call_soon(self._task.cancel)
+            self._call_soon(self._cancel, step)
             # Only a child process can be killed if the cleanup hangs, so a thread doesn't wait for the cleanup.
             if isinstance(self._runner, _MainLoop):
                 self._wait(step.outcome)
@@ -157,7 +202,7 @@ class JobPortal:
         return result
 
     def close(self) -> None:
-        """Cancels the asyncio tasks that the job left running, and waits for them."""
+        """Ends the job's own asyncio task."""
         self._call_soon(self._steps.put_nowait, None)
         if not self._finished.cancelled():
             self._wait(self._finished)
@@ -180,6 +225,22 @@ class JobPortal:
                 return False
         return True
 
+    def _watch(self, step: _Step, should_cancel: Callable[[], bool]) -> None:
+        with blocking():
+            while not wait([step.outcome], WATCH_INTERVAL_S).done:
+                if should_cancel():
+                    self._call_soon(self._cancel, step)
+                    return
+
+    def _cancel(self, step: _Step) -> None:
+        """Cancels `step`, and never an earlier or later step. Runs on the loop."""
+        if step.outcome.done():
+            return
+        if self._current is step:
+            self._task.cancel()
+        else:
+            self._call_soon(self._cancel, step)
+
     def _call_soon(self, callback: Callable[..., object], *args: object) -> None:
         self._runner.loop.call_soon_threadsafe(callback, *args, context=contextvars.Context())
 
@@ -188,19 +249,17 @@ class JobPortal:
             self._runner.wait(future)
 
     async def _serve(self, started: Future[None]) -> None:
-        tasks: weakref.WeakSet[asyncio.Future[Any]] = weakref.WeakSet()
         started.set_result(None)
         try:
             while (step := await self._next_step()) is not None:
                 _copy_variables(step.context)
-                _job_tasks.set(tasks)
+                self._current = step
                 value, error = None, None
                 try:
                     value = await step.awaitable
                 except BaseException as raised:  # noqa: BLE001  The job's thread re-raises the exception.
                     error = raised
                 step.outcome.set_result((value, error, contextvars.copy_context()))
-            await _cancel([task for task in tasks if not task.done()])
         finally:
             if self._finished.set_running_or_notify_cancel():
                 self._finished.set_result(None)
@@ -210,36 +269,13 @@ class JobPortal:
             # A timeout in asynchronous middleware can fire while synchronous code runs, and there is nothing to cancel then.
             with suppress(asyncio.CancelledError):
                 return await self._steps.get()
-
-
-async def _cancel(tasks: list[asyncio.Future[Any]]) -> None:
-    for task in tasks:
-        task.cancel()
-    if tasks:
-        _, pending = await asyncio.wait(tasks, timeout=CANCEL_WAIT_S)
-        if pending:
-            log.warning("cannot stop %s asyncio tasks that a job left running: they ignore cancellation", len(pending))
-
-
-def _track_tasks(loop: asyncio.AbstractEventLoop) -> None:
-    """Makes `loop` record which job creates each task."""
-    previous = loop.get_task_factory()
-
-    def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Any:
-        task = previous(loop, coroutine, **options) if previous else asyncio.Task(coroutine, loop=loop, **options)
-        tasks = _job_tasks.get(None)
-        if tasks is not None:
-            tasks.add(task)
-        return task
-
-    loop.set_task_factory(create)
+            self._on_cancel()
 
 
 def _copy_variables(context: contextvars.Context) -> None:
     """Copies the variables of `context` into the current context."""
     for variable, value in context.items():
-        if variable is not _job_tasks:
-            variable.set(value)
+        variable.set(value)
 
 
 def _current_or_new_loop() -> asyncio.AbstractEventLoop:

@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, Exit
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, Union
 
+from .coroutine_watch import CoroutineWatch
 from .task import Task
 
 if TYPE_CHECKING:
@@ -30,54 +31,72 @@ class Pipeline:
         self._hooks: list[Callable[[Task], Any]] = []
         #: Whether jobs run one at a time in this process, and can therefore run the event loop in the main thread.
         self.owns_process = False
+        #: The context variables that every job starts with.
+        self.variables: dict[contextvars.ContextVar[Any], Any] = {}
 
     def add(self, hook: Callable[[Task], Any]) -> None:
         if inspect.iscoroutinefunction(hook):
             raise TypeError(f"cannot use {hook!r} as middleware: it has no `yield`; add a `yield` where the job should run")
-        if inspect.isgeneratorfunction(hook):
-            hook = contextmanager(hook)
-        elif inspect.isasyncgenfunction(hook):
-            hook = asynccontextmanager(hook)
-        self._hooks.append(hook)
+        self._hooks.append(as_context_manager(hook))
 
-    def run(self, handle: Callable[[Task], object], task: Task) -> Any:
-        """Calls `handle` and returns the result. Changes to context variables don't leak into the next job."""
-        return contextvars.copy_context().run(self._run, handle, task)
+    def run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None = None) -> Any:
+        """Calls `handle` and returns the result. Changes to context variables don't leak into the next job.
 
-    def _run(self, handle: Callable[[Task], object], task: Task) -> Any:
-        awaiter = _Awaiter(owns_process=self.owns_process)
+        If `handle` is asynchronous, `watch` can cancel it.
+        """
+        try:
+            return contextvars.copy_context().run(self._run, handle, task, watch)
+        except BaseException as error:
+            if watch is None or watch.outcome is None or isinstance(error, (SystemExit, KeyboardInterrupt)):
+                raise
+            raise watch.outcome from error
+
+    def _run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None) -> Any:
+        for variable, value in self.variables.items():
+            variable.set(value)
+        awaiter = Awaiter(owns_process=self.owns_process)
         with ExitStack() as stack:
             stack.callback(awaiter.close)
             for hook in self._hooks:
-                stack.enter_context(_Middleware(hook(task), awaiter))
+                stack.enter_context(SyncContext(hook(task), awaiter))
             result = handle(task)
-            task.result = awaiter.run(result) if inspect.iscoroutine(result) else result
+            if inspect.iscoroutine(result):
+                result = awaiter.run(result, None if watch is None else watch.should_cancel)
+            task.result = result
         return task.result
 
 
-class _Awaiter:
-    """Connects a job to the event loop on first use, so that synchronous jobs don't pay for asyncio."""
+def as_context_manager(hook: Callable[..., Any]) -> Callable[..., Any]:
+    """Converts a generator function to a function that returns a context manager. Returns other functions unchanged."""
+    if inspect.isgeneratorfunction(hook):
+        return contextmanager(hook)
+    return asynccontextmanager(hook) if inspect.isasyncgenfunction(hook) else hook
 
-    def __init__(self, *, owns_process: bool) -> None:
+
+class Awaiter:
+    """Connects a job to the event loop on first use, so that synchronous jobs don't pay for asyncio; see `JobPortal`."""
+
+    def __init__(self, *, owns_process: bool, on_cancel: Callable[[], None] = lambda: None) -> None:
         self._owns_process = owns_process
+        self._on_cancel = on_cancel
         self._portal: JobPortal | None = None
 
-    def run(self, awaitable: Awaitable[T]) -> T:
+    def run(self, awaitable: Awaitable[T], should_cancel: Callable[[], bool] | None = None) -> T:
         if self._portal is None:
             from .event_loop import JobPortal  # noqa: PLC0415
 
-            self._portal = JobPortal(owns_process=self._owns_process)
-        return self._portal.run(awaitable)
+            self._portal = JobPortal(owns_process=self._owns_process, on_cancel=self._on_cancel)
+        return self._portal.run(awaitable, should_cancel)
 
     def close(self) -> None:
         if self._portal is not None:
             self._portal.close()
 
 
-class _Middleware(AbstractContextManager[None]):
-    """Wraps a middleware context manager, so that it can replace the handler's exception but can't suppress it."""
+class SyncContext(AbstractContextManager[None]):
+    """Wraps a synchronous or asynchronous context manager, which can replace an exception but can't suppress it."""
 
-    def __init__(self, manager: Any, awaiter: _Awaiter) -> None:
+    def __init__(self, manager: Any, awaiter: Awaiter) -> None:
         self._manager = manager
         self._awaiter = awaiter
         self._is_async = not hasattr(manager, "__enter__") and hasattr(manager, "__aenter__")

@@ -118,6 +118,7 @@ class Task:
         "_holder",
         "_news",
         "began",
+        "checks_canceled",
         "claimed",
         "ended",
         "ends",
@@ -150,6 +151,8 @@ class Task:
         #: Whether a warning about an update after the outcome was logged.
         self.has_warned = False
         self.is_canceled = False
+        #: Whether user code has read `canceled`, and can therefore stop voluntarily.
+        self.checks_canceled = False
         #: Whether the task runs in a lent slot, which a regular claim must not refill.
         self.is_borrowed = False
         #: Whether a success deletes the job.
@@ -232,6 +235,7 @@ class Task:
     @property
     def canceled(self) -> bool:
         """Whether the job was canceled. If so, stop working gracefully."""
+        self.checks_canceled = True
         self._holder.look(self)
         return self.is_canceled
 

@@ -46,6 +46,17 @@ class Channel:
         while (message := self._next()) is not None:
             yield message
 
+    @property
+    def has_buffered_data(self) -> bool:
+        return bool(self._data)
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def stop_receiving(self) -> None:
+        """Makes the peer's sends fail, and makes `receive` raise `EOFError` after the pending messages."""
+        self._socket.shutdown(socket.SHUT_RD)
+
     def _next(self) -> list[Any] | None:
         end = self._data.find(b"\n", self._seen)
         if end < 0:

@@ -9,6 +9,7 @@ because a service manager signals all of a worker's processes and the worker mus
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import signal
@@ -16,7 +17,8 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ...functions.loader import LoadError, load
@@ -37,6 +39,8 @@ except ImportError:
     from signal import getsignal
 
 T = TypeVar("T")
+
+log = logging.getLogger("raftq")
 
 # The number of awaited jobs that the worker is told about at a time.
 AWAITED_MAX = 100
@@ -63,17 +67,26 @@ class ChildRunner:
         self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
 
     def run(self) -> None:
-        """Runs functions until the worker closes the channel."""
+        """Runs functions until the worker closes the channel or requests a shutdown."""
         signal.signal(signal.SIGTERM, self._signal)
         on_fork(self._after_fork)
         default_loan.lend = self._lent
         default_loan.on_change = self._send_awaited
-        self._functions.pipeline.owns_process = True
         with suppress(EOFError, OSError):
             while True:
-                message = self._deferring_signals(self._channel.receive)
+                message = self._deferring_signals(self._receive_while_idle)
+                if message == ["shutdown"]:
+                    return
                 if message and message[0] == "run":
                     self._run(message[1])
+
+    def _receive_while_idle(self) -> list[Any] | None:
+        """Waits for a message while the event loop runs, so that pools and connections can maintain themselves."""
+        event_loop = _event_loop()
+        if event_loop is not None and not self._channel.has_buffered_data:
+            event_loop.run_until_readable(self._channel.fileno())
+            default_loan.close()  # A background task's wait doesn't belong to the next function.
+        return self._channel.receive()
 
     def _run(self, claimed: dict[str, Any]) -> None:
         # The worker enforces the lease deadline.
@@ -94,7 +107,7 @@ class ChildRunner:
             signal.signal(signal.SIGTERM, self._signal)
         with suppress(OSError):  # A deployment may have deleted the directory.
             os.chdir(self._directory)
-        self._flush()
+        _flush()
         clean_up = self._orphans.clean_up_after_success if task.is_success(self._item) else self._orphans.clean_up_after_failure
         self._deferring_signals(self._channel.send, "done", self._item, where, clean_up())
 
@@ -121,7 +134,10 @@ class ChildRunner:
     @contextmanager
     def _lent(self) -> Iterator[None]:
         """Lends the function's slot while the function waits for another job."""
-        lease = 0 if self._task is None else self._task.lease
+        if self._task is None:
+            yield
+            return
+        lease = self._task.lease
         self._notify("waits", lease)
         try:
             yield
@@ -182,11 +198,44 @@ class ChildRunner:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._channel.close()
 
-    @staticmethod
-    def _flush() -> None:
-        for stream in (sys.stdout, sys.stderr):
-            with suppress(Exception):
-                stream.flush()
+
+def _flush() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(Exception):
+            stream.flush()
+
+
+def _event_loop() -> ModuleType | None:
+    """Returns the module of the event loop, which only asynchronous code imports."""
+    return sys.modules.get("raftq.worker.event_loop")
+
+
+def _serve(channel: Channel, functions: FunctionRegistry, found: dict[str, Any]) -> None:
+    """Runs functions inside the lifespan hooks."""
+    process = os.getpid()
+    functions.pipeline.owns_process = True
+    with ExitStack() as lifespan:
+        try:
+            lifespan.enter_context(functions.lifespan.running(channel.stop_receiving))
+        except Exception as error:
+            log.exception("cannot start a lifespan hook")
+            channel.send("wrong", f"cannot start a lifespan hook: {error!r}")
+            return
+        # The runner treats the processes that exist now as shared, including those that a hook has started.
+        runner = ChildRunner(channel, functions)
+        channel.send("ready", found)
+        runner.run()
+        if os.getpid() != process:  # A function forked and returned in both processes. The resources belong to the parent.
+            _flush()
+            os._exit(0)
+    event_loop = _event_loop()
+    if event_loop is not None:
+        event_loop.cancel_remaining_tasks()
+    _flush()
+    # After a requested shutdown, stay alive until the worker kills this process, so that no orphan can escape.
+    with suppress(EOFError, OSError):
+        channel.send("closed")
+        channel.receive()
 
 
 def main() -> None:
@@ -206,8 +255,7 @@ def main() -> None:
     functions = client.functions
     found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
     found["schedules"] = functions.schedules
-    channel.send("ready", found)
-    ChildRunner(channel, functions).run()
+    _serve(channel, functions, found)
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
+from ..lifespan import SHUTDOWN_S
 from ..slots import SlotLoan
 from .channel import UnreadMessage
 
@@ -65,6 +66,8 @@ class Execution:
         self._is_logged = False
         #: Whether the function has finished or must be killed.
         self.is_over = False
+        #: Whether the function has returned or raised, so that the child is idle.
+        self._has_returned = False
         #: Whether the child has closed the channel and is exiting.
         self.has_exited = False
         #: Whether the function left processes that require a new child.
@@ -91,7 +94,7 @@ class Execution:
                 if verb == "done":
                     self._item, self._where, self.has_orphans = payload
                     self.is_reusable = not (self._reason or self.has_orphans)
-                    self.is_over = True
+                    self.is_over = self._has_returned = True
                     return
                 self._handle_message(verb, *payload)
         except UnreadMessage:
@@ -105,6 +108,13 @@ class Execution:
     def has_succeeded(self) -> bool:
         """Whether the function succeeded without being stopped, so that its job won't run again."""
         return not self._reason and self.task.is_success(self._item)
+
+    @property
+    def shutdown_s(self) -> float:
+        """How long the child's shutdown code can run. The function's leftovers must not outlive the lease."""
+        if not self._has_returned or self.task.gone:
+            return 0
+        return min(SHUTDOWN_S, self.task.ends - self._lease_margin_s - now())
 
     @property
     def replacement_reason(self) -> str:

@@ -25,8 +25,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...functions.loader import LoadError
+from ...functions.options import time_limit
 from .. import Worker
 from ..lender import waiting_max
+from ..lifespan import SHUTDOWN_S
 from ..resources import device_environment
 from ..task import Task
 from . import watchdog
@@ -99,6 +101,13 @@ class ChildProcess:
         """Tells an idle child to exit gracefully."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
+
+    def shut_down(self, seconds: float) -> None:
+        """Gives an idle child up to `seconds` to run its shutdown code before it is killed."""
+        if seconds > 0:
+            with suppress(EOFError, OSError, ValueError):
+                self.send("shutdown")
+                self.receive(seconds)
 
     def wait(self, seconds: float) -> None:
         """Waits up to `seconds` for the child to exit. The child is not reaped, so its PID can't be reused yet."""
@@ -252,12 +261,14 @@ class ProcessPool:
             # No other attempt can overlap with the leftover processes, so the result doesn't have to wait for them.
             execution.report()
             deadline = time.monotonic() + TERM_WAIT_S
+            execution.child.shut_down(SHUTDOWN_S)
             while watchdog.descendants(execution.child.id) and time.monotonic() < deadline:
                 time.sleep(POLL_INTERVAL_S)
             self._end(execution.child)
         else:
             if execution.has_exited:
                 execution.child.wait(1)
+            execution.child.shut_down(execution.shutdown_s)
             execution.report(self._end(execution.child))
         if not execution.task.is_borrowed:
             self.open(worker)
@@ -270,8 +281,7 @@ class ProcessPool:
     def limit_s(self, task: Task) -> float:
         """Returns the function's time limit, from the invocation or else from the decorator."""
         call = task.args if isinstance(task.args, dict) else {}
-        limit = call.get("timeout_s", self.found["limits"].get(str(call.get("function"))))
-        return limit if isinstance(limit, (int, float)) else math.inf
+        return time_limit(call, self.found["limits"].get(str(call.get("function"))))
 
     def needs_recycling(self, child: ChildProcess) -> bool:
         child.jobs += 1

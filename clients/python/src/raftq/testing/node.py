@@ -1,0 +1,130 @@
+"""A real node for tests, for the behavior that the in-memory cluster doesn't simulate."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from .._transport.clock import now
+from ..errors import Error
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+    from ..client import Client
+
+HOST = "127.0.0.1"
+POLL_INTERVAL_S = 0.02
+# A short grace period for functions that are still running when a test ends.
+GRACE_S = 1.0
+
+
+class Node:
+    """A temporary single-node cluster on loopback, which runs for the duration of a `with` block.
+
+        with Node() as node, node.worker(client):
+            assert send_mail.delay("ann").get(timeout=10) == "sent"
+
+    `binary` is the `raftq` program. The default is `RAFTQ_BIN`, or else `raftq` on the `PATH`. `options` contains additional
+    flags for `raftq node`, and `timeout` limits the startup in seconds.
+    """
+
+    def __init__(self, binary: str | os.PathLike[str] | None = None, *, options: Iterable[str] = (), timeout: float = 60) -> None:
+        self._binary = os.fspath(binary or os.environ.get("RAFTQ_BIN") or "raftq")
+        self._options = list(options)
+        self._timeout = timeout
+        self._cleanup = ExitStack()
+        self._address: str | None = None
+
+    @property
+    def address(self) -> str:
+        """The node's URL, for `Client` or `RAFTQ_SERVER`."""
+        if self._address is None:
+            raise RuntimeError("cannot use the node: it is not running; start it with `with Node() as node:`")
+        return self._address
+
+    def client(self) -> Client:
+        """Returns a new client for this node, which ignores the token and the CA in the environment."""
+        from ..client import Client  # noqa: PLC0415  The client imports this package.
+
+        return Client(self.address, token="")
+
+    @contextmanager
+    def connect(self, client: Client) -> Iterator[Client]:
+        """Redirects an existing client, such as the client of your functions, to this node."""
+        with client._redirected(self.address):  # noqa: SLF001  Only tests may redirect a client.
+            yield client
+
+    @contextmanager
+    def worker(self, client: Client, *, queues: str | Iterable[str] | None = None, slots: int = 4) -> Iterator[Client]:
+        """Redirects `client` to this node, and runs its lifespan hooks and functions in threads of this process."""
+        functions = client.functions
+        with self.connect(client):
+            worker = client.worker(queues or functions.queues, functions.kinds, slots, grace=GRACE_S)
+            thread = threading.Thread(target=worker.run, args=(functions.run_in_thread,), name="raftq test worker", daemon=True)
+            with functions.lifespan.running(worker.stop), worker:
+                thread.start()
+                yield client
+            thread.join(GRACE_S)
+
+    def __enter__(self) -> Self:
+        if self._address is not None:
+            raise RuntimeError("cannot start the node: it is already running")
+        program = shutil.which(self._binary)
+        if program is None:
+            raise FileNotFoundError(f"cannot find the program {self._binary!r}: install raftq, or set RAFTQ_BIN to its path")
+        with ExitStack() as cleanup:
+            directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftq-")))
+            api, peer = _reserve_address(), _reserve_address()
+            command = [program, "node", "--data-dir", str(directory / "data"), "--api", api, "--peer", peer, *self._options]
+            # These variables could make the node use a real configuration, or send a real token to a job.
+            environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTQ_")}
+            with (directory / "log").open("wb") as log:
+                process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            cleanup.callback(process.wait)
+            cleanup.callback(process.kill)  # A graceful shutdown is unnecessary, because the data is discarded.
+            self._address = f"http://{api}"
+            cleanup.callback(setattr, self, "_address", None)
+            self._wait_until_ready(process, directory / "log")
+            self._cleanup = cleanup.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._cleanup.close()
+
+    def _wait_until_ready(self, process: subprocess.Popen[bytes], log: Path) -> None:
+        deadline = now() + self._timeout
+        while process.poll() is None and now() < deadline:
+            if self._is_ready():
+                return
+            time.sleep(POLL_INTERVAL_S)
+        code = process.poll()
+        cause = f"it was not ready after {self._timeout:g} s" if code is None else f"it exited with code {code}"
+        raise RuntimeError(f"cannot start `raftq node`: {cause}\n{log.read_text(errors='replace')}")
+
+    def _is_ready(self) -> bool:
+        """Returns whether the node is the leader and has activated its newest permitted feature level."""
+        with suppress(Error), self.client() as client:
+            client.timeout = 0.5
+            status = client.request("GET", "/v1/cluster")
+            is_newest = status["feature_level"] == status["feature_level_known"] or status.get("feature_level_hold")
+            return bool(status["role"] == "leader" and is_newest)
+        return False
+
+
+def _reserve_address() -> str:
+    """Returns a free address, and leaves its port in TIME_WAIT so that the system doesn't assign it to another program."""
+    with socket.create_server((HOST, 0)) as listener:
+        port = listener.getsockname()[1]
+        with socket.create_connection((HOST, port)):
+            listener.accept()[0].close()
+    return f"{HOST}:{port}"

@@ -1,0 +1,59 @@
+"""The real node that applications use in their tests."""
+
+from __future__ import annotations
+
+import asyncio
+import pathlib
+import tempfile
+from collections.abc import AsyncIterator
+
+import pytest
+from cluster import binary
+from fake_node import Mock
+
+import raftq
+from raftq.testing import Node
+
+
+def test_node_ignores_environment_and_leaves_nothing_behind(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setenv("RAFTQ_BIN", str(binary()))
+    for name in ("RAFTQ_CONFIG", "RAFTQ_CA", "RAFTQ_TOKEN_FILE"):
+        monkeypatch.setenv(name, str(tmp_path / "missing"))
+    with Node() as first, Node() as second:
+        jobs = [node.client().submit(shell="echo hello") for node in (first, second)]
+        assert [(job.id, job.wait(60).output()["stdout"]) for job in jobs] == [(1, "hello\n")] * 2
+    assert list(tmp_path.iterdir()) == []
+    with pytest.raises(RuntimeError, match="not running"):
+        first.client()
+
+
+def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
+    client, seen = raftq.Client(mock.address, token="secret"), []
+
+    @client.lifespan
+    async def resources() -> AsyncIterator[None]:
+        seen.append("up")
+        yield
+        seen.append("down")
+
+    @client.task("double", queue="numbers")
+    def double(number: int) -> int:
+        return 2 * number
+
+    @client.task("quadruple")
+    async def quadruple(number: int) -> int:
+        return 2 * await (await double.adelay(number)).aget(60)
+
+    with Node(binary()) as node, node.worker(client, slots=1):
+        assert asyncio.run(quadruple.delay(3).aget(60)) == 12
+        assert double.using(delay_ms=3_600_000).delay(1).status == "delayed"
+        assert (seen, client.token) == (["up"], None)
+    assert (seen, mock.requests, client.servers, client.token) == (["up", "down"], [], mock.address, "secret")
+
+
+def test_start_failure_explains_cause(tmp_path: pathlib.Path) -> None:
+    with pytest.raises(FileNotFoundError, match="set RAFTQ_BIN"), Node(tmp_path / "raftq"):
+        pass
+    with pytest.raises(RuntimeError, match=r"(?s)exited with code 2.*--no-such-flag"), Node(binary(), options=["--no-such-flag"]):
+        pass
