@@ -1,6 +1,9 @@
-import { closedError } from "./errors.js";
-import { withLinkedController } from "./signals.js";
+import { closedError, hasCode } from "./errors.js";
+import { pause, withLinkedController } from "./signals.js";
 import type { Call, Transport } from "./transport/call.js";
+
+/** Keeps a client with a very short timeout from spinning during an outage. */
+const RESUME_DELAY_MS = 100;
 
 /** Applies the client's deadline to each call, and tracks the calls that `close` must wait for or abort. */
 export class Api {
@@ -22,6 +25,19 @@ export class Api {
           ),
     );
     return response as Response;
+  }
+
+  /** Sends a read that is part of a wait. A wait outlasts any outage, but not an address that has never worked. */
+  async sendPatiently<Response>(call: Call, signal?: AbortSignal): Promise<Response> {
+    for (;;) {
+      try {
+        return await this.send<Response>(call, signal);
+      } catch (error) {
+        if (!call.expired || hasCode(error, "closed") || !this.transport.hasConnected) throw error;
+      }
+      await pause(RESUME_DELAY_MS, signal);
+      signal?.throwIfAborted();
+    }
   }
 
   async track<T>(action: () => Promise<T>): Promise<T> {

@@ -46,7 +46,7 @@ export class Group {
     checkOptionNames(options, ["signal"]);
     for (;;) {
       const call = new Call("GET", `${this.#path}?wait_ms=${POLL_MS}`, { waitMs: POLL_MS });
-      const group = await this.#api.send<WireGroup>(call, options.signal);
+      const group = await this.#api.sendPatiently<WireGroup>(call, options.signal);
       if (group.settled) return toGroupInfo(group);
     }
   }

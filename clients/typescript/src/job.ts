@@ -102,7 +102,7 @@ export class Job<Result = unknown> {
   }
 
   async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
-    return toJobInfo(await this.#read(signal));
+    return toJobInfo(await this.#api.send(this.#readCall(), signal));
   }
 
   async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
@@ -134,13 +134,17 @@ export class Job<Result = unknown> {
   }
 
   #read(signal: AbortSignal | undefined): Promise<WireJob> {
-    return this.#api.send(new Call("GET", `/v1/jobs/${this.id}?fields=${FIELDS}`), signal);
+    return this.#api.sendPatiently(this.#readCall(), signal);
+  }
+
+  #readCall(): Call {
+    return new Call("GET", `/v1/jobs/${this.id}?fields=${FIELDS}`);
   }
 
   /** Waits for a version after `version`, and returns `undefined` if the job does not change within `waitMs`. */
   async #poll(version: number, waitMs: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
     const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${FIELDS}`;
-    return (await this.#api.send<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal)).job;
+    return (await this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal)).job;
   }
 }
 

@@ -1,20 +1,9 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { createServer } from "node:http";
 import { test } from "node:test";
 import { Call } from "../dist/transport/call.js";
 import { Connection } from "../dist/transport/connection.js";
+import { serve } from "./support/serve.js";
 import { until } from "./support/until.js";
-
-async function serve(t, handler) {
-  const server = createServer(handler).listen(0, "127.0.0.1");
-  t.after(() => {
-    server.close();
-    server.closeAllConnections();
-  });
-  await once(server, "listening");
-  return `127.0.0.1:${server.address().port}`;
-}
 
 test("abort_every_call_before_its_try_times_out_leaves_a_frozen_node", async (t) => {
   const frozen = await serve(t, () => undefined);

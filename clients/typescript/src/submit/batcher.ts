@@ -21,8 +21,8 @@ const MAX_IN_FLIGHT = 2;
 interface Entry {
   spec: string;
   deadline: number;
-  /** Set after a merged request was rejected as a whole, to find the entry at fault. */
-  alone: boolean;
+  /** The most entries that can share this entry's request. Reduced when a merged request is rejected as a whole. */
+  maxBatchItems: number;
   settled: boolean;
   resolve(result: SubmitResult): void;
   reject(error: unknown): void;
@@ -41,7 +41,8 @@ export class SubmitBatcher {
   async submit(spec: string, signal: AbortSignal | undefined): Promise<SubmitResult> {
     let entry!: Entry;
     const result = new Promise<SubmitResult>((resolve, reject) => {
-      entry = { spec, deadline: performance.now() + this.timeoutMs, alone: false, settled: false, resolve, reject };
+      const deadline = performance.now() + this.timeoutMs;
+      entry = { spec, deadline, maxBatchItems: MAX_BATCH_ITEMS, settled: false, resolve, reject };
     });
     const unsubscribe = onAbort(signal, () => reject(entry, signal?.reason));
     this.#queue.push(entry);
@@ -69,12 +70,13 @@ export class SubmitBatcher {
   #takeBatch(): Entry[] {
     const batch: Entry[] = [];
     let bytes = 0;
+    let maxItems = MAX_BATCH_ITEMS;
     let taken = 0;
     for (const entry of this.#queue) {
       if (!entry.settled) {
         bytes += Buffer.byteLength(entry.spec);
-        const isFull = batch.length === MAX_BATCH_ITEMS || bytes > MAX_BATCH_BYTES;
-        if (batch[0] && (isFull || entry.alone || batch[0].alone)) break;
+        maxItems = Math.min(maxItems, entry.maxBatchItems);
+        if (batch.length >= maxItems || (batch.length > 0 && bytes > MAX_BATCH_BYTES)) break;
         batch.push(entry);
       }
       taken += 1;
@@ -89,7 +91,9 @@ export class SubmitBatcher {
       await this.#deliver(batch);
     } catch (error) {
       if (batch.length > 1 && hasCode(error, "invalid", "too_large")) {
-        for (const entry of batch) entry.alone = true;
+        // Halving finds a size that a proxy accepts. Only separate requests find an invalid job.
+        const maxBatchItems = error.code === "too_large" ? Math.ceil(batch.length / 2) : 1;
+        for (const entry of batch) entry.maxBatchItems = maxBatchItems;
         this.#queue = [...batch, ...this.#queue];
       } else {
         for (const entry of batch) reject(entry, error);

@@ -18,6 +18,7 @@ interface Batch {
 type StoredSchedule = WireSchedule & { spec: Spec };
 
 export class MemoryCluster implements Transport {
+  readonly hasConnected = true;
   readonly store = new JobStore();
   readonly #schedules = new Map<string, StoredSchedule>();
   readonly #responsesByKey = new Map<string, { request: string; response: unknown }>();

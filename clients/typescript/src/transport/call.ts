@@ -52,6 +52,8 @@ export class Call {
 }
 
 export interface Transport {
+  /** Whether any server has accepted a connection yet, which tells an outage from a wrong address. */
+  readonly hasConnected: boolean;
   /** Retries `call` until `deadline`, a `performance.now()` time, and returns the decoded response body. */
   send(call: Call, deadline: number, signal?: AbortSignal): Promise<unknown>;
   close(): void;

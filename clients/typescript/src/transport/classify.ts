@@ -27,6 +27,8 @@ export type Verdict =
   | { type: "redirect"; leader: string; error: RaftqError }
   | { type: "unreachable"; error: RaftqError }
   | { type: "retry"; error: RaftqError; maybeApplied: boolean }
+  /** The response came from another server, such as a proxy that has no route to the node. */
+  | { type: "foreign"; error: RaftqError; maybeApplied: boolean }
   | { type: "final"; error: RaftqError; maybeApplied: boolean };
 
 export function classify(call: Call, node: string, outcome: HttpResponse | HttpFailure): Verdict {
@@ -46,19 +48,27 @@ export function classify(call: Call, node: string, outcome: HttpResponse | HttpF
     const retry = RETRYABLE_CODES.includes(error.code) || call.settings.retryCodes?.includes(error.code);
     return { type: retry ? "retry" : "final", error, maybeApplied: UNCERTAIN_CODES.includes(error.code) };
   }
-
-  const message = `cannot read the response of ${node}: HTTP ${status} without a raftq body; check the address and any proxy`;
-  const isGatewayError = status >= 502 && status <= 504;
-  const unexpected = new RaftqError(isGatewayError ? "timeout" : "unexpected_response", message, {
-    details: { status },
-  });
-  const maybeApplied = status < 300 || status >= 500;
-  return { type: isGatewayError || status < 300 ? "retry" : "final", error: unexpected, maybeApplied };
+  return classifyForeign(node, status);
 }
 
 export function isStoredError(error: RaftqError): boolean {
   // Without details, `not_found` refers to the path rather than to a job or a schedule.
   return STORED_CODES.includes(error.code) || (error.code === "not_found" && Object.keys(error.details).length > 0);
+}
+
+function classifyForeign(node: string, status: number): Verdict {
+  const details = { status };
+  if (status === 413) {
+    const message = `cannot send the request to ${node}: a proxy rejected it as too large; raise the proxy's body limit`;
+    return { type: "final", error: new RaftqError("too_large", message, { details }), maybeApplied: false };
+  }
+  const message = `cannot read the response of ${node}: HTTP ${status} without a raftq body; check the address and any proxy`;
+  // A gateway error is a broken connection behind the proxy.
+  if (status >= 502 && status <= 504) {
+    return { type: "retry", error: new RaftqError("timeout", message, { details }), maybeApplied: true };
+  }
+  const error = new RaftqError("unexpected_response", message, { details });
+  return { type: "foreign", error, maybeApplied: status < 300 || status >= 500 };
 }
 
 function classifyFailure(node: string, { failure, connected }: HttpFailure): Verdict {

@@ -6,8 +6,9 @@ import { pause } from "../signals.js";
 import type { Call, Transport } from "./call.js";
 import { classify, isStoredError, type Verdict } from "./classify.js";
 import type { ConnectionConfig } from "./config.js";
-import { HttpClient } from "./http.js";
+import { HttpClient, type HttpFailure, type HttpResponse } from "./http.js";
 import { KeyPool } from "./keys.js";
+import { Resolver } from "./resolver.js";
 import { type Route, Router } from "./router.js";
 import { TokenSource } from "./token.js";
 
@@ -22,6 +23,9 @@ const MAX_BACKOFF_MS = 400;
 const MAX_IMMEDIATE_REDIRECTS = 3;
 
 export class Connection implements Transport {
+  hasConnected = false;
+  readonly #nodes: readonly string[];
+  readonly #resolver = new Resolver();
   readonly #http: HttpClient;
   readonly #router: Router;
   readonly #token: TokenSource;
@@ -29,7 +33,8 @@ export class Connection implements Transport {
 
   constructor(config: ConnectionConfig) {
     this.#token = new TokenSource(config);
-    this.#http = new HttpClient(config);
+    this.#http = new HttpClient(config, this.#resolver);
+    this.#nodes = config.nodes;
     this.#router = new Router(config.nodes);
   }
 
@@ -40,13 +45,16 @@ export class Connection implements Transport {
     let backoffMs = MIN_BACKOFF_MS;
     let redirects = 0;
     let reported: RaftqError | undefined;
+    const foreignResponses = new Map<string, number>();
 
     for (;;) {
       signal?.throwIfAborted();
       const route = this.#router.current();
       const startedAt = performance.now();
       const limitMs = Math.ceil(Math.max(MIN_TRY_MS, Math.min(tryMs, deadline - startedAt)));
-      const verdict = await this.#try(call, route, limitMs, signal);
+      const outcome = await this.#try(call, route, limitMs, signal);
+      const verdict = classify(call, route.node, outcome);
+      this.hasConnected ||= verdict.type !== "unreachable";
       if (verdict.type === "success") {
         this.#router.reportSuccess(route);
         this.#recycleKey(call);
@@ -54,11 +62,16 @@ export class Connection implements Transport {
       }
       // One impatient caller does not put the node at fault. But if all callers are impatient, no try ever times out.
       const expectedAt = startedAt + (call.settings.waitMs ?? 0);
-      if (signal?.aborted && this.#router.reportAbort(route, expectedAt)) this.#reroute(route, verdict);
+      if (signal?.aborted && this.#router.reportAbort(route, expectedAt))
+        this.#reroute(route, verdict, outcome.address);
       signal?.throwIfAborted();
       if (call.isWrite && "maybeApplied" in verdict && verdict.maybeApplied) call.uncertain = true;
       if (verdict.type === "final") throw this.#finalError(call, verdict.error);
-      this.#reroute(route, verdict);
+      this.#reroute(route, verdict, outcome.address);
+      if (verdict.type === "foreign") {
+        foreignResponses.set(route.node, (foreignResponses.get(route.node) ?? 0) + 1);
+        if (this.#coversEveryAddress(foreignResponses)) throw this.#finalError(call, verdict.error);
+      }
       if (!reported || rank(verdict.error) >= rank(reported)) reported = verdict.error;
 
       // Time spent in a long poll does not count toward the deadline.
@@ -80,11 +93,21 @@ export class Connection implements Transport {
     }
   }
 
+  /** Resolves the names of all nodes now, so that a failover does not depend on a lookup. */
+  prefetchAddresses(): void {
+    for (const node of this.#nodes) this.#resolver.prefetch(node);
+  }
+
   close(): void {
     this.#http.close();
   }
 
-  async #try(call: Call, route: Route, limitMs: number, signal: AbortSignal | undefined): Promise<Verdict> {
+  #try(
+    call: Call,
+    route: Route,
+    limitMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<HttpResponse | HttpFailure> {
     const { body, waitMs = 0 } = call.settings;
     const headers: OutgoingHttpHeaders = { "raftq-forward": route.forward ? "1" : "0", "raftq-timeout-ms": limitMs };
     const token = this.#token.current();
@@ -103,13 +126,19 @@ export class Connection implements Transport {
       connectTimeoutMs,
       timeoutMs: connectTimeoutMs + waitMs,
     };
-    return classify(call, route.node, await this.#http.send(request, signal));
+    return this.#http.send(request, signal);
   }
 
-  #reroute(route: Route, verdict: Verdict): void {
-    if (verdict.type === "redirect") this.#router.reportRedirect(route, verdict.leader);
-    else if (verdict.type === "unreachable") this.#router.reportUnreachable(route);
+  #reroute(route: Route, verdict: Verdict, address: string | undefined): void {
+    if (verdict.type === "redirect") return this.#router.reportRedirect(route, verdict.leader);
+    this.#http.avoid(route.node, address);
+    if (verdict.type === "unreachable" || verdict.type === "foreign") this.#router.reportUnreachable(route);
     else this.#router.reportFailure(route);
+  }
+
+  /** Consecutive failures of a node rotate through the addresses of its name, so counting them is enough. */
+  #coversEveryAddress(failuresByNode: Map<string, number>): boolean {
+    return this.#nodes.every((node) => (failuresByNode.get(node) ?? 0) >= this.#resolver.countAddresses(node));
   }
 
   #finalError(call: Call, error: RaftqError): RaftqError {
@@ -125,6 +154,7 @@ export class Connection implements Transport {
 
 /** Orders errors by how much they explain: one dead node must not hide the `no_leader` response of the other nodes. */
 function rank(error: RaftqError): number {
+  if (error.code === "unexpected_response") return -1;
   if (error.code === "unreachable") return 0;
   return error.cause === undefined ? 2 : 1;
 }

@@ -7,8 +7,10 @@
 
 import http from "node:http";
 import https from "node:https";
+import type { Socket } from "node:net";
 import { onAbort } from "../signals.js";
 import type { ConnectionConfig } from "./config.js";
+import { type Resolver, splitNode } from "./resolver.js";
 
 /** Shorter than the idle timeout of common load balancers, which drop connections silently. */
 const IDLE_SOCKET_MS = 30_000;
@@ -27,29 +29,38 @@ export interface HttpResponse {
   status: number;
   location: string | undefined;
   text: string;
+  /** The IP address that responded. */
+  address: string | undefined;
 }
 
 export interface HttpFailure {
   failure: Error;
   /** Whether the connection was established, in which case the server might have received the request. */
   connected: boolean;
+  /** The IP address that accepted the connection, if any did. */
+  address: string | undefined;
 }
 
 export class HttpClient {
   readonly #tls: boolean;
   readonly #agent: http.Agent;
+  readonly #resolver: Resolver;
 
-  constructor({ tls, ca }: ConnectionConfig) {
+  constructor({ tls, ca }: ConnectionConfig, resolver: Resolver) {
     // The number of sockets is unlimited, so that no request waits behind a long poll.
-    const options = { keepAlive: true, timeout: IDLE_SOCKET_MS };
+    const options = { keepAlive: true, timeout: IDLE_SOCKET_MS, autoSelectFamily: true };
+    // Node.js otherwise requires a self-signed root, even if `ca` names the intermediate CA to trust.
+    const trust = { ca, allowPartialTrustChain: ca !== undefined };
+    this.#resolver = resolver;
     this.#tls = tls;
-    this.#agent = tls ? new https.Agent({ ...options, ca }) : new http.Agent(options);
+    this.#agent = tls ? new https.Agent({ ...options, ...trust }) : new http.Agent(options);
   }
 
   send(settings: HttpRequest, signal?: AbortSignal): Promise<HttpResponse | HttpFailure> {
     return new Promise((resolve) => {
       const request = this.#createRequest(settings);
       let connected = false;
+      let address: string | undefined;
       let settled = false;
       let timer: NodeJS.Timeout | undefined;
 
@@ -59,7 +70,7 @@ export class HttpClient {
         unsubscribe();
         resolve(outcome);
       };
-      const fail = (failure: Error): void => settle({ failure, connected });
+      const fail = (failure: Error): void => settle({ failure, connected, address });
       const limitTo = (ms: number): void => {
         clearTimeout(timer);
         const wasConnected = connected;
@@ -76,8 +87,14 @@ export class HttpClient {
       limitTo(settings.connectTimeoutMs);
       request.on("error", fail);
       request.on("socket", (socket) => {
-        if (socket.connecting) socket.once(this.#tls ? "secureConnect" : "connect", markConnected);
-        else if (!socket.destroyed) markConnected();
+        if (socket.connecting) {
+          socket.on("connectionAttemptTimeout", (silent: string) => this.#resolver.demote(settings.node, silent));
+          socket.once("connect", () => (address = socket.remoteAddress));
+          socket.once(this.#tls ? "secureConnect" : "connect", markConnected);
+        } else if (!socket.destroyed) {
+          address = socket.remoteAddress;
+          markConnected();
+        }
       });
       request.on("response", (response) => {
         const chunks: Buffer[] = [];
@@ -85,7 +102,7 @@ export class HttpClient {
         response.on("error", fail);
         response.on("end", () => {
           const text = Buffer.concat(chunks).toString();
-          settle({ status: response.statusCode ?? 0, location: response.headers.location, text });
+          settle({ status: response.statusCode ?? 0, location: response.headers.location, text, address });
         });
       });
       const unsubscribe = onAbort(signal, () => request.destroy(new Error("the call was aborted")));
@@ -93,14 +110,21 @@ export class HttpClient {
     });
   }
 
+  /** Sends the next request for `node` to another address of its name, if the name has several. */
+  avoid(node: string, address: string | undefined): void {
+    if (address === undefined || this.#resolver.countAddresses(node) === 1) return;
+    this.#resolver.demote(node, address);
+    const { port } = splitNode(node);
+    const idle: Socket[] = Object.values(this.#agent.freeSockets).flatMap((sockets) => sockets ?? []);
+    for (const socket of idle) if (socket.remoteAddress === address && socket.remotePort === port) socket.destroy();
+  }
+
   close(): void {
     this.#agent.destroy();
   }
 
   #createRequest({ node, method, path, headers }: HttpRequest): http.ClientRequest {
-    const separator = node.lastIndexOf(":");
-    const host = node.slice(0, separator).replace(/^\[|\]$/g, "");
-    const port = node.slice(separator + 1);
-    return (this.#tls ? https : http).request({ host, port, method, path, headers, agent: this.#agent });
+    const connection = { ...splitNode(node), agent: this.#agent, lookup: this.#resolver.lookupFor(node) };
+    return (this.#tls ? https : http).request({ ...connection, method, path, headers });
   }
 }

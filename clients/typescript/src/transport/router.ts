@@ -22,7 +22,7 @@ export class Router {
   #forwardUntil = 0;
 
   constructor(nodes: readonly [string, ...string[]]) {
-    this.#nodes = nodes;
+    this.#nodes = [...new Set(nodes)];
     this.#route = { node: nodes[0], forward: false };
   }
 

@@ -7,6 +7,7 @@ import type { ThreadData } from "./protocol.js";
 
 const { config, settings, port } = workerData as ThreadData;
 const connection = new Connection(config);
+connection.prefetchAddresses();
 try {
   await new LeaseKeeper(connection, settings, port).run();
 } finally {
