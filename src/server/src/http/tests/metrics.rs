@@ -84,7 +84,8 @@ async fn every_documented_metric_is_exported() {
         told.push(name.to_owned());
     }
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let files = ["", "monitoring"].map(|folder| fs::read_dir(docs.join(folder)).expect("the folder is there"));
+    let folders = ["", "about", "clients", "guides", "monitoring", "operations", "reference"];
+    let files = folders.map(|folder| fs::read_dir(docs.join(folder)).expect("the folder is there"));
     let pages = files.into_iter().flatten().map(|file| file.expect("a file").path());
     let pages: Vec<_> = pages.filter(|path| PAGES.iter().any(|kind| path.extension() == Some(kind.as_ref()))).collect();
     assert!(pages.len() > 15, "{pages:?}");
