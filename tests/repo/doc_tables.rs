@@ -1,4 +1,4 @@
-//! Compares the tables in `docs/` with the code: routes, error codes, failure reasons, limits, metrics and configuration keys.
+//! Compares the tables in `docs/` with the code: error codes, failure reasons, limits, metrics and configuration keys.
 
 use std::{collections::BTreeSet, fmt::Debug, fs};
 
@@ -8,24 +8,8 @@ use raftq_types::{
     limits,
 };
 use raftq_worker::FailureReason;
-use serde_json::Value;
 
 use crate::source::{read, sources};
-
-#[test]
-fn documented_routes_match_openapi() {
-    let contract: Value = serde_json::from_str(&read("src/api/openapi.json")).expect("JSON");
-    let paths = contract["paths"].as_object().expect("paths").iter();
-    let known = paths.flat_map(|(path, methods)| {
-        let methods = methods.as_object().expect("methods").keys();
-        methods.map(move |method| format!("{} {path}", method.to_uppercase()))
-    });
-    compare(
-        "docs/reference/http-api.md, Routes",
-        known,
-        table("docs/reference/http-api.md", "Routes").into_iter().map(|row| row[0].clone()),
-    );
-}
 
 #[test]
 fn documented_error_codes_match_the_api() {
@@ -61,85 +45,21 @@ fn documented_failure_reasons_match_the_code() {
     }
 }
 
-/// The limits that a client can reach, with their row labels in `docs/reference/http-api.md`.
-const DOCUMENTED_LIMITS: &[(&str, u64)] = &[
-    ("jobs of a submission", limits::JOBS_PER_REQUEST_MAX as u64),
-    ("jobs of a claim", limits::CLAIM_MAX as u64),
-    ("bytes of a spec", limits::JOB_BYTES_MAX as u64),
-    ("bytes of a spec, its log", limits::JOB_TOTAL_BYTES_MAX),
-    ("ops", limits::OPS_MAX as u64),
-    ("dependencies", limits::DEPENDS_MAX as u64),
-    ("groups", limits::GROUPS_MAX as u64),
-    ("limit groups of a job", limits::LIMITS_PER_JOB_MAX as u64),
-    ("bytes of a name", limits::NAME_BYTES_MAX as u64),
-    ("bytes of a queue's name", limits::QUEUE_NAME_BYTES_MAX as u64),
-    ("bytes of `meta`", limits::META_BYTES_MAX as u64),
-    ("bytes of a comment", limits::TEXT_BYTES_MAX as u64),
-    ("bytes of a log line", limits::LOG_LINE_BYTES_MAX as u64),
-    ("bytes of a checkpoint", limits::CHECKPOINT_BYTES_MAX as u64),
-    ("bytes of `stdout`", limits::OUTPUT_BYTES_MAX as u64),
-    ("attempts", limits::ATTEMPTS_KEPT as u64),
-    ("reasons", limits::REASONS_KEPT as u64),
-    ("`priority`", limits::PRIORITY_MAX as u64),
-    ("`retries`", limits::RETRIES_MAX as u64),
-    ("`delay_ms`", limits::DELAY_MS_MAX),
-    ("`needs.cores`", limits::CORES_MILLI_MAX as u64 / 1000),
-    ("`needs.ram_mb`", limits::RAM_MB_MAX),
-    ("`needs.disk_mb`", limits::DISK_MB_MAX),
-    ("`needs.time_s`", limits::TIME_S_MAX),
-    ("starts that fail", limits::START_FAILURES_MAX as u64),
-    ("live jobs", limits::LIVE_JOBS_MAX_MAX),
-    ("queues", limits::QUEUES_MAX as u64),
-    ("limit groups", limits::LIMIT_GROUPS_MAX as u64),
-    ("resource groups", limits::RESOURCE_GROUPS_MAX as u64),
-    ("named resources of a job", limits::RESOURCES_PER_JOB_MAX as u64),
-    ("named resources of a worker", limits::RESOURCES_PER_WORKER_MAX as u64),
-    ("devices", limits::DEVICES_MAX as u64),
-    ("amount of a named resource", limits::RESOURCE_AMOUNT_MAX),
-    ("days in the period of a rate", limits::RATE_PERIOD_DAYS_MAX),
-    ("ms without live jobs", limits::GROUP_IDLE_MS),
-    ("ms that a worker is presumed alive", limits::WORKER_SILENCE_MS),
-    ("workers", limits::WORKERS_MAX as u64),
-    ("schedules", limits::SCHEDULES_MAX as u64),
-    ("tokens", limits::TOKENS_MAX as u64),
-    ("queues that a token names", limits::TOKEN_QUEUES_MAX as u64),
-    ("ms between scheduled runs", limits::SCHEDULE_EVERY_MS_MIN),
-    ("environments", limits::ENVIRONMENTS_MAX as u64),
-    ("bytes of an environment", limits::ENVIRONMENT_BYTES_MAX as u64),
-    ("stored responses", limits::KEY_ANSWERS),
-    ("finishes with `remove`", limits::REMOVALS_KEPT),
-    ("ms that an unused idempotency name", limits::KEY_UNUSED_MS),
-    ("idempotency names", limits::KEY_NAMES_MAX as u64),
-    ("single-use idempotency keys", limits::KEY_SINGLES_MAX as u64),
-    ("size of the pool", limits::POOL_SIZE_MAX as u64),
-    ("`pool_timeout_ms`", limits::POOL_TIMEOUT_MS_MAX),
-    ("`pool_timeout_ms`, at least", limits::POOL_TIMEOUT_MS_MIN),
-    ("`ttl_ms`", limits::WORKER_TTL_MS_MAX),
-];
-
+/// The generated `docs/reference/limits.md` covers the state machine's other limits.
 #[test]
 fn documented_limits_match_the_code() {
     let rows = table("docs/reference/http-api.md", "Limits");
-    let others =
-        [("`wait_ms`", raftq_api::WAIT_MS_MAX), ("`lease_ms`", LEASE_MS_MAX), ("`lease_ms`, at least", LEASE_MS_MIN)];
-    for (name, limit) in DOCUMENTED_LIMITS.iter().copied().chain(others) {
+    for (name, limit) in [
+        ("jobs of a submission", limits::JOBS_PER_REQUEST_MAX as u64),
+        ("jobs of a claim", limits::CLAIM_MAX as u64),
+        ("`wait_ms`", raftq_api::WAIT_MS_MAX),
+        ("`lease_ms`", LEASE_MS_MAX),
+        ("`lease_ms`, at least", LEASE_MS_MIN),
+    ] {
         let is_it = |row: &Vec<String>| row[0].replace('`', "").starts_with(&name.replace('`', ""));
         let is_listed = rows.iter().any(|row| is_it(row) && number(&row[1]) == limit);
         assert!(is_listed, "docs/reference/http-api.md, Limits: no row `{name}` says {limit}");
     }
-}
-
-/// Chunk sizes and the JSON form of the checkpoint limit are internal, so they need no documentation.
-#[test]
-fn each_limit_is_documented() {
-    let constants = read("src/types/src/limits.rs");
-    let tests = read("tests/repo/doc_tables.rs");
-    let (_, documented) = tests.split_once("const DOCUMENTED_LIMITS").expect("the list is there");
-    let (documented, _) = documented.split_once("];").expect("it ends");
-    let names = constants.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
-    let is_own = |name: &&str| name.ends_with("_CHUNK") || *name == "CHECKPOINT_JSON_BYTES_MAX";
-    let undocumented: Vec<_> = names.filter(|name| !is_own(name) && !documented.contains(name)).collect();
-    assert!(undocumented.is_empty(), "{undocumented:?}: add them to DOCUMENTED_LIMITS and docs/reference/http-api.md");
 }
 
 #[test]

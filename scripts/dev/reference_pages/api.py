@@ -17,7 +17,7 @@ consistency, idempotency keys and redirects. Any route can fail with an [error](
 this information as an OpenAPI specification at `/v1/openapi.json`."""
 JOB_INTRODUCTION = """\
 You submit a job as a [Spec](#spec), in an HTTP request, a client library or a file for `raftq submit --file`. raftq returns
-a [Job](#job), whose fields you can also select with `raftq list -o`. For the concepts, see [Jobs](jobs.md).
+a [Job](#job), whose fields you can also select with `raftq list -o`. See also [Concepts](../concepts.md).
 
 Times are milliseconds since 1970, and durations are milliseconds unless the field name ends with `_s`."""
 SCHEMAS_INTRODUCTION = """\

@@ -13,8 +13,8 @@ SOURCE = "src/types/src/limits.rs"
 IMPORTS = ["src/types/src/ids.rs"]
 INTRODUCTION = f"""\
 These limits are compiled into the replicated state machine, so they are the same on every node and are not configurable.
-This page lists the constants in `{SOURCE}` with their rationale. To look up a limit by request field,
-including the limits of the HTTP server, see the [HTTP API guide](http-api.md#limits)."""
+This page lists the constants in `{SOURCE}` with their rationale. The HTTP server has
+[additional limits](http-api.md#limits)."""
 CHUNKS_INTRODUCTION = """\
 These limits divide large operations into steps, so that one log entry can't delay the following entries."""
 
