@@ -12,7 +12,7 @@
 //! reserved jobs and releases them when their connection closes. If this process crashes, the jobs are requeued when
 //! their leases expire.
 //!
-//! This crate does not depend on node internals. `docs/about/migrating-from-job-queues.md` lists the differences from
+//! This crate does not depend on node internals. `docs/reference/beanstalkd.md` lists the differences from
 //! beanstalkd.
 
 mod backend;

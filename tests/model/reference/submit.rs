@@ -291,7 +291,7 @@ impl Model {
     }
 }
 
-/// Rejects the first field that exceeds a limit (docs/reference/jobs.md, Limits), or a spec whose total size is too
+/// Rejects the first field that exceeds a limit (docs/reference/limits.md), or a spec whose total size is too
 /// large.
 pub(super) fn check(spec: &Spec) -> Result<(), Refusal> {
     bad_field(spec).map(|field| Refusal::invalid(field, "")).or(too_heavy(spec, 0)).map_or(Ok(()), Err)

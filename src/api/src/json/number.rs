@@ -5,7 +5,7 @@ use std::fmt;
 use raftq_types::ids;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A priority as a number or one of five names (docs/concepts.md, Priority).
+/// A priority as a number or one of five names (docs/guides/submitting-jobs.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Priority(pub i64);
 

@@ -1,5 +1,5 @@
 //! The `cancel` command. A waiting job is canceled immediately, and the holder of a running job is signaled to stop
-//! (docs/concepts.md, Lifecycle and statuses).
+//! (docs/reference/jobs.md, API statuses).
 
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},

@@ -5,7 +5,7 @@
 //! outcome is unknown.
 //!
 //! The leader pauses all schedules while its wall clock differs too much from the other members' clocks, or has not
-//! been compared with them (docs/guides/schedules.md, Clock skew).
+//! been compared with them (docs/reference/cron.md, Clock skew).
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 

@@ -233,7 +233,7 @@ order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant
 );
 
-/// A job's status as users see it, computed from its ops (docs/concepts.md, Lifecycle and statuses).
+/// A job's status as users see it, computed from its ops (docs/reference/jobs.md, API statuses).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Status {
     Queued,

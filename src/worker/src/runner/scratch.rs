@@ -24,7 +24,7 @@ use super::{jobs_file, scratch_root::ScratchRoot};
 use crate::sys::user::OsUser;
 
 /// Together with the kept output of both streams, these stay below the 2 MiB that a job may have in all
-/// (docs/reference/jobs.md, Limits).
+/// (docs/reference/limits.md).
 pub const RESULT_BYTES_MAX: u64 = 512 * 1024;
 pub const JOBS_BYTES_MAX: u64 = 1024 * 1024;
 

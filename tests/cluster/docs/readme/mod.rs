@@ -11,6 +11,7 @@ use std::{
 
 use serde_json::Value;
 
+use self::walkthroughs::{assert_documented_output, run_in_terminal};
 use crate::{harness::Cluster, jobs::holders::await_newest_level};
 
 /// A command from a page, and the output that the page shows for it.
@@ -58,14 +59,11 @@ pub fn run(cluster: &Cluster, command: &str) -> Output {
 }
 
 #[test]
-fn command_line_examples_run_as_written() {
-    let cluster = Cluster::of_one();
+fn command_line_examples_print_the_documented_output() {
     let pages = ["docs/guides/submitting-jobs.md", "docs/guides/managing-jobs.md"];
     let examples: Vec<Example> = pages.into_iter().flat_map(|page| blocks(page, "")).flatten().collect();
     assert!(examples.len() > 50, "{} are left", examples.len());
-    for example in examples {
-        run(&cluster, &example.command);
-    }
+    check_terminal_output(&examples);
 }
 
 #[test]
@@ -132,20 +130,18 @@ fn pattern_examples_print_the_documented_output() {
     check_documented_output("docs/guides/patterns.md");
 }
 
-/// Runs a page's commands on a new cluster, and checks that each command prints the page's lines in order.
 fn check_documented_output(page: &str) {
-    let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let examples: Vec<Example> = blocks(page, "").into_iter().flatten().collect();
     assert!(!examples.is_empty(), "{page} has no examples");
-    for Example { command, printed } in examples {
-        let output = run(&cluster, &format!("exec 2>&1\n{command}")).stdout;
-        let output = String::from_utf8_lossy(&output);
-        let mut lines = output.lines();
-        for expected in printed {
-            assert!(lines.any(|line| line == expected), "`{command}` did not print `{expected}`:\n{output}");
-        }
-    }
+    check_terminal_output(&examples);
+}
+
+/// Runs commands in a terminal on a new cluster, and checks that each command prints the documented lines in order.
+fn check_terminal_output(examples: &[Example]) {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let with_path = |command: &str| format!("PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}");
+    assert_documented_output(examples, &run_in_terminal(&cluster, examples, with_path));
 }
 
 /// Checks the documented outcome of the jobs, in addition to the exit codes of the commands.

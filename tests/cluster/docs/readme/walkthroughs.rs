@@ -149,7 +149,7 @@ fn start_node_and_wait(cluster: &Cluster, command: &str) -> String {
 
 /// Runs the commands in one shell until one fails, and returns everything that the terminal received. `adapt` returns
 /// the shell code for a command. The terminal matters because raftq prints a different format to a pipe.
-fn run_in_terminal(cluster: &Cluster, examples: &[Example], adapt: impl Fn(&str) -> String) -> String {
+pub fn run_in_terminal(cluster: &Cluster, examples: &[Example], adapt: impl Fn(&str) -> String) -> String {
     let directory = cluster.directory();
     let steps: String =
         examples.iter().map(|example| format!("{}\necho '{SEPARATOR}'\n", adapt(&example.command))).collect();
@@ -183,7 +183,7 @@ fn run_in_terminal(cluster: &Cluster, examples: &[Example], adapt: impl Fn(&str)
 
 /// Checks that every command succeeded and printed the lines that the page shows, in order. Additional lines are allowed,
 /// because progress bars and background jobs write to the same terminal.
-fn assert_documented_output(examples: &[Example], transcript: &str) {
+pub fn assert_documented_output(examples: &[Example], transcript: &str) {
     let outputs: Vec<&str> = transcript.split(SEPARATOR).collect();
     if let Some(failed) = examples.get(outputs.len() - 1) {
         panic!("`{}` failed or timed out:\n{transcript}", failed.command);

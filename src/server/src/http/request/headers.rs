@@ -49,7 +49,7 @@ const FORWARDED_HEADERS: [&str; 10] =
 const TIMEOUT_MS_DEFAULT: u64 = 10_000;
 /// Longer than any election. A client that wants to wait longer should retry.
 const TIMEOUT_MS_MAX: u64 = 120_000;
-/// The same limit as for other names (docs/reference/jobs.md, Limits).
+/// The same limit as for other names (docs/reference/limits.md).
 const NAME_BYTES_MAX: usize = 200;
 static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| "anonymous".into());
 
