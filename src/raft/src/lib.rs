@@ -16,7 +16,7 @@
 //! │ log       │    │ snapshot  │◄─────────│ state     │◄─────────────────────────┘
 //! └─────┬─────┘    └─────┬─────┘  rows    └─────┬─────┘  at one index
 //!       ▼ synced         ▼ verified             ▼ flushed as a whole
-//!    journal        snapshot file          state store
+//!    journal        new state store        state store
 //! ```
 //!
 //! # Reading order

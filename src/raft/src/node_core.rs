@@ -32,7 +32,7 @@ use crate::{
         wall_clock::ClockConsensus,
     },
     log::store::LogStore,
-    membership::{peer_identities::PeerIdentities, stop_requests::StopRequests},
+    membership::{peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
     options::NodeOptions,
     proposal::{
         admission::{DiskState, FreeSpace, accepts},
@@ -45,7 +45,7 @@ use crate::{
         },
         pool::{CallError, ConnectionKind, PeerPool},
     },
-    snapshot::{SnapshotManager, state_machine::StateMachine},
+    snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
     state::{apply::Applier, replica::Replica},
     status::{ExpectedMember, KnownLeader, Leadership, RangeHashStatus},
     storage::{ClusterId, DataDir, DiskId, DiskIdentity, Journal},
@@ -102,11 +102,13 @@ pub struct NodeCore {
     pub disks: watch::Sender<BTreeMap<u64, FreeSpace>>,
     /// The highest feature level that each member supports and allows.
     pub levels: watch::Sender<BTreeMap<u64, LevelReply>>,
+    pub snapshot_transfers: Arc<SnapshotTransfers>,
     /// Members that have requested permission to stop.
     pub stop_requests: StopRequests,
 
     // Follower state.
     pub acknowledged: LastAck,
+    pub snapshot_receiver: SnapshotReceiver,
     /// The leader whose process this node is connected to (see [`crate::leadership::fast_failover`]).
     pub line_to: watch::Sender<Option<u64>>,
     /// When this node last accepted a message from a leader, in milliseconds of the boot-time clock.

@@ -49,7 +49,7 @@ pub struct RaftStatus {
     pub leader: Option<LeaderInfo>,
     /// The reason why this node is not serving requests, if known.
     pub problem: Option<String>,
-    /// Warnings for the operator about the nodes' configuration, one sentence each.
+    /// Warnings for the operator about the nodes' configuration and disk space, one sentence each.
     pub remarks: Vec<String>,
     /// A cluster address that is reachable from other machines. Set only if this node is unsecured.
     pub open_address: Option<String>,

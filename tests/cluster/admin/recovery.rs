@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually};
 
@@ -50,4 +50,113 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     assert_eq!(code, Some(0), "{said}");
     cluster.settle();
     assert_eq!(world.submit(&world.task(1)), recovered["last_job"].as_u64().expect("a number") + 1);
+}
+
+/// Kills every node except `survivor`, and recovers the cluster there.
+fn recover_on(cluster: &Cluster, survivor: u64) -> Value {
+    cluster.nodes.iter().filter(|node| node.id != survivor).for_each(|node| node.kill());
+    let (code, printed) = Process::output(cluster, &["--json", "cluster", "recover", "--yes"]);
+    assert_eq!(code, Some(0), "{printed}");
+    serde_json::from_str(&printed).expect("JSON")
+}
+
+#[test]
+fn recover_with_live_worker_runs_each_job_once() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "remote");
+    let (starts, go) = (cluster.directory().join("starts"), cluster.directory().join("go"));
+    let line =
+        format!("echo started >> {}; until test -e {}; do sleep 0.05; done; echo done", starts.display(), go.display());
+    let jobs =
+        [true, false].map(|rerun| world.submit(&json!({"queue": "remote", "shell": line, "rerun_on_loss": rerun})));
+    let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
+    let start_count = || fs::read_to_string(&starts).unwrap_or_default().lines().count();
+    eventually("both jobs run", SETTLE, || (start_count() == 2).then_some(()));
+    let other = World::new(&cluster, "scripted");
+    other.submit_each(&vec![other.task(1); 2]);
+    let kept = other.take();
+    let survivor = cluster.followers()[0];
+    // The read waits until the survivor knows the leases.
+    cluster.client_of(survivor).get("/v1/stats").ok();
+
+    let recovered = recover_on(&cluster, survivor.id);
+    assert_eq!(recovered["leases_ended"], 0);
+    assert_eq!(Process::said(&cluster, &["resume", "--all"]).0, Some(0));
+    // The worker has free slots, so it would have taken a requeued job before this one.
+    world.wait_status(world.submit(&json!({"queue": "remote", "shell": "true"})), "success");
+    jobs.iter().for_each(|id| assert_eq!(world.status(*id), "running"));
+    let new = other.take();
+    assert!(new.job != kept.job && new.lease > kept.lease + 1_000_000_000, "{new:?}");
+    other.succeed(&kept, json!(null));
+
+    fs::write(go, "").expect("written");
+    for id in jobs {
+        let job = world.wait_status(id, "success");
+        assert_eq!(job["ops"][0]["attempts"], 1, "{job}");
+        assert_eq!(Process::output(&cluster, &["logs", &id.to_string()]).1, "done\n");
+    }
+    assert_eq!(start_count(), 2);
+}
+
+#[test]
+fn recover_on_leader_with_long_pool_timeout_does_not_overlap_pool_commands() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "default");
+    eventually("the pool has its settings", SETTLE, || (world.get("/v1/pool").ok()["size"] == 2).then_some(()));
+    world.put("/v1/policy", &json!({"pool_timeout_ms": 20_000})).ok();
+    let [lock, log, go] = ["lock", "log", "go"].map(|name| cluster.directory().join(name).display().to_string());
+    let run = format!("echo started >> {log}; until test -e {go}; do sleep 0.05; done");
+    let id = world.submit(
+        &json!({"shell": format!("flock -n -E 9 {lock} sh -c '{run}'; test $? != 9 || echo overlap >> {log}")}),
+    );
+    let logged = || fs::read_to_string(&log).unwrap_or_default();
+    eventually("the job runs", SETTLE, || (!logged().is_empty()).then_some(()));
+
+    recover_on(&cluster, cluster.leader().id);
+    assert_eq!(Process::said(&cluster, &["resume", "--all"]).0, Some(0));
+    world.wait_status(world.submit(&json!({"shell": "true"})), "success");
+    fs::write(go, "").expect("written");
+    eventually("the job succeeds", SETTLE * 2, || (world.status(id) == "success").then_some(()));
+    assert!(!logged().contains("overlap"), "{}", logged());
+}
+
+#[test]
+fn superseded_members_stay_fenced_until_overridden() {
+    let cluster = Cluster::start();
+    let old = cluster.status(cluster.node(1))["cluster"].clone();
+    recover_on(&cluster, 1);
+    let former = [cluster.node(2), cluster.node(3)];
+    for node in former {
+        node.start();
+        assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
+    }
+
+    cluster.node(1).kill();
+    former.iter().for_each(|node| node.start());
+    for node in former {
+        assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
+        let (log, marker) = (node.log(), node.data_dir().join("superseded"));
+        let last = log.lines().last().expect("it says why");
+        assert!(last.contains(&format!("delete {}", marker.display())), "{last}");
+        fs::remove_file(marker).expect("the marker exists");
+    }
+
+    former.iter().for_each(|node| node.start());
+    cluster.settle();
+    assert_eq!(cluster.status(former[0])["cluster"], old);
+    let world = World::new(&cluster, "q");
+    assert_eq!(world.submit(&world.task(1)), 1);
+
+    // The override lasts only until they meet the survivor again.
+    cluster.node(1).start();
+    for node in former {
+        assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
+    }
+
+    // Without its stores, a node is new, and the marker no longer applies.
+    let node = former[0];
+    ["log", "state"].iter().for_each(|store| fs::remove_dir_all(node.data_dir().join(store)).expect("removed"));
+    node.start_with(&[]);
+    eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
+    assert!(!node.data_dir().join("superseded").exists());
 }

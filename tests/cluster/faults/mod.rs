@@ -1,5 +1,6 @@
 //! Tests of the guarantees under crashes, partitions, disk failures and clock skew.
 
+mod catch_up;
 mod clocks;
 mod damage;
 mod guarantees;

@@ -23,6 +23,9 @@ mod oracle;
 mod power;
 mod process;
 mod releases;
+#[allow(dead_code, reason = "not every helper has a user yet")]
+mod skip;
+mod small_disk;
 mod socket_owner;
 mod wait;
 mod wires;
@@ -38,6 +41,7 @@ pub use oracle::Oracle;
 pub use power::Left;
 pub use process::Process;
 pub use releases::{LATEST_RELEASE, released_program};
+pub use small_disk::SmallDisk;
 pub use wait::{eventually, stays, within};
 pub use worker::Held;
 pub use world::{World, scenario, scenarios};

@@ -9,7 +9,7 @@
 //! | below 768 MiB (the floor) | output is evicted until the reserve is free again, even if nothing is written |
 //! | below 512 MiB | the queue rejects new jobs |
 
-use std::{io, sync::atomic::Ordering, time::Duration};
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path, sync::atomic::Ordering, time::Duration};
 
 use crate::os::disk::{DiskSpace, disk_space, usable_disk_space};
 
@@ -66,6 +66,25 @@ impl OutputStore {
             std::thread::yield_now();
         }
         cursor.errors.into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// How many bytes eviction could free on the file system that holds `path`.
+    pub fn evictable_bytes(&self, path: &Path) -> u64 {
+        let device = |path| fs::metadata(path).ok().map(|metadata| metadata.dev());
+        if device(self.root()) == device(path) { self.disk_bytes() } else { 0 }
+    }
+
+    /// Evicts the oldest output to free `bytes` on the file system that holds `path`, as far as that is possible.
+    /// Returns the freed bytes.
+    pub fn evict_bytes(&self, path: &Path, bytes: u64) -> u64 {
+        let wanted = bytes.min(self.evictable_bytes(path));
+        let (mut cursor, mut freed) = (EvictionCursor::default(), 0);
+        while freed < wanted {
+            let _writers = self.write_lock();
+            let Some((run, usage)) = self.next_victim(&cursor) else { break };
+            freed += self.evict(run, usage, &mut cursor);
+        }
+        freed
     }
 
     /// Returns what was evicted since the last call.

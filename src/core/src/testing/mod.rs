@@ -89,6 +89,13 @@ impl TestReplica {
         ended
     }
 
+    /// Changes the state as a surviving node does in a recovery.
+    pub fn recover(&mut self, restoration: &RestorePoint) {
+        self.index = restoration.index;
+        self.state.recover(&self.rows, restoration);
+        self.store();
+    }
+
     pub fn store(&mut self) {
         self.rows.store(self.state.take_changes());
         invariants::check(&self.state);

@@ -53,6 +53,7 @@ mod scripts {
         failure,
         release,
         expire,
+        recover,
         restore,
         cancel,
         kick,
@@ -144,7 +145,15 @@ impl Script {
                 let unhealthy = state.workers().iter().filter(|(_, worker)| state.unhealthy(worker).is_some());
                 format!("{:?}\n", unhealthy.map(|(name, _)| name).collect::<Vec<_>>())
             }
-            "restore" => self.restore(args)?,
+            "restore" => {
+                let point = self.restore_point(args)?;
+                format!("{} leases ended\n", self.bench.restore(&point))
+            }
+            "recover" => {
+                let point = self.restore_point(args)?;
+                self.bench.recover(&point);
+                "recovered\n".to_owned()
+            }
             "job" => self.jobs(&script_args::ids(&text(args)?)?),
             "jobs" => self.jobs(&self.bench.state.ids(LiveJobFilter::default(), JobId(0), 100)),
             "list" => self.list(args)?,
@@ -164,15 +173,14 @@ impl Script {
         }))
     }
 
-    fn restore(&mut self, args: &mut ScriptArgs) -> ParseResult<String> {
-        let restoration = RestorePoint {
+    fn restore_point(&self, args: &mut ScriptArgs) -> ParseResult<RestorePoint> {
+        Ok(RestorePoint {
             index: Index(number(args)?),
             wall: self.bench.clocks.wall,
             last_job: JobId(args.lookup_parse("last_job")?.unwrap_or(0)),
             last_lease: LeaseId(args.lookup_parse("last_lease")?.unwrap_or(0)),
             paused: args.lookup_parse("paused")?.unwrap_or(false),
-        };
-        Ok(format!("{} leases ended\n", self.bench.restore(&restoration)))
+        })
     }
 
     fn jobs(&self, ids: &[JobId]) -> String {

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! This is a [restore](super::restore) whose input is the node's own data, so it has the same guarantees: a new cluster
-//! ID, advanced counters, expired leases, and one atomic rename before which nothing has changed.
+//! ID, advanced counters, and one atomic rename before which nothing has changed. Unlike a restore, it keeps the leases.
 //!
 //! The node applies its whole log, because it cannot tell which entries the lost majority acknowledged. Clients treat
 //! the other entries as writes with an unknown outcome, so keeping them is safe. It applies them to a copy of the
@@ -24,7 +24,8 @@ use raftq_types::ids::{JobId, WallMs};
 
 use crate::{
     backup::restore::{
-        HighWaterMarks, RestoreError, RestoreOptions, choose_initial_counters, restore_failed, run_blocking,
+        HighWaterMarks, RestoreError, RestoreOptions, StateOrigin, choose_initial_counters, restore_failed,
+        run_blocking,
     },
     fatal::FatalErrorSlot,
     membership::{joint_config::NodeList, quorum::is_majority},
@@ -106,7 +107,7 @@ impl NodeCore {
         let founding = self.replacement_plan(restoration, options);
         let snapshot = {
             let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
-            run_blocking(move || snapshots.write_bootstrap_snapshot(store, &founding)).await?
+            run_blocking(move || snapshots.write_bootstrap_snapshot(store, StateOrigin::Survivor, &founding)).await?
         };
         // Copying a large state takes minutes, during which the other members may have returned.
         self.ensure_quorum_lost().await?;

@@ -48,7 +48,7 @@ use crate::{
     rpc::message::{Envelope, Invitation},
     snapshot::{
         Snapshot, SnapshotManager, SnapshotSource, TempSnapshotFile,
-        file::{self, SnapshotError, SnapshotHeader},
+        file::{self, SnapshotDecoder, SnapshotError, SnapshotHeader},
     },
     state::{
         apply::next_hash,
@@ -159,6 +159,13 @@ pub(crate) struct BootstrapPlan {
     /// The term of the first log ID. It is higher than any term in the log that the snapshot replaces.
     term: u64,
     keeps_tokens: bool,
+}
+
+/// Where the state of a new cluster comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum StateOrigin {
+    Backup,
+    Survivor,
 }
 
 /// The first state of a new cluster, ready to be installed.
@@ -326,7 +333,7 @@ impl NodeCore {
         run_blocking(move || {
             let store = snapshots.load_scratch_store(backup.path())?;
             drop(backup);
-            snapshots.write_bootstrap_snapshot(store, &founding)
+            snapshots.write_bootstrap_snapshot(store, StateOrigin::Backup, &founding)
         })
         .await
     }
@@ -440,7 +447,9 @@ impl SnapshotManager {
     pub(crate) fn load_scratch_store(&self, file: &Path) -> Result<Arc<Store>, RestoreError> {
         let store = self.scratch_store().map_err(restore_failed)?;
         store.supersede();
-        self.load_rows(&store, file)?;
+        let mut input = SnapshotDecoder::new(std::fs::File::open(file).map_err(SnapshotError::Io)?);
+        input.header()?;
+        self.load_rows(&store, &mut input, &mut |_| Ok(()))?;
         Ok(Arc::new(store))
     }
 
@@ -448,10 +457,17 @@ impl SnapshotManager {
     pub(crate) fn write_bootstrap_snapshot(
         &self,
         store: Arc<Store>,
+        origin: StateOrigin,
         founding: &BootstrapPlan,
     ) -> Result<BootstrapSnapshot, RestoreError> {
         let mut current = CurrentState::load(Arc::clone(&store), self.replica.knows).map_err(restore_failed)?;
-        let restored = with_rows(&store, |rows| current.state.restore(rows, &founding.restoration));
+        let restored = with_rows(&store, |rows| match origin {
+            StateOrigin::Backup => current.state.restore(rows, &founding.restoration),
+            StateOrigin::Survivor => {
+                current.state.recover(rows, &founding.restoration);
+                0
+            }
+        });
         let leases_ended = restored.map_err(restore_failed)?;
         if !founding.keeps_tokens {
             current.state.drop_tokens();

@@ -125,6 +125,10 @@ impl MaintenanceTask {
 
     async fn check_snapshot(&mut self) {
         let core = &self.core;
+        // Flushing a store that is about to be replaced would take the space that the new store needs.
+        if core.snapshot_receiver.is_receiving() {
+            return;
+        }
         let bytes = core.replica.bytes_since_snapshot.load(Ordering::Relaxed);
         let options = &core.options.raft;
         let is_old = self.last_snapshot.elapsed() >= options.snapshot_interval;

@@ -58,7 +58,7 @@ impl NodeCore {
             term,
             leader,
             problem,
-            remarks: self.config_warnings(),
+            remarks: [self.snapshot_warnings(), self.config_warnings()].concat(),
             open_address: self.insecure_address().map(str::to_owned),
             reachable_address: self.options.exposure.address.clone(),
             applied: hash.0,

@@ -290,7 +290,7 @@ impl NodeCore {
         let member = Member { api: reply.api, peer: reply.peer, disk: reply.disk };
         match self.membership().membership().get_node(&id) {
             // The caller is retrying a request whose response was lost.
-            Some(known) if *known == member => return Ok(id),
+            Some(known) if *known == member => return self.ensure_not_blocked(id).await.map(|()| id),
             Some(known) if known.disk == member.disk => return self.move_member(id, &known.peer, member.clone()).await,
             Some(_) => return Err(MembershipError::IdRetired { id }),
             None => {}
@@ -305,9 +305,14 @@ impl NodeCore {
         self.ensure_secure_with_member(&member)?;
         let cluster = own.cluster.ok_or_else(|| MembershipError::Failed("cannot initialize the cluster".to_owned()))?;
         self.invite(id, &member, Invitation { cluster }).await?;
+        let space = self.ensure_snapshot_fits(id, &member).await;
+        // A learner that needs a snapshot can wait for space. One that receives the whole log would fill its disk.
+        if self.metrics().purged.is_none() {
+            space.clone()?;
+        }
         let change = ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
         self.change_membership(change, Instant::now() + ENTRY_TIMEOUT).await?;
-        Ok(id)
+        space.map(|()| id)
     }
 
     /// Rejects a new node that cannot reach this process at the leader's address. Older versions cannot run this check
@@ -357,6 +362,7 @@ impl NodeCore {
 
     async fn pause_catch_up(&self, id: u64, deadline: Instant) -> MembershipResult<()> {
         self.ensure_leader()?;
+        self.ensure_not_blocked(id).await?;
         if Instant::now() >= deadline {
             return Err(MembershipError::Behind { id });
         }

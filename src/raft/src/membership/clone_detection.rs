@@ -15,7 +15,7 @@
 //! other.
 //!
 //! A member that responds with its known disk but another cluster ID was recovered. Its former peers stop when they
-//! learn this, because two of them could otherwise serve clients and run the same jobs as the new cluster.
+//! learn this ([`super::fence`]).
 //!
 //! Members with shorter election timeouts elect a new leader earlier than this node would, so a leader bases its lease
 //! on the shortest timeout (`PeerIdentityState::leader_lease_ms`).
@@ -210,7 +210,7 @@ impl NodeCore {
             let peer = self.peers.address_override(member.disk).unwrap_or_else(|| member.peer.clone());
             let answer = self.send_hello(&peer, ProbeTarget::ForSender).await.ok()?;
             // Do not wait for slower members: the old majority could elect a leader during that time.
-            self.stop_if_superseded(&answer.receiver);
+            self.stop_if_superseded(&answer.receiver).await;
             Some((id, answer))
         });
         let answers: Vec<(u64, HelloReply)> = join_all(asking).await.into_iter().flatten().collect();
@@ -222,21 +222,6 @@ impl NodeCore {
             remarks.extend(self.evaluate_probe(id, answer.found)?);
         }
         Ok(remarks)
-    }
-
-    /// Stops this node if one of its peers has left for a new cluster. Only a recovery gives a disk another cluster ID.
-    fn stop_if_superseded(&self, who: &ProcessIdentity) {
-        let (membership, own_cluster) = (self.membership(), self.identity().cluster);
-        let is_peer = membership.membership().get_node(&who.node).is_some_and(|member| member.disk == who.disk);
-        if let Some(cluster) = who.cluster
-            && is_peer
-            && who.cluster != own_cluster
-            // During its own recovery, this node has the new ID before it has the new membership.
-            && self.changing.try_lock().is_ok()
-        {
-            let path = self.options.data_dir.clone();
-            self.stop.set(FatalError::Superseded { survivor: who.node, cluster, path });
-        }
     }
 
     fn record_cloned_leader(&self, at: Option<String>) {

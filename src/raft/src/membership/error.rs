@@ -58,6 +58,8 @@ pub enum MembershipError {
     NoSuccessor { wanted: Option<u64> },
     #[error("node {id} has not caught up yet; retry while it continues to catch up")]
     Behind { id: u64 },
+    #[error("node {id} cannot catch up: {cause}; then retry")]
+    CannotCatchUp { id: u64, cause: String },
     #[error(
         "cannot remove node {id} until it has copied {mb} MB of output that no other node has; to discard that \
          output, stop node {id} first"

@@ -5,6 +5,7 @@ mod admin;
 mod bootstrap;
 
 use std::{
+    path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -34,7 +35,9 @@ use crate::{
     },
     log::store::{LogStore, LogWriter},
     maintenance::{MaintenanceTask, data_dir_check},
-    membership::{peer_identities::PeerIdentities, stop_requests::StopRequests},
+    membership::{
+        fence, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests,
+    },
     node_core::{NodeCore, Raft},
     options::NodeOptions,
     outputs::locate::ClusterOutputs,
@@ -44,7 +47,7 @@ use crate::{
         handle::{self, CommittedResponse, ProposeError},
     },
     rpc::pool::PeerPool,
-    snapshot::{SnapshotManager, state_machine::StateMachine},
+    snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
     state::{
         apply::{Applier, ApplyThread},
         panic_recovery::RecoveryPolicy,
@@ -77,6 +80,14 @@ pub enum OpenError {
              add it"
     )]
     Removed { id: u64 },
+    #[error(
+        "cannot start: another member replaced this node's cluster (raftq cluster recover). Move {} aside, restart this \
+         node, and add it with `raftq cluster add`. If the recovery was a mistake, stop the recovered cluster and \
+         delete {} (docs/operations/runbooks.md, `Two of three are down`)",
+        data_dir.display(),
+        marker.display()
+    )]
+    Superseded { data_dir: PathBuf, marker: PathBuf },
     #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
@@ -131,6 +142,8 @@ impl Node {
         let peers = PeerPool::new(options.raft.round_trip_max(), Arc::clone(&options.tls.peer));
         let config = Arc::new(options.raft.openraft_config().validate()?);
         let metrics = Metrics::default();
+        let snapshot_transfers = Arc::new(SnapshotTransfers::new(Arc::clone(&snapshots)));
+        let snapshot_receiver = SnapshotReceiver::new(Arc::clone(&snapshots), Arc::clone(&options.outputs));
         let network = RaftClientFactory {
             peers: peers.clone(),
             node: options.id,
@@ -143,6 +156,7 @@ impl Node {
             stop: stop.clone(),
             timers: options.raft.timers,
             metrics: Arc::clone(&metrics),
+            transfers: Arc::clone(&snapshot_transfers),
         };
         // openraft spawns its tasks on the runtime that creates it.
         let raft = consensus.spawn(Raft::new(options.id, config, network, opened.log.clone(), machine)).await;
@@ -159,6 +173,8 @@ impl Node {
             consensus,
             replica: opened.replica,
             snapshots,
+            snapshot_transfers,
+            snapshot_receiver,
             applier: opened.applier,
             log: opened.log,
             journal: opened.stores.log,
@@ -206,6 +222,7 @@ impl Node {
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", asker.run());
         node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
+        node.spawn("the snapshot space check", Arc::clone(&node.core).watch_snapshot_space());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
         node.spawn(
@@ -503,6 +520,9 @@ impl OpenedStorage {
         let stores = data.open(node, rows::FAMILIES, AppliedPosition::stored_index)?;
         if stores.identity.removed {
             return Err(OpenError::Removed { id: node });
+        }
+        if fence::is_fenced(data, &stores.identity)? {
+            return Err(OpenError::Superseded { data_dir: data.path().to_path_buf(), marker: fence::marker(data) });
         }
         let replica = Arc::new(Replica::load(Arc::clone(&stores.state), knows, stop.clone())?);
         let (log, writer) = LogStore::open(Arc::clone(&stores.log), replica.current().applied.log_id, stop.clone())?;

@@ -63,6 +63,8 @@ pub enum RpcKind {
     LastLogId,
     /// Sent only to members that support [`Self::OutputInventory`].
     OutputRoom,
+    /// Requests a [`SnapshotSpaceReply`]. Releases up to 0.11.0 reject this topic.
+    SnapshotSpace,
 }
 
 /// Addresses a request. A node serves only requests for its own cluster, ID and disk.
@@ -111,6 +113,15 @@ impl PeerRejection {
 pub struct SnapshotPrologue {
     pub vote: Vote,
     pub meta: SnapshotMeta,
+}
+
+/// Whether a member could receive a snapshot now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotSpaceReply {
+    /// The free bytes, plus the bytes that evicting command output would free.
+    pub available: u64,
+    /// Why the last snapshot was not installed, for as long as the member waits before it accepts another.
+    pub failure: Option<String>,
 }
 
 /// Requests the index that a linearizable read must wait for. Sent to the leader.

@@ -11,11 +11,7 @@
 //! recorded index 1000 and the rows were at index 1400, a follower would apply 400 entries twice. A file is read
 //! completely, and every checksum is verified, before the file replaces anything.
 
-use std::{
-    fs::File,
-    io::{self, BufReader, BufWriter, Read, Write},
-    path::Path,
-};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use raftq_types::codec::{self, CodecError, Format};
 use serde::{Deserialize, Serialize};
@@ -89,19 +85,6 @@ pub fn write(out: impl Write, cluster: ClusterId, pinned: &StoreSnapshot) -> Res
     write_frame(&mut out, &codec::encode(Format::TRAILER, &trailer))?;
     out.flush()?;
     Ok(header)
-}
-
-/// Reads only the header. The file must have been verified when it was made or received.
-pub fn read_header(path: &Path) -> Result<SnapshotHeader, SnapshotError> {
-    header(&mut BufReader::new(File::open(path)?))
-}
-
-/// Reads the entire file and passes each row to `each`. The rows are fully verified only when this returns
-/// successfully.
-pub fn read(path: &Path, each: RowVisitor<'_>) -> Result<(SnapshotHeader, SnapshotTrailer), SnapshotError> {
-    let mut input = SnapshotDecoder::new(File::open(path)?);
-    let header = input.header()?;
-    Ok((header, input.rows(each)?))
 }
 
 /// Reads a snapshot in a single sequential pass.

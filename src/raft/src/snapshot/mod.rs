@@ -1,19 +1,22 @@
-//! Snapshots are built by flushing the state store, sent as a file of all rows, and installed as a new state store next
-//! to the old store.
+//! Snapshots are built by flushing the state store, sent as a stream of all rows, and loaded into a new state store
+//! next to the old store.
 //!
 //! Raft needs snapshots in order to purge its log, and a flushed state store is sufficient for that. A file of all rows
 //! is created only for a follower or a backup. The cost of a snapshot therefore depends on the changes since the last
 //! snapshot, not on the number of archived jobs, and nothing is written to disk twice.
 
 pub mod file;
+pub mod receiver;
 pub mod retention;
 pub mod sender;
+pub mod size;
+pub mod staged;
 pub mod state_machine;
 pub mod throttled_file;
 
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Write},
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard,
@@ -35,16 +38,14 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     fatal::{FatalError, shutdown_error},
     snapshot::{
-        file::{SnapshotError, SnapshotHeader},
+        file::{SnapshotDecoder, SnapshotError},
         retention::{LogRetention, LogRetentionGuard},
         sender::{CHUNK_BYTES, STALL_TIMEOUT},
+        size::Measurement,
+        staged::StagedState,
         throttled_file::ThrottledFile,
     },
-    state::{
-        apply::Applier,
-        replica::{CurrentState, Replica},
-        rows::FAMILIES,
-    },
+    state::{apply::Applier, replica::Replica, rows::FAMILIES},
     storage::{DataDir, DiskIdentity, StorageError, Store, StoreGeneration, StoreSnapshot},
     types::{LogId, SnapshotMeta, TypeConfig},
 };
@@ -68,8 +69,10 @@ pub struct SnapshotFile {
 pub enum SnapshotSource {
     /// The state of this node.
     Pinned(PinnedSnapshot),
-    /// The state of another node, complete and verified.
+    /// The first state of a restored or recovered cluster.
     File(SnapshotFile),
+    /// The state of another node, complete and verified.
+    Staged(Arc<StagedState>),
 }
 
 /// The state of this node as it was at one index.
@@ -89,7 +92,9 @@ pub struct SnapshotManager {
     identity: Arc<Mutex<DiskIdentity>>,
     pub(crate) replica: Arc<Replica>,
     applier: Applier,
-    state_name: Mutex<StoreGeneration>,
+    /// The number of the newest state store, which may have been discarded.
+    last_generation: AtomicU64,
+    measurement: tokio::sync::Mutex<Option<Measurement>>,
     /// The last entry whose effects are known to be durable. The log can be purged up to this entry.
     flushed: Mutex<Option<LogId>>,
     pub(crate) taken: LogRetention,
@@ -143,7 +148,7 @@ impl SnapshotSource {
     /// entries once it has installed the snapshot.
     pub fn retain_log(&self, meta: &SnapshotMeta) -> Option<LogRetentionGuard> {
         match self {
-            SnapshotSource::File(_) => None,
+            SnapshotSource::File(_) | SnapshotSource::Staged(_) => None,
             SnapshotSource::Pinned(frozen) => Some(frozen.snapshots.taken.add(meta.last_log_id?.index)),
         }
     }
@@ -153,6 +158,7 @@ impl SnapshotSource {
         match self {
             SnapshotSource::File(file) => file.chunks().boxed(),
             SnapshotSource::Pinned(frozen) => frozen.chunks().boxed(),
+            SnapshotSource::Staged(_) => stream::iter([Err(staged_error())]).boxed(),
         }
     }
 
@@ -161,6 +167,7 @@ impl SnapshotSource {
         match self {
             SnapshotSource::File(file) => Ok(file),
             SnapshotSource::Pinned(frozen) => frozen.into_file().await,
+            SnapshotSource::Staged(_) => Err(staged_error()),
         }
     }
 }
@@ -214,7 +221,8 @@ impl SnapshotManager {
             identity,
             replica,
             applier,
-            state_name: Mutex::new(state_name),
+            last_generation: AtomicU64::new(state_name.0),
+            measurement: tokio::sync::Mutex::default(),
             // The state that was loaded at startup is already durable.
             flushed: Mutex::new(flushed),
             taken: LogRetention::default(),
@@ -269,37 +277,15 @@ impl SnapshotManager {
         self.flushed.lock().expect("no holder of this lock panics")
     }
 
-    /// A new file for a snapshot that is received or written.
+    /// A new file for a backup that is received, or a snapshot that is written.
     pub fn new_temp_file(&self) -> TempSnapshotFile {
         let number = self.incoming.fetch_add(1, Ordering::Relaxed);
         TempSnapshotFile(self.data.snapshots().join(format!("incoming-{}-{number}", std::process::id())))
     }
 
-    /// Opens the file of a snapshot that is received.
+    /// Opens a temporary file for writing.
     pub fn open_for_receive(&self, incoming: &TempSnapshotFile) -> io::Result<ThrottledFile> {
         Ok(ThrottledFile::new(File::create(incoming.path())?, self.stopping.clone()))
-    }
-
-    /// Verifies an entire received file, including its cluster ID.
-    pub fn verify(&self, path: &Path) -> Result<SnapshotHeader, SnapshotError> {
-        let (header, _) = file::read(path, &mut |_, _, _| Ok(()))?;
-        let wanted = self.cluster();
-        if header.cluster != wanted {
-            return Err(SnapshotError::ClusterMismatch { found: header.cluster, wanted });
-        }
-        Ok(header)
-    }
-
-    /// Replaces the state with the contents of `file`. Creates a new store next to the old store, then fills, verifies
-    /// and flushes it, and finally switches the pointer to the current store.
-    pub async fn install(self: &Arc<Self>, meta: &SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
-        let reach = meta.last_log_id;
-        let (this, meta) = (Arc::clone(self), meta.clone());
-        let current =
-            self.work.spawn_blocking(move || this.load(&meta, file.path())).await.map_err(io::Error::other)??;
-        self.applier.replace(current).await?;
-        self.set_flushed(reach);
-        Ok(())
     }
 
     fn set_flushed(&self, reach: Option<LogId>) {
@@ -308,36 +294,22 @@ impl SnapshotManager {
         *flushed = (*flushed).max(reach);
     }
 
-    fn load(&self, meta: &SnapshotMeta, path: &Path) -> io::Result<CurrentState> {
-        let mut state_name = self.state_name.lock().expect("no holder of this lock panics");
-        let next = state_name.next();
-        let mut identity = self.identity.lock().expect("no holder of this lock panics").clone();
-        // A pristine node that installs a snapshot restores a backup. It belongs to the new cluster as soon as this
-        // store is in use.
-        identity.cluster = identity.cluster.or(Some(file::read_header(path).map_err(io::Error::other)?.cluster));
-        let store = self.data.create_state(next, &identity, FAMILIES)?;
-        let header = self.load_rows(&store, path).map_err(io::Error::other)?;
-        if header.meta() != *meta {
-            return Err(io::Error::other("the snapshot's rows do not match its announced index"));
-        }
-        store.flush()?;
-        let current = CurrentState::load(Arc::new(store), self.replica.knows)?;
-        self.data.activate_state(next)?;
-        *state_name = next;
-        Ok(current)
-    }
-
-    /// Loads the rows of a file into an empty store.
-    pub(crate) fn load_rows(&self, store: &Store, path: &Path) -> Result<SnapshotHeader, SnapshotError> {
+    /// Loads the rows that follow a snapshot's header into an empty store. Calls `before_row` with the size of each row.
+    pub(crate) fn load_rows(
+        &self,
+        store: &Store,
+        input: &mut SnapshotDecoder<impl Read>,
+        before_row: &mut dyn FnMut(u64) -> io::Result<()>,
+    ) -> Result<(), SnapshotError> {
         let mut loader = store.loader();
-        let (header, _) = file::read(path, &mut |family, key, value| {
+        input.rows(&mut |family, key, value| {
             if self.stopping.is_cancelled() {
                 return Err(shutdown_error().into());
             }
+            before_row((key.len() + value.len()) as u64)?;
             loader.put(family, key, value).map_err(io_error)
         })?;
-        loader.finish().map_err(io_error)?;
-        Ok(header)
+        loader.finish().map_err(io_error)
     }
 
     /// Creates an empty state store that never becomes the current store. The next startup removes a leftover store.
@@ -417,4 +389,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuildTask {
 
 fn io_error(error: StorageError) -> SnapshotError {
     SnapshotError::Io(error.into())
+}
+
+fn staged_error() -> io::Error {
+    io::Error::other("a received snapshot can only be installed")
 }

@@ -23,7 +23,7 @@ const CURRENT: &str = "CURRENT";
 #[derive(Clone, Debug)]
 pub struct DataDir(PathBuf);
 
-/// The number of a state store. Each installed snapshot creates a store with the next number.
+/// The number of a state store. Each snapshot is loaded into a store with a higher number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoreGeneration(pub u64);
 
@@ -119,9 +119,9 @@ impl DataDir {
             // An installation that did not finish left this store. It was never in use.
             fs::remove_dir_all(&path).map_err(|e| StorageError::from_io(&path, &e))?;
         }
-        let store = Store::open(&path, families)?;
-        identity.write_to_state(&store)?;
-        Ok(store)
+        let created = Store::open(&path, families).and_then(|store| identity.write_to_state(&store).map(|()| store));
+        // If this removal fails too, the next start repeats it.
+        created.inspect_err(|_| drop(fs::remove_dir_all(&path)))
     }
 
     /// Atomically and durably makes `name` the active state store. After a crash, either the old or the new store is
@@ -277,10 +277,6 @@ impl DataDir {
 impl StoreGeneration {
     /// A temporary store. No installed snapshot has this number.
     pub const SCRATCH: Self = Self(0);
-
-    pub fn next(self) -> Self {
-        Self(self.0 + 1)
-    }
 }
 
 /// Rejects a state that is older than the start of the log, because the entries in between are gone.

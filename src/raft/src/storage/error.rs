@@ -90,7 +90,7 @@ impl StorageError {
         Self::Corrupt { path: path.to_path_buf(), reason: reason.to_owned() }
     }
 
-    pub(super) fn from_io(path: &Path, error: &std::io::Error) -> Self {
+    pub(crate) fn from_io(path: &Path, error: &std::io::Error) -> Self {
         let (path, reason) = (path.to_path_buf(), error.to_string());
         match error.kind() {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => Self::NoSpace { path, reason },

@@ -14,7 +14,8 @@
 //!   log/00000001.log    files of the log, which are reused
 //!   state/CURRENT       the name of the state store in use; replaced atomically when a snapshot is installed
 //!   state/00000001/     the state store
-//!   snapshot/           snapshots that are being received or written
+//!   snapshot/           the temporary files of a restore or a recovery
+//!   superseded          exists if another member has replaced the cluster in a recovery
 //!   output/             what commands have written ([`raftq_common::output_store`])
 //! ```
 //!

@@ -270,16 +270,26 @@ impl Store {
         self.db.flush_cfs_opt(&handles, &options).map_err(|e| self.error(&e))
     }
 
+    /// The size of the files and the memtables. It includes deleted and overwritten rows until they are compacted.
+    pub fn stored_bytes(&self) -> u64 {
+        self.property_sum("rocksdb.live-sst-files-size") + self.property_sum("rocksdb.cur-size-all-mem-tables")
+    }
+
+    fn property(&self, family: ColumnFamilySpec, name: &str) -> u64 {
+        self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0)
+    }
+
+    fn property_sum(&self, name: &str) -> u64 {
+        self.families.iter().map(|family| self.property(*family, name)).sum()
+    }
+
     /// The memory usage and the compaction backlog of the store.
     pub fn usage(&self) -> StoreUsage {
-        let of = |family: &ColumnFamilySpec, property: &str| {
-            self.db.property_int_value_cf(self.handle(*family), property).ok().flatten().unwrap_or(0)
-        };
-        let sum = |property: &str| self.families.iter().map(|family| of(family, property)).sum();
+        let sum = |property| self.property_sum(property);
         StoreUsage {
             memtable_bytes: sum("rocksdb.size-all-mem-tables"),
             // All families share one cache.
-            cache_bytes: self.families.first().map_or(0, |family| of(family, "rocksdb.block-cache-usage")),
+            cache_bytes: self.families.first().map_or(0, |family| self.property(*family, "rocksdb.block-cache-usage")),
             index_bytes: sum("rocksdb.estimate-table-readers-mem"),
             level_0_files: sum("rocksdb.num-files-at-level0"),
             compaction_bytes_due: sum("rocksdb.estimate-pending-compaction-bytes"),

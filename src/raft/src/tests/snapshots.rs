@@ -262,11 +262,14 @@ fn read_snapshot_returns_every_row() {
     let directory = TempDir::new().expect("temporary directory");
     let (path, rows) = snapshot_of_some_rows(&directory);
     let mut read = Vec::new();
-    let (header, trailer) = file::read(&path, &mut |family, key, value| {
-        read.push((family, key.to_vec(), value.to_vec()));
-        Ok(())
-    })
-    .expect("reads");
+    let mut input = file::SnapshotDecoder::new(std::fs::File::open(&path).expect("opens"));
+    let header = input.header().expect("reads");
+    let trailer = input
+        .rows(&mut |family, key, value| {
+            read.push((family, key.to_vec(), value.to_vec()));
+            Ok(())
+        })
+        .expect("reads");
     assert_eq!((header.cluster, trailer.rows), (ClusterId(7), rows.len() as u64));
     assert_eq!(read, rows);
 }
@@ -277,8 +280,8 @@ fn read_snapshot_with_any_byte_changed_or_missing_is_rejected() {
     let (path, _) = snapshot_of_some_rows(&directory);
     let whole = std::fs::read(&path).expect("reads");
     let refused = |bytes: &[u8]| {
-        std::fs::write(&path, bytes).expect("writes");
-        file::read(&path, &mut |_, _, _| Ok(())).is_err()
+        let mut input = file::SnapshotDecoder::new(bytes);
+        input.header().and_then(|_| input.rows(&mut |_, _, _| Ok(()))).is_err()
     };
     for at in (0..whole.len()).step_by(97).chain(whole.len() - 60..whole.len()) {
         let mut damaged = whole.clone();

@@ -10,3 +10,4 @@ pub mod raft_requests;
 mod reply;
 pub mod server;
 mod service;
+mod snapshot_backoff;

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{
-    Stream, StreamExt,
+    Stream, StreamExt, TryStreamExt,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
@@ -28,6 +28,7 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{
     fatal::{FatalError, FatalErrorSlot},
+    membership::snapshot_space::SnapshotTransfers,
     options::Timers,
     rpc::{
         idle_timeout::{self, TransferTimeouts},
@@ -37,7 +38,7 @@ use crate::{
     },
     snapshot::{Snapshot, SnapshotSource},
     storage::ClusterId,
-    transport::{commit_bypass::bypass_commits, commit_delay::delay_commits},
+    transport::{commit_bypass::bypass_commits, commit_delay::delay_commits, snapshot_backoff::SnapshotBackoff},
     types::{Member, TypeConfig, Vote},
 };
 
@@ -56,6 +57,7 @@ pub struct RaftClientFactory {
     pub stop: FatalErrorSlot,
     pub timers: Timers,
     pub metrics: Metrics,
+    pub transfers: Arc<SnapshotTransfers>,
 }
 
 /// openraft's metrics. Empty until openraft has started.
@@ -76,6 +78,10 @@ pub struct RaftClient {
     stop: FatalErrorSlot,
     timers: Timers,
     metrics: Metrics,
+    transfers: Arc<SnapshotTransfers>,
+    /// For asking the node whether it has space for a snapshot.
+    service: Arc<PeerLink>,
+    snapshot_backoff: SnapshotBackoff,
     /// The last entry that the node has acknowledged, and the term of the leader who sent it.
     acknowledged: Option<(u64, u64)>,
     purpose: ConnectionKind,
@@ -103,6 +109,9 @@ impl RaftClientFactory {
             stop: self.stop.clone(),
             timers: self.timers,
             metrics: Arc::clone(&self.metrics),
+            transfers: Arc::clone(&self.transfers),
+            service: self.peers.link(&member.peer, ConnectionKind::Service),
+            snapshot_backoff: SnapshotBackoff::default(),
             acknowledged: None,
             purpose,
             created: Instant::now(),
@@ -222,11 +231,41 @@ impl RaftClient {
         }
     }
 
-    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, CallError> {
+    /// Sends a snapshot, unless the node has no space for it or the last transfer failed too recently.
+    async fn offer_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+    ) -> Result<SnapshotResponse<TypeConfig>, Unreachable<TypeConfig>> {
+        let to = self.envelope.to;
+        // These errors recur until the node is back or has space, so they do not merit a warning.
+        let obstacle = self.transfers.find_obstacle(&self.service, self.envelope()).await;
+        if let Some(obstacle) = obstacle.map_err(|error| Unreachable::new(&error))? {
+            self.transfers.mark_blocked(to);
+            return Err(Unreachable::new(&obstacle));
+        }
+        self.snapshot_backoff.check(Instant::now()).map_err(|error| Unreachable::new(&error))?;
+        let mut sent_bytes = 0;
+        let outcome = self.send_snapshot(vote, snapshot, &mut sent_bytes).await;
+        outcome.map_err(|error| {
+            let retry_in = self.snapshot_backoff.record_failure(sent_bytes, Instant::now());
+            tracing::warn!(to, %error, ?retry_in, "cannot send a snapshot");
+            Unreachable::new(&error)
+        })
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        sent_bytes: &mut u64,
+    ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
+        let _sending = self.transfers.mark_sending(self.envelope.to);
         let _kept = snapshot.snapshot.retain_log(&snapshot.meta);
         let prologue = SnapshotPrologue { vote, meta: snapshot.meta };
         let prologue = Bytes::from(codec::encode(Format::PEER, &prologue));
-        let chunks = stream::iter([Ok(prologue)]).chain(snapshot.snapshot.chunks());
+        let rows = snapshot.snapshot.chunks().inspect_ok(|chunk| *sent_bytes += chunk.len() as u64);
+        let chunks = stream::iter([Ok(prologue)]).chain(rows);
         let (chunks, overdue) = idle_timeout::with_idle_timeout(chunks, TransferTimeouts::SNAPSHOT);
         tokio::select! {
             sent = self.line.send(RpcKind::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
@@ -303,14 +342,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_snapshot(vote, snapshot) => sent.map_err(|error| {
-                match &error {
-                    // This recurs for as long as the node is down, so it does not merit a warning.
-                    CallError::Unreachable { .. } => tracing::debug!(%error, "cannot send a snapshot"),
-                    _ => tracing::warn!(to = self.envelope.to, %error, "cannot send a snapshot"),
-                }
-                StreamingError::Unreachable(Unreachable::new(&error))
-            }),
+            sent = self.offer_snapshot(vote, snapshot) => sent.map_err(StreamingError::Unreachable),
         }
     }
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use futures::stream;
 use raftq_common::{
     net::{ConnectionPermit, Listener},
     tls::{PeerIdentity, PortConfigWatch, TlsPort},
@@ -31,7 +32,7 @@ use crate::{
         message::{Envelope, PROTOCOL_VERSION, PeerRejection, ReadIndexRequest, RpcHeader, RpcKind, SnapshotPrologue},
         raft_message::SnapshotResponse,
     },
-    snapshot::{Snapshot, SnapshotSource, TempSnapshotFile, throttled_file::ThrottledFile},
+    snapshot::Snapshot,
     transport::{
         reply::{decode_rejection, encode_response, failure_rejection, respond},
         service,
@@ -119,8 +120,7 @@ async fn serve_requests(
         };
         // Keep a member's connection open, even though it is idle most of the time.
         place.set_idle(false);
-        let mut body =
-            RequestBody { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_for_another: false };
+        let mut body = RequestBody { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_last: false };
         #[cfg(test)]
         if super::drop_injection::should_drop(&head, core, super::drop_injection::DropKind::Request) {
             body.discard().await?;
@@ -134,11 +134,9 @@ async fn serve_requests(
             super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::DropKind::Response).await;
             return Ok(());
         }
-        let is_for_another = body.is_for_another;
+        let is_last = body.is_last;
         wire.send_response(answer).await?;
-        // An older sender would reuse this connection forever, even if the intended node's hostname now resolves
-        // elsewhere.
-        if is_for_another || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
+        if is_last || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
             return wire.close().await;
         }
     }
@@ -165,8 +163,8 @@ struct RequestBody<'a> {
     wire: &'a mut FramedConnection,
     from: IpAddr,
     is_over: bool,
-    /// Whether the request is addressed to a different node.
-    is_for_another: bool,
+    /// Whether the connection is closed after the response.
+    is_last: bool,
 }
 
 impl RequestBody<'_> {
@@ -196,6 +194,11 @@ impl RequestBody<'_> {
         Ok(whole.freeze())
     }
 
+    /// Leaves the rest of the request unread, if there is any. Only closing the connection can stop its sender.
+    fn abandon(&mut self) {
+        self.is_last |= !std::mem::replace(&mut self.is_over, true);
+    }
+
     /// Discards the rest of the request, because the sender reads the response only after it has sent everything.
     async fn discard(&mut self) -> io::Result<()> {
         while self.next().await?.is_some() {}
@@ -212,11 +215,15 @@ async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerSe
         return encode_response::<()>(&Err(refusal));
     }
     if let Err(refusal) = core.check_envelope(&envelope, topic) {
-        body.is_for_another = refusal.is_from_wrong_node();
+        // An older sender would reuse this connection forever, even if the intended node's hostname now resolves
+        // elsewhere.
+        body.is_last = refusal.is_from_wrong_node();
         return encode_response::<()>(&Err(refusal));
     }
     if topic == RpcKind::Snapshot {
-        return encode_response(&receive_snapshot(body, core).await);
+        let response = receive_snapshot(body, core).await;
+        body.abandon();
+        return encode_response(&response);
     }
     let request = match body.read_to_end().await {
         Ok(request) => request,
@@ -259,56 +266,22 @@ fn certificate_rejection(peer: &PeerIdentity, envelope: &Envelope) -> Option<Pee
     peer.refusal.map(failure_rejection).or(other)
 }
 
-/// Writes a snapshot to a file, verifies the entire file, and only then passes it to Raft.
+/// Loads a snapshot into a new store, and passes it to Raft once all of it is verified.
 async fn receive_snapshot(body: &mut RequestBody<'_>, core: &Arc<NodeCore>) -> Result<SnapshotResponse, PeerRejection> {
-    let snapshots = Arc::clone(&core.snapshots);
-    let creating = tokio::task::spawn_blocking(move || {
-        let incoming = snapshots.new_temp_file();
-        snapshots.open_for_receive(&incoming).map(|file| (incoming, file))
-    });
-    let (incoming, file) = creating.await.map_err(failure_rejection)?.map_err(failure_rejection)?;
-    let prologue = receive_file(body, file).await.map_err(failure_rejection)?;
-    install(core, prologue, incoming).await
-}
-
-async fn install(
-    core: &Arc<NodeCore>,
-    prologue: SnapshotPrologue,
-    incoming: TempSnapshotFile,
-) -> Result<SnapshotResponse, PeerRejection> {
-    let (snapshots, file) = (Arc::clone(&core.snapshots), incoming.path().to_path_buf());
-    let header = tokio::task::spawn_blocking(move || snapshots.verify(&file))
-        .await
-        .map_err(failure_rejection)?
-        .map_err(failure_rejection)?;
-    if header.meta() != prologue.meta {
-        return Err(failure_rejection("the snapshot does not match its announcement"));
-    }
-    let (level, knows) = (header.applied.feature_level, core.replica.knows);
-    if level > knows {
-        core.stop.set(FatalError::NewerLevel { level, knows });
-        return Err(failure_rejection("it does not support the feature level of the snapshot"));
-    }
-    let file =
-        tokio::task::spawn_blocking(|| incoming.open()).await.map_err(failure_rejection)?.map_err(failure_rejection)?;
-    tracing::info!(meta = %prologue.meta, bytes = file.bytes, "snapshot received");
-    let snapshot = Snapshot { meta: prologue.meta, snapshot: SnapshotSource::File(file) };
-    core.raft.install_full_snapshot(prologue.vote, snapshot).await.map(SnapshotResponse::from).map_err(|error| {
+    let prologue = body.next().await.and_then(|chunk| chunk.ok_or_else(truncated_error)).map_err(decode_rejection)?;
+    let SnapshotPrologue { vote, meta } = codec::decode(Format::PEER, &prologue).map_err(decode_rejection)?;
+    let chunks = stream::try_unfold(body, |body| async move { Ok(body.next().await?.map(|chunk| (chunk, body))) });
+    let received = core.snapshot_receiver.receive(meta.clone(), chunks).await.map_err(failure_rejection)?;
+    let snapshot = Snapshot { meta, snapshot: received.source() };
+    let response = core.raft.install_full_snapshot(vote, snapshot).await;
+    received.release().await;
+    response.map(SnapshotResponse::from).map_err(|error| {
         if core.stop.is_set() {
             return failure_rejection(error);
         }
         core.stop.set(FatalError::Raft(error.to_string()));
         failure_rejection("cannot install the snapshot")
     })
-}
-
-async fn receive_file(body: &mut RequestBody<'_>, mut file: ThrottledFile) -> io::Result<SnapshotPrologue> {
-    let prologue = body.next().await?.ok_or_else(truncated_error)?;
-    let prologue: SnapshotPrologue = codec::decode(Format::PEER, &prologue).map_err(io::Error::other)?;
-    while let Some(chunk) = body.next().await? {
-        file = file.write_chunk(chunk).await?;
-    }
-    Ok(prologue)
 }
 
 fn truncated_error() -> io::Error {

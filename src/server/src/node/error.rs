@@ -50,7 +50,7 @@ impl ServerError {
             }
             Self::InsecureExposure(ExposureError::Marker { .. }) => 1,
             Self::Open(OpenError::Storage(error)) => storage_exit_code(error),
-            Self::Open(OpenError::Removed { .. } | OpenError::Timers(_)) => 2,
+            Self::Open(OpenError::Removed { .. } | OpenError::Superseded { .. } | OpenError::Timers(_)) => 2,
             Self::Stopped(
                 FatalError::ClusterMismatch { .. }
                 | FatalError::Superseded { .. }

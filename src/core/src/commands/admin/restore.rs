@@ -1,8 +1,10 @@
-//! Applies the first entry of a cluster that is restored from a backup.
+//! Applies the first entry of a cluster that is restored from a backup, or recovered from a surviving node.
 //!
-//! After the backup was taken, the old cluster may have issued job IDs and leases that this state does not contain.
-//! Both counters therefore skip every number that could have been issued (P2, P3). All leases are expired, because
-//! their holders may have finished or been replaced since the backup.
+//! The old cluster may have issued job IDs and leases that this state does not contain. Both counters therefore skip
+//! every number that could have been issued (P2, P3).
+//!
+//! A restore expires all leases, because their holders may have finished or been replaced since the backup. A recovery
+//! keeps them, because their holders are probably still running and would notice an expiry only at their next touch.
 
 use raftq_types::{
     command::{EntryClocks, QueueEntry},
@@ -11,10 +13,13 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{admin::pause, lease::expire},
+    commands::{
+        admin::pause,
+        lease::{expire, touch},
+    },
     rows::{RowKey, RowReader},
     state::State,
-    step::{ApplyContext, wake},
+    step::{ApplyContext, authorized_job::AuthorizedJob, wake},
 };
 
 /// The starting point of the new cluster's log. This is not a command, so clients cannot propose it.
@@ -32,6 +37,20 @@ pub struct RestorePoint {
 impl State {
     /// Turns the state from a backup into the initial state of a new cluster. Returns the number of expired leases.
     pub fn restore(&mut self, rows: &dyn RowReader, restoration: &RestorePoint) -> u64 {
+        self.begin_cluster(rows, restoration, expire_all_leases)
+    }
+
+    /// Turns the state of a surviving node into the initial state of a new cluster.
+    pub fn recover(&mut self, rows: &dyn RowReader, restoration: &RestorePoint) {
+        self.begin_cluster(rows, restoration, renew_remote_leases);
+    }
+
+    fn begin_cluster<T>(
+        &mut self,
+        rows: &dyn RowReader,
+        restoration: &RestorePoint,
+        handle_leases: fn(&mut ApplyContext) -> T,
+    ) -> T {
         let RestorePoint { index, wall, last_job, last_lease, paused } = *restoration;
         // The cluster clock has not advanced since the backup, as in any period without a leader.
         let clocks = EntryClocks { cluster: self.position().clocks.cluster, wall };
@@ -47,15 +66,13 @@ impl State {
             // The new cluster may run a different version.
             step.state.set_version(None);
         }
-        let ended = expire_all_leases(&mut step);
+        let outcome = handle_leases(&mut step);
         wake::dependents(&mut step);
         step.into_effects();
         self.ended_index.refresh(&self.changes, rows);
-        ended
+        outcome
     }
-}
 
-impl State {
     /// Removes the tokens that the backup contained. The authentication mode is unchanged.
     pub fn drop_tokens(&mut self) {
         for id in std::mem::take(&mut self.access.tokens).into_keys() {
@@ -65,10 +82,24 @@ impl State {
 }
 
 fn expire_all_leases(step: &mut ApplyContext) -> u64 {
-    let held: Vec<JobId> = step.state.live.values().filter(|job| job.lease().is_some()).map(|job| job.id).collect();
+    let held = leased_jobs(step);
     let ended = held.len() as u64;
     for id in held {
         expire::expire_lease(step, id);
     }
     ended
+}
+
+/// Gives each remote lease its full length again, because the old cluster may have granted a renewal that this state
+/// does not contain. The leases of the old pool already have the pool timeout as their deadline, as after a failover.
+fn renew_remote_leases(step: &mut ApplyContext) {
+    for id in leased_jobs(step) {
+        step.change_silently(AuthorizedJob::system(id), |job, writer| {
+            touch::renew(touch::current_lease(job), writer.clocks.cluster);
+        });
+    }
+}
+
+fn leased_jobs(step: &ApplyContext) -> Vec<JobId> {
+    step.state.live.values().filter(|job| job.lease().is_some()).map(|job| job.id).collect()
 }

@@ -29,7 +29,7 @@ pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, 
     }
 }
 
-fn current_lease(job: &mut Job) -> &mut Lease {
+pub fn current_lease(job: &mut Job) -> &mut Lease {
     job.current_op_mut().status.lease_mut().expect("a running or reserved op has a lease")
 }
 
@@ -67,7 +67,7 @@ pub fn touch(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction
 
 /// Resets a lease's deadline. A pool lease has no deadline while its node is the leader, and the deadline that it
 /// receives afterward cannot be extended (docs/guides/retries.md, Lost workers).
-fn renew(lease: &mut Lease, now: ClusterMs) {
+pub fn renew(lease: &mut Lease, now: ClusterMs) {
     if lease.holder.leader_term.is_none() {
         lease.deadline = Some(now.after(lease.length_ms));
     }

@@ -152,6 +152,7 @@ pub fn membership_error(error: &MembershipError) -> ApiError {
         | MembershipError::IdRetired { .. }
         | MembershipError::LastVoter { .. }
         | MembershipError::Learner { .. }
+        | MembershipError::CannotCatchUp { .. }
         | MembershipError::NoSuccessor { wanted: Some(_) }
         | MembershipError::NoMajority(_)
         | MembershipError::ExpectedMember(_) => ApiError::new("conflict", message),

@@ -1,0 +1,77 @@
+//! Keeps the members of a superseded cluster down.
+//!
+//! After a recovery, a majority of the old members could still elect a leader, accept writes and run the same jobs as
+//! the new cluster. A member that meets the survivor therefore stops, and leaves a marker file that prevents it from
+//! starting again, even while the survivor is down. An operator overrides the fence by deleting the file.
+//!
+//! Only the file's existence matters, so the fence also works on a full disk. The fact is not part of the
+//! [`DiskIdentity`], which an operator cannot edit.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::PathBuf,
+    time::Duration,
+};
+
+use tokio::time::timeout;
+
+use crate::{
+    fatal::FatalError,
+    node_core::NodeCore,
+    rpc::message::ProcessIdentity,
+    storage::{ClusterId, DataDir, DiskIdentity, StorageError},
+};
+
+const MARKER: &str = "superseded";
+/// A node with a hung disk stops without the marker after this time.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub fn marker(data: &DataDir) -> PathBuf {
+    data.path().join(MARKER)
+}
+
+/// Whether the node must not start. Removes the marker if an operator has deleted the stores that it refers to.
+pub fn is_fenced(data: &DataDir, identity: &DiskIdentity) -> Result<bool, StorageError> {
+    let path = marker(data);
+    let storage_error = |error| StorageError::from_io(&path, &error);
+    let exists = path.try_exists().map_err(storage_error)?;
+    if exists && identity.cluster.is_none() {
+        fs::remove_file(&path).and_then(|()| File::open(data.path())?.sync_all()).map_err(storage_error)?;
+        return Ok(false);
+    }
+    Ok(exists)
+}
+
+impl NodeCore {
+    /// Fences and stops this node if `peer` has left its cluster for a new one.
+    pub(super) async fn stop_if_superseded(&self, peer: &ProcessIdentity) {
+        let Some(cluster) = self.superseding_cluster(peer) else { return };
+        let reason = FatalError::Superseded { survivor: peer.node, cluster, path: self.options.data_dir.clone() };
+        self.raft.runtime_config().elect(false);
+        let (data, note) = (self.data.clone(), format!("node {} recovered as cluster {cluster}\n", peer.node));
+        let writing = tokio::task::spawn_blocking(move || write_marker(&data, &note));
+        let written = async { timeout(WRITE_TIMEOUT, writing).await?? };
+        if let Err(error) = written.await {
+            tracing::error!(%error, "cannot record that this node's cluster was replaced; do not restart this node");
+        }
+        self.stop.set(reason);
+    }
+
+    /// The cluster of `peer`, if it is a member with another cluster ID. Only a recovery gives a disk another ID.
+    fn superseding_cluster(&self, peer: &ProcessIdentity) -> Option<ClusterId> {
+        // During its own recovery, this node has the new ID before it has the new membership.
+        let _changing = self.changing.try_lock().ok()?;
+        let membership = self.membership();
+        membership.membership().get_node(&peer.node).filter(|member| member.disk == peer.disk)?;
+        peer.cluster.filter(|cluster| Some(*cluster) != self.identity().cluster)
+    }
+}
+
+fn write_marker(data: &DataDir, note: &str) -> io::Result<()> {
+    let mut file = File::create(marker(data))?;
+    // The note is only for operators, and may not fit on the disk.
+    drop(file.write_all(note.as_bytes()));
+    file.sync_all()?;
+    File::open(data.path())?.sync_all()
+}

@@ -1,0 +1,210 @@
+//! Checks whether members have the disk space to catch up by snapshot.
+//!
+//! A member keeps its old state until the new one is complete, so it needs space for another copy. All members hold the
+//! same state, and a cluster would otherwise discover that it cannot heal only after an outage. The leader makes the
+//! same check before each transfer, before it adds a member, and periodically for a warning.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    membership::error::{MembershipError, MembershipResult},
+    node_core::NodeCore,
+    rpc::{
+        message::{Envelope, PeerRejection, RpcKind, SnapshotSpaceReply, StatusReply, StatusRequest},
+        pool::{CallError, ConnectionKind, PeerLink},
+    },
+    snapshot::SnapshotManager,
+    types::Member,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader tries to send a snapshot several times per second, so an older record of a blocked transfer is obsolete.
+const BLOCKED_LIFETIME: Duration = Duration::from_secs(5);
+/// Releases up to 0.11.0 save a snapshot to a file before they load it, and exit if their disk fills.
+const OLDER_VERSION_COPIES: u64 = 2;
+
+/// Why a member cannot receive a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SnapshotObstacle {
+    #[error(
+        "a snapshot needs {} MB of disk space, but only {} MB is available; free disk space on that node, or delete \
+         old jobs (docs/operations/runbooks.md, `A disk is full`)",
+        needed.div_ceil(1 << 20),
+        available >> 20
+    )]
+    NoSpace { needed: u64, available: u64 },
+    /// The member could not load the last snapshot.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// What a leader knows about its snapshots for other members.
+pub struct SnapshotTransfers {
+    snapshots: Arc<SnapshotManager>,
+    states: Mutex<BTreeMap<u64, TransferState>>,
+    /// The warning about each member, from the last periodic check.
+    warnings: Mutex<BTreeMap<u64, String>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TransferState {
+    /// The member needed a snapshot at this time, but could not receive it.
+    Blocked(Instant),
+    Sending,
+}
+
+/// Marks a transfer as in progress until it is dropped.
+pub struct SendingGuard<'a> {
+    transfers: &'a SnapshotTransfers,
+    member: u64,
+}
+
+impl SnapshotTransfers {
+    pub fn new(snapshots: Arc<SnapshotManager>) -> Self {
+        Self { snapshots, states: Mutex::default(), warnings: Mutex::default() }
+    }
+
+    /// Asks a member whether it could receive a snapshot of this node's state now.
+    pub async fn find_obstacle(
+        &self,
+        link: &PeerLink,
+        envelope: Envelope,
+    ) -> Result<Option<SnapshotObstacle>, CallError> {
+        match link.call(RpcKind::SnapshotSpace, envelope.clone(), &(), RESPONSE_TIMEOUT).await {
+            Ok(SnapshotSpaceReply { available, failure }) => {
+                Ok(self.find_shortage(available, 1).await.or(failure.map(SnapshotObstacle::Failed)))
+            }
+            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
+                let status: StatusReply =
+                    link.call(RpcKind::Status, envelope, &StatusRequest, RESPONSE_TIMEOUT).await?;
+                // A size of zero means that the size is unknown.
+                let available = if status.disk_total == 0 { u64::MAX } else { status.disk_free };
+                Ok(self.find_shortage(available, OLDER_VERSION_COPIES).await)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn mark_blocked(&self, member: u64) {
+        lock(&self.states).insert(member, TransferState::Blocked(Instant::now()));
+    }
+
+    pub fn mark_sending(&self, member: u64) -> SendingGuard<'_> {
+        lock(&self.states).insert(member, TransferState::Sending);
+        SendingGuard { transfers: self, member }
+    }
+
+    async fn find_shortage(&self, available: u64, copies: u64) -> Option<SnapshotObstacle> {
+        // If the rows cannot be measured, this node is stopping.
+        let needed = self.snapshots.space_needed_beyond(available, copies).await.ok()??;
+        Some(SnapshotObstacle::NoSpace { needed, available })
+    }
+
+    fn is_blocked(&self, member: u64) -> bool {
+        matches!(lock(&self.states).get(&member), Some(TransferState::Blocked(at)) if at.elapsed() < BLOCKED_LIFETIME)
+    }
+
+    fn is_sending(&self, member: u64) -> bool {
+        lock(&self.states).get(&member) == Some(&TransferState::Sending)
+    }
+}
+
+impl Drop for SendingGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.transfers.states).remove(&self.member);
+    }
+}
+
+impl NodeCore {
+    pub(crate) fn local_snapshot_space(&self) -> SnapshotSpaceReply {
+        let receiver = &self.snapshot_receiver;
+        SnapshotSpaceReply { available: receiver.available_bytes(), failure: receiver.recent_failure() }
+    }
+
+    /// Fails if a member could not receive a snapshot now. A member that does not respond passes the check.
+    pub(super) async fn ensure_snapshot_fits(&self, id: u64, member: &Member) -> MembershipResult<()> {
+        let obstacle = self.snapshot_obstacle(id, member).await;
+        obstacle.map_or(Ok(()), |obstacle| Err(MembershipError::CannotCatchUp { id, cause: obstacle.to_string() }))
+    }
+
+    /// Fails if a member is waiting for a snapshot that it cannot receive.
+    pub(super) async fn ensure_not_blocked(&self, id: u64) -> MembershipResult<()> {
+        if !self.snapshot_transfers.is_blocked(id) {
+            return Ok(());
+        }
+        // The operator may have freed space a moment ago.
+        self.ensure_snapshot_fits(id, &self.require_member(id)?).await
+    }
+
+    /// Warnings about members that cannot receive a snapshot. A follower reports its own failure, because an older
+    /// leader does not.
+    pub(crate) fn snapshot_warnings(&self) -> Vec<String> {
+        if self.own_leadership().is_some() {
+            return lock(&self.snapshot_transfers.warnings).values().cloned().collect();
+        }
+        self.snapshot_receiver
+            .recent_failure()
+            .map(|cause| blocked_warning(self.options.id, &cause))
+            .into_iter()
+            .collect()
+    }
+
+    /// Updates the leader's warnings until the node stops or the task is dropped.
+    pub(crate) async fn watch_snapshot_space(self: Arc<Self>) {
+        while !self.stop.is_set() {
+            sleep(CHECK_INTERVAL).await;
+            let warnings = self.check_snapshot_space().await;
+            let known = std::mem::replace(&mut *lock(&self.snapshot_transfers.warnings), warnings.clone());
+            for (_, warning) in warnings.iter().filter(|(id, _)| !known.contains_key(id)) {
+                tracing::warn!("{warning}");
+            }
+        }
+    }
+
+    async fn check_snapshot_space(&self) -> BTreeMap<u64, String> {
+        let membership = self.membership();
+        let members = || membership.membership().nodes();
+        // A sole member never receives a snapshot.
+        if self.own_leadership().is_none() || members().count() == 1 {
+            return BTreeMap::new();
+        }
+        let checks = members().map(|(&id, member)| async move {
+            let cause = self.snapshot_obstacle(id, member).await?.to_string();
+            let warning = match self.snapshot_transfers.is_blocked(id) {
+                true => blocked_warning(id, &cause),
+                false => format!("node {id} could not catch up after a long outage: {cause}"),
+            };
+            Some((id, warning))
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    async fn snapshot_obstacle(&self, id: u64, member: &Member) -> Option<SnapshotObstacle> {
+        let transfers = &self.snapshot_transfers;
+        if id == self.options.id {
+            return transfers.find_shortage(self.snapshot_receiver.available_bytes(), 1).await;
+        }
+        // A snapshot in progress already occupies a part of the space that it needs.
+        if transfers.is_sending(id) {
+            return None;
+        }
+        let link = self.peers.link(&member.peer, ConnectionKind::Service);
+        transfers.find_obstacle(&link, self.envelope(id, Some(member.disk))).await.ok()?
+    }
+}
+
+fn blocked_warning(id: u64, cause: &str) -> String {
+    format!("node {id} cannot catch up: {cause}")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of this lock panics")
+}

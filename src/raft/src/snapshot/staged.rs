@@ -1,0 +1,109 @@
+//! Loads a snapshot into a new state store, and makes that store the current one.
+//!
+//! openraft stops the node if an installation fails. A received snapshot is therefore *staged* first: everything that
+//! takes time or space happens before openraft sees it, and a failure only discards the new store.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    sync::{Arc, Mutex, atomic::Ordering},
+};
+
+use super::{
+    SnapshotManager, SnapshotSource,
+    file::{SnapshotDecoder, SnapshotError},
+    io_error,
+};
+use crate::{
+    fatal::FatalError,
+    state::{replica::CurrentState, rows::FAMILIES},
+    storage::{ClusterId, Store, StoreGeneration},
+    types::SnapshotMeta,
+};
+
+/// A verified and durable state that is not in use yet. Dropping it removes its store, unless it was installed.
+pub struct StagedState {
+    generation: StoreGeneration,
+    /// `None` once the installation has begun.
+    current: Mutex<Option<CurrentState>>,
+}
+
+impl StagedState {
+    fn take(&self) -> Option<CurrentState> {
+        self.current.lock().expect("no holder of this lock panics").take()
+    }
+}
+
+impl Drop for StagedState {
+    fn drop(&mut self) {
+        if let Some(unused) = self.take() {
+            unused.store.supersede();
+        }
+    }
+}
+
+impl SnapshotManager {
+    /// Replaces the state with a snapshot, by switching the pointer to the current store.
+    pub async fn install(self: &Arc<Self>, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
+        let staged = match snapshot {
+            SnapshotSource::Staged(staged) => staged,
+            other => Arc::new(self.stage_file(meta.clone(), other).await?),
+        };
+        let current = staged.take().ok_or_else(|| io::Error::other("the snapshot is already installed"))?;
+        let (data, generation) = (self.data.clone(), staged.generation);
+        self.work.spawn_blocking(move || data.activate_state(generation)).await??;
+        self.applier.replace(current).await?;
+        self.set_flushed(meta.last_log_id);
+        Ok(())
+    }
+
+    async fn stage_file(self: &Arc<Self>, meta: SnapshotMeta, snapshot: SnapshotSource) -> io::Result<StagedState> {
+        let (this, file) = (Arc::clone(self), snapshot.into_file().await?);
+        let staging = move || this.stage(&meta, File::open(file.path())?, &mut |_| Ok(()));
+        self.work.spawn_blocking(staging).await?.map_err(io::Error::other)
+    }
+
+    /// Loads a snapshot into a new store next to the current one. Calls `before_row` with the size of each row. A
+    /// failure leaves nothing behind. This blocks on the disk.
+    pub(super) fn stage(
+        &self,
+        meta: &SnapshotMeta,
+        input: impl Read,
+        before_row: &mut dyn FnMut(u64) -> io::Result<()>,
+    ) -> Result<StagedState, SnapshotError> {
+        let mut input = SnapshotDecoder::new(input);
+        let header = input.header()?;
+        self.check_cluster(header.cluster)?;
+        if header.meta() != *meta {
+            return Err(SnapshotError::Corrupt("it does not match its announcement".to_owned()));
+        }
+        let (level, knows) = (header.applied.feature_level, self.replica.knows);
+        if level > knows {
+            self.replica.fatal_error_slot().set(FatalError::NewerLevel { level, knows });
+            return Err(SnapshotError::NewerFormat(format!("feature level {level}")));
+        }
+        let mut identity = self.identity.lock().expect("no holder of this lock panics").clone();
+        // A pristine node that installs a snapshot restores a backup. It belongs to the new cluster as soon as this
+        // store is in use.
+        identity.cluster = Some(header.cluster);
+        let generation = StoreGeneration(self.last_generation.fetch_add(1, Ordering::Relaxed) + 1);
+        let store = Arc::new(self.data.create_state(generation, &identity, FAMILIES).map_err(io_error)?);
+        let filled = self.load_rows(&store, &mut input, before_row).and_then(|()| self.load_state(&store));
+        let current = filled.inspect_err(|_| store.supersede())?;
+        let staged = StagedState { generation, current: Mutex::new(Some(current)) };
+        // This node may have been recovered during the transfer.
+        self.check_cluster(header.cluster)?;
+        Ok(staged)
+    }
+
+    fn load_state(&self, store: &Arc<Store>) -> Result<CurrentState, SnapshotError> {
+        store.flush().and_then(|()| CurrentState::load(Arc::clone(store), self.replica.knows)).map_err(io_error)
+    }
+
+    fn check_cluster(&self, found: ClusterId) -> Result<(), SnapshotError> {
+        match self.identity.lock().expect("no holder of this lock panics").cluster {
+            Some(wanted) if wanted != found => Err(SnapshotError::ClusterMismatch { found, wanted }),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Tests of catching up by snapshot on a small disk.
+
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use serde_json::json;
+
+use crate::harness::{
+    Call, Cluster, LATEST_RELEASE, Node, Process, SETTLE, SmallDisk, World, eventually, released_program, stays,
+};
+
+const THIS_VERSION: &str = env!("CARGO_BIN_EXE_raftq");
+/// Their total size is just above the 64 MiB that the log retains.
+const JOBS: u64 = 80;
+const JOB_BYTES: u64 = 900_000;
+const STATE_BYTES: u64 = JOBS * JOB_BYTES;
+const ENOUGH: u64 = STATE_BYTES * 13 / 10;
+const TOO_LITTLE: u64 = STATE_BYTES / 2;
+/// Long enough for several attempts of a leader that does not back off.
+const WATCH: Duration = Duration::from_secs(2);
+const CATCH_UP: Duration = Duration::from_secs(120);
+
+/// Returns a cluster whose node 3 is stopped, needs a snapshot, and has a small disk.
+fn with_node_3_behind(others_run: &Path, node_3_runs: &Path) -> (Cluster, SmallDisk) {
+    let cluster = Cluster::builder().lay_out();
+    cluster.nodes.iter().for_each(|node| node.runs(Some(others_run)));
+    let disk = SmallDisk::attach(cluster.node(3), node_3_runs);
+    cluster.start_all();
+    cluster.settle();
+    cluster.node(3).kill();
+    outgrow_the_log(&cluster);
+    (cluster, disk)
+}
+
+fn outgrow_the_log(cluster: &Cluster) {
+    let world = World::new(cluster, "q");
+    let job = json!({"queue": "q", "kind": "task", "body": "x".repeat(JOB_BYTES as usize)});
+    (0..JOBS).for_each(|_| _ = world.submit(&job));
+    for node in cluster.nodes.iter().filter(|node| node.is_running()) {
+        let client = cluster.client_of(node);
+        client.get("/v1/stats").ok();
+        client.post("/v1/cluster/snapshot", &json!({})).ok();
+        eventually("the log is purged", SETTLE, || {
+            let metrics = client.get("/metrics").text;
+            let purged = metrics.lines().find_map(|line| line.strip_prefix("raftq_log_purged_index ")?.parse().ok());
+            purged.filter(|index: &u64| *index > 0)
+        });
+    }
+}
+
+/// The numbers of the state stores on the disk. Each transfer uses the next number.
+fn stores(disk: &SmallDisk) -> Vec<u64> {
+    let entries = fs::read_dir(disk.path().join("state")).expect("the node has started").flatten();
+    let mut numbers: Vec<u64> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+#[track_caller]
+fn wait_for_remark(cluster: &Cluster, remark: &str) {
+    eventually(remark, CATCH_UP, || Process::said(cluster, &["cluster", "status"]).1.contains(remark).then_some(()));
+}
+
+#[track_caller]
+fn wait_for_all_jobs(cluster: &Cluster, node: &Node) {
+    let call = Call::get(&format!("/v1/jobs/{JOBS}")).header("raftq-consistency", "local");
+    eventually("the node has caught up", CATCH_UP, || {
+        assert_eq!(node.exited(), None);
+        cluster.client_of(node).once(&node.api, &call).ok().filter(|answer| answer.status == 200)
+    });
+}
+
+#[track_caller]
+fn stays_up_without_a_transfer(node: &Node, disk: &SmallDisk) {
+    stays("the node runs with its old state", WATCH, || node.exited().is_none() && stores(disk) == [1]);
+}
+
+/// Suspends the node in the middle of a transfer.
+fn pause_during_transfer(node: &Node, disk: &SmallDisk) {
+    eventually("a transfer begins", CATCH_UP, || (stores(disk).len() > 1).then_some(()));
+    node.pause();
+}
+
+#[test]
+fn catch_up_on_small_disk_survives_shortage_and_crash() {
+    if !SmallDisk::is_supported() {
+        return;
+    }
+    let (cluster, disk) = with_node_3_behind(THIS_VERSION.as_ref(), THIS_VERSION.as_ref());
+    let node = cluster.node(3);
+    disk.set_free(TOO_LITTLE);
+    node.start();
+    wait_for_remark(&cluster, "node 3 cannot catch up: a snapshot needs");
+    stays_up_without_a_transfer(node, &disk);
+
+    disk.set_free(ENOUGH);
+    pause_during_transfer(node, &disk);
+    // Something else takes all of the remaining space.
+    disk.set_free(0);
+    node.resume();
+    eventually("it gives up", CATCH_UP, || node.log().contains("its disk ran out of space").then_some(()));
+    assert_eq!((node.exited(), stores(&disk)), (None, vec![1]));
+
+    disk.set_free(ENOUGH);
+    pause_during_transfer(node, &disk);
+    node.kill();
+    node.start();
+    wait_for_all_jobs(&cluster, node);
+    eventually("the old store is removed", SETTLE, || (stores(&disk).len() == 1).then_some(()));
+
+    // The new state has used most of the space, so another snapshot would not fit.
+    eventually("the health report warns", SETTLE, || {
+        let health = cluster.client().get("/v1/health").ok();
+        health["problems"].to_string().contains("Node 3 could not catch up after a long outage").then_some(())
+    });
+    disk.set_free(ENOUGH);
+    eventually("the warning is gone", SETTLE, || {
+        (!Process::said(&cluster, &["cluster", "status"]).1.contains("catch up")).then_some(())
+    });
+    let (code, said) = Process::said(&cluster, &["cluster", "verify"]);
+    assert_eq!(code, Some(0), "{said}");
+}
+
+#[test]
+fn catch_up_from_released_leader_pauses_between_attempts() {
+    let Some(released) = released_program(LATEST_RELEASE).filter(|_| SmallDisk::is_supported()) else { return };
+    let (cluster, disk) = with_node_3_behind(&released, THIS_VERSION.as_ref());
+    let node = cluster.node(3);
+    disk.set_free(TOO_LITTLE);
+    let began = Instant::now();
+    node.start();
+    wait_for_remark(&cluster, "node 3 cannot catch up: its disk ran out of space");
+    stays("the node runs", WATCH, || node.exited().is_none());
+    let attempts = node.log().matches("its disk ran out of space").count() as u64;
+    assert!(attempts <= 1 + began.elapsed().as_secs() / 5, "{attempts} attempts, although each pause lasts 5 s");
+
+    eventually("the unfinished store is removed", SETTLE, || (stores(&disk) == [1]).then_some(()));
+    disk.set_free(ENOUGH);
+    wait_for_all_jobs(&cluster, node);
+}
+
+#[test]
+fn catch_up_of_released_follower_waits_for_space_for_two_copies() {
+    let Some(released) = released_program(LATEST_RELEASE).filter(|_| SmallDisk::is_supported()) else { return };
+    let (cluster, disk) = with_node_3_behind(THIS_VERSION.as_ref(), &released);
+    let node = cluster.node(3);
+    disk.set_free(ENOUGH);
+    node.start();
+    wait_for_remark(&cluster, "node 3 cannot catch up: a snapshot needs");
+    stays_up_without_a_transfer(node, &disk);
+    disk.set_free(ENOUGH + STATE_BYTES);
+    wait_for_all_jobs(&cluster, node);
+}

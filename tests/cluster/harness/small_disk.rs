@@ -1,0 +1,88 @@
+//! A real file system of a chosen size for one node: a tmpfs in a mount namespace that the test owns.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use nix::sys::statvfs::statvfs;
+
+use super::{
+    cluster::SETTLE,
+    node::Node,
+    skip::{Tier, skip},
+    wait::eventually,
+};
+
+const NAMESPACES: [&str; 3] = ["--user", "--map-root-user", "--mount"];
+
+/// The data directory of a node. It outlives the node's processes, and is gone when dropped.
+pub struct SmallDisk {
+    /// Keeps the namespace alive until its standard input is closed.
+    holder: Child,
+    mount_point: PathBuf,
+}
+
+impl SmallDisk {
+    /// Reports the test as skipped and returns false if this user cannot mount a file system.
+    pub fn is_supported() -> bool {
+        let mounting =
+            Command::new("unshare").args(NAMESPACES).args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"]).status();
+        let is_supported = mounting.is_ok_and(|status| status.success());
+        if !is_supported {
+            skip(Tier::Release, "it needs user and mount namespaces");
+        }
+        is_supported
+    }
+
+    /// Gives a node that has never started a 1 GiB disk, on which it runs `program`.
+    pub fn attach(node: &Node, program: &Path) -> Self {
+        let mount_point = node.data_dir();
+        fs::create_dir_all(&mount_point).expect("a directory can be made");
+        let mut holder = Command::new("unshare")
+            .args(NAMESPACES)
+            .args(["sh", "-c", r#"mount -t tmpfs -o size=1g tmpfs "$0" && echo mounted && exec cat"#])
+            .arg(&mount_point)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("unshare can be started");
+        let line = BufReader::new(holder.stdout.as_mut().expect("piped")).lines().next();
+        assert!(line.is_some(), "cannot mount a tmpfs");
+        let disk = Self { holder, mount_point };
+        node.runs_after(&format!("exec {} {} \"$@\"", disk.enter().join(" "), program.display()));
+        disk
+    }
+
+    /// Resizes the disk, so that `bytes` are free.
+    pub fn set_free(&self, bytes: u64) {
+        // The kernel rejects the size if a write has exceeded it in the meantime.
+        eventually("the disk is resized", SETTLE, || {
+            let stat = statvfs(&self.path()).expect("it is mounted");
+            let size = (stat.blocks() - stat.blocks_free()) * stat.fragment_size() + bytes;
+            let [nsenter, arguments @ ..] = self.enter();
+            let mut remount = Command::new(nsenter);
+            remount.args(arguments).args(["mount", "--options-mode", "ignore", "-o", &format!("remount,size={size}")]);
+            remount.arg(&self.mount_point).status().expect("nsenter can be started").success().then_some(())
+        });
+    }
+
+    /// The data directory, as seen from outside the namespace.
+    pub fn path(&self) -> PathBuf {
+        format!("/proc/{}/root{}", self.holder.id(), self.mount_point.display()).into()
+    }
+
+    fn enter(&self) -> [String; 5] {
+        let target = format!("--target={}", self.holder.id());
+        ["nsenter", &target, "--user", "--mount", "--preserve-credentials"].map(str::to_owned)
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        // Waiting closes the standard input first.
+        self.holder.wait().expect("a child can be waited for");
+    }
+}
