@@ -42,7 +42,7 @@ pub struct Claim {
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { named_resources, largest_first });
+} adds { (named_resources, largest_first) });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.

@@ -227,7 +227,7 @@ pub struct JobShape {
 
 extended_layout!(JobShape {
     queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
-} adds { resources, tenant });
+} adds { (resources, tenant) });
 
 order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant
@@ -312,7 +312,7 @@ pub struct Attempt {
 extended_layout!(Attempt {
     number, lease, worker, host, pid, started_at, ended_at, exit_code, fail_reason, error, wall_ms, cpu_ms,
     peak_ram_mb, stdout, stderr, [shell]
-} adds { signal, process_started });
+} adds { (signal, process_started) });
 
 /// One line of a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -303,7 +303,7 @@ pub struct Spec {
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
-} adds { tenant, resources, rates, on_conflict, unique_until_start, slot });
+} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot) });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
