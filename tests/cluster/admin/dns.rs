@@ -19,10 +19,10 @@ fn machines(cluster: &Cluster) -> [Ipv4Addr; 3] {
 
 /// Prepares a cluster whose nodes use the same ports on separate addresses. Returns `None` if name resolution cannot be
 /// overridden.
-fn named() -> Option<(Cluster, [Ipv4Addr; 3])> {
+fn named() -> (Cluster, [Ipv4Addr; 3]) {
     let mut cluster = Cluster::builder().lay_out();
     let machines = machines(&cluster);
-    move_to(&mut cluster, machines)?;
+    move_to(&mut cluster, machines);
     let port = |address: &str| address.rsplit(':').next().expect("a port").to_owned();
     let [api, peer] = [&cluster.nodes[0].api, &cluster.nodes[0].peer].map(|address| port(address));
     for node in &cluster.nodes {
@@ -33,23 +33,23 @@ fn named() -> Option<(Cluster, [Ipv4Addr; 3])> {
         }
         fs::write(node.config_path(), text + "[raft]\nprofile = \"test\"\n").expect("a file can be written");
     }
-    Some((cluster, machines))
+    (cluster, machines)
 }
 
 /// Assigns each node its address from `machines`. The nodes must be stopped.
-fn move_to(cluster: &mut Cluster, machines: [Ipv4Addr; 3]) -> Option<()> {
+fn move_to(cluster: &mut Cluster, machines: [Ipv4Addr; 3]) {
     let at = |address: &str, machine: Ipv4Addr| format!("{machine}:{}", address.rsplit(':').next().expect("a port"));
     let (api, peer) = (cluster.nodes[0].api.clone(), cluster.nodes[0].peer.clone());
     let directory = cluster.directory().to_owned();
     let nodes =
         (1..).zip(machines).map(|(id, machine)| Node::at(id, at(&api, machine), at(&peer, machine), &directory));
     cluster.nodes = nodes.collect();
-    cluster.can_fail().then_some(())
+    cluster.enable_faults();
 }
 
 #[test]
 fn members_with_swapped_addresses_reconnect_after_dns_update() {
-    let Some((mut cluster, old)) = named() else { return };
+    let (mut cluster, old) = named();
     cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(old)));
     cluster.start_all();
     cluster.settle();
@@ -59,7 +59,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
 
     cluster.kill_all();
     let new = [old[1], old[2], old[0]];
-    move_to(&mut cluster, new).expect("it worked before");
+    move_to(&mut cluster, new);
     for (own, node) in cluster.nodes.iter().enumerate() {
         // A container resolves its own name correctly from the start.
         let known = NAMES.into_iter().enumerate().map(|(at, name)| (name, if at == own { new[at] } else { old[at] }));
@@ -82,7 +82,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
 /// Installers commonly map the machine's hostname to a loopback address in /etc/hosts.
 #[test]
 fn start_with_hostname_on_loopback_logs_hint() {
-    let Some((cluster, machines)) = named() else { return };
+    let (cluster, machines) = named();
     let node = &cluster.nodes[0];
     node.knows_hosts(NAMES.into_iter().zip(machines));
     node.start();

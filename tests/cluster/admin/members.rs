@@ -322,7 +322,7 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
 
 #[test]
 fn lagging_follower_is_not_ready() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let late = cluster.followers()[0];
     // The follower acknowledges no entries, so the leader keeps resending the first 64 and never sends the rest.
     late.fail(Fault::HungDisk);

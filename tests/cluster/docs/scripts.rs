@@ -13,7 +13,7 @@ use nix::{
     unistd::{Pid, geteuid},
 };
 
-use crate::harness::within;
+use crate::harness::{Tier, skip, within};
 
 /// One round takes about ten seconds.
 const ROUND: Duration = Duration::from_secs(90);
@@ -24,7 +24,7 @@ const CLEAN_UP: Duration = Duration::from_secs(15);
 #[test]
 fn partition_drill_measures_outage_and_removes_namespaces() {
     if let Some(reason) = no_drill_because() {
-        return eprintln!("skipped: {reason}");
+        return skip(Tier::Release, reason);
     }
     let directory = tempfile::tempdir().expect("a directory can be made");
     let status = end_of(start_cut_drill(directory.path()));

@@ -71,7 +71,7 @@ fn apply_slow_entry_delays_neither_heartbeats_nor_liveness_probe() {
 /// The stall outlasts the pool timeout, and the time after which a leader with the only slow disk would step down.
 #[test]
 fn disk_stall_on_majority_delays_only_writes() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let command = LongCommand::start(&cluster);
     let client = cluster.client_of(cluster.leader());
     for (stalled, seconds) in [(cluster.followers(), 3), (cluster.nodes.iter().collect(), 8)] {

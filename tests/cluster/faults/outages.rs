@@ -70,7 +70,7 @@ fn partition_between_leader_and_one_follower_causes_no_election() {
 
 #[test]
 fn leader_with_hung_disk_steps_down_and_rejoins() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
     let hung = cluster.leader();
@@ -93,7 +93,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
 
 #[test]
 fn node_with_full_disk_exits_with_error_and_recovers() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
     let full = cluster.leader();
@@ -113,7 +113,7 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
 fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     const LOW: Fault = Fault::LittleSpace(256 << 20);
     const FULL: Fault = Fault::LittleSpace(64 << 20);
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task(1); 2]);
     let (first, second) = (world.take(), world.take());

@@ -29,7 +29,7 @@ fn left(round: u64) -> Left {
 
 #[test]
 fn promise_01_acknowledged_writes_survive_a_power_failure() {
-    let Some(cluster) = Cluster::failing_from_the_start(Node::forget_unsynced) else { return };
+    let cluster = Cluster::failing_from_the_start(Node::forget_unsynced);
     let (oracle, is_over) = (Oracle::new("q"), AtomicBool::new(false));
     thread::scope(|scope| {
         for _ in 0..2 {
@@ -59,9 +59,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
 #[test]
 fn restart_after_power_failure_during_first_start_succeeds() {
     let mut cluster = Cluster::builder().nodes(1).lay_out();
-    if !cluster.can_fail() {
-        return;
-    }
+    cluster.enable_faults();
     let node = &cluster.nodes[0];
     let is_ready = || cluster.client().once(&node.api, &Call::get("/readyz")).is_ok_and(|answer| answer.status == 200);
     for (round, synced) in (0..).zip([1, 2, 4, 7, 11, 16]) {
@@ -88,9 +86,7 @@ fn restored_cluster_survives_a_power_failure_of_all_nodes() {
     assert_eq!(Process::output(&old, &["cluster", "backup", "--out", file]).0, Some(0));
     for round in 0..2 {
         let mut new = Cluster::builder().lay_out();
-        if !new.can_fail() {
-            return;
-        }
+        new.enable_faults();
         new.nodes.iter().for_each(Node::forget_unsynced);
         new.nodes.iter().for_each(|node| node.start_with(&[]));
         new.nodes.iter().for_each(|node| assert_eq!(new.status(node)["role"], "pristine"));

@@ -21,7 +21,7 @@ fn term(cluster: &Cluster, node: &Node) -> u64 {
 
 #[test]
 fn slow_disk_on_one_node_causes_no_election() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
     for node in nodes {
@@ -40,7 +40,7 @@ fn slow_disk_on_one_node_causes_no_election() {
 
 #[test]
 fn blocked_sync_on_one_node_delays_no_response() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
     for node in nodes {

@@ -46,21 +46,19 @@ impl Fault {
 }
 
 impl Cluster {
-    /// Starts three nodes with fault injection. Prints a message and returns `None` if the library cannot be built.
-    pub fn failing() -> Option<Self> {
+    /// Starts three nodes with fault injection.
+    pub fn failing() -> Self {
         Self::failing_from_the_start(|_| ())
     }
 
     /// Like [`Self::failing`], but calls `prepare` to inject faults before the first start.
-    pub fn failing_from_the_start(prepare: impl Fn(&Node)) -> Option<Self> {
+    pub fn failing_from_the_start(prepare: impl Fn(&Node)) -> Self {
         let mut cluster = Self::builder().lay_out();
-        if !cluster.can_fail() {
-            return None;
-        }
+        cluster.enable_faults();
         cluster.nodes.iter().for_each(prepare);
         cluster.start_all();
         cluster.settle();
-        Some(cluster)
+        cluster
     }
 
     /// Kills a follower and corrupts its data directory with `spoil`. Asserts that the follower fails to restart and
@@ -77,15 +75,10 @@ impl Cluster {
         node
     }
 
-    /// Preloads the library into every node at its next start. Prints a message and returns `false` if no C compiler is
-    /// available, which is possible with a prebuilt RocksDB.
-    pub fn can_fail(&mut self) -> bool {
-        let Some(library) = build(self.directory()) else {
-            eprintln!("skipped: there is no C compiler (cc) for the library that makes machines fail");
-            return false;
-        };
+    /// Preloads the library into every node at its next start.
+    pub fn enable_faults(&mut self) {
+        let library = compile_library("faults", SOURCE, self.directory());
         self.nodes.iter_mut().for_each(|node| node.preload(&library));
-        true
     }
 }
 
@@ -115,10 +108,19 @@ impl Node {
     }
 }
 
-fn build(directory: &Path) -> Option<PathBuf> {
-    let (source, library) = (directory.join("faults.c"), directory.join("faults.so"));
-    fs::write(&source, SOURCE).expect("a file can be written");
-    let built =
-        Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).args([&library, &source]).arg("-ldl").status();
-    built.is_ok_and(|status| status.success()).then_some(library)
+/// Compiles C code into a library for `LD_PRELOAD`. Rust links with `cc`, so every machine that runs the tests has it.
+pub fn compile_library(name: &str, code: &str, directory: &Path) -> PathBuf {
+    let [source, library] = ["c", "so"].map(|extension| directory.join(name).with_extension(extension));
+    fs::write(&source, code).expect("a file can be written");
+    let compiled =
+        Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).args([&library, &source]).arg("-ldl").output();
+    let compiled = compiled.expect("a C compiler (cc) is installed");
+    assert!(compiled.status.success(), "cannot compile {name}.c: {}", String::from_utf8_lossy(&compiled.stderr));
+    library
+}
+
+#[test]
+#[should_panic(expected = "cannot compile broken.c")]
+fn compile_library_with_syntax_error_fails_the_test() {
+    compile_library("broken", "this is not C", tempfile::tempdir().expect("a directory can be made").path());
 }

@@ -23,7 +23,6 @@ mod oracle;
 mod power;
 mod process;
 mod releases;
-#[allow(dead_code, reason = "not every helper has a user yet")]
 mod skip;
 mod small_disk;
 mod socket_owner;
@@ -34,14 +33,15 @@ mod world;
 
 pub use client::{Answer, Call, Client};
 pub use cluster::{Cluster, SETTLE};
-pub use faults::Fault;
+pub use faults::{Fault, compile_library};
 pub use load::Load;
 pub use node::Node;
 pub use oracle::Oracle;
 pub use power::Left;
 pub use process::Process;
-pub use releases::{LATEST_RELEASE, released_program};
 pub use small_disk::SmallDisk;
+pub use releases::{LATEST_RELEASE, cache_directory, released_program};
+pub use skip::{Tier, skip, skip_unless_root};
 pub use wait::{eventually, stays, within};
 pub use worker::Held;
 pub use world::{World, scenario, scenarios};

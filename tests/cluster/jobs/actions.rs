@@ -131,7 +131,7 @@ fn scenario_38_only_final_jobs_are_archived_and_once(world: &World) {
 #[test]
 fn scenario_39_archive_after_clock_jump_selects_only_older_jobs() {
     const APART_MS: u64 = 8000;
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let end_one = || {
         let id = world.submit(&world.task(1));

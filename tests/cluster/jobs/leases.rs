@@ -135,7 +135,7 @@ fn scenario_18_leases_survive_failover() {
 fn scenario_18_leader_clock_jump_expires_no_lease() {
     const LEASES: usize = 1000;
     const YEAR_S: u64 = 365 * 24 * 3600;
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task(1); LEASES]);
     let held = world.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));

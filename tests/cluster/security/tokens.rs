@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Node, Process, SETTLE, eventually};
+use crate::harness::{Call, Cluster, Node, Process, SETTLE, Tier, cache_directory, eventually, skip};
 
 /// Runs a command that authenticates with the token in the file `token`.
 fn with(cluster: &Cluster, token: &Path, arguments: &[&str]) -> (Option<i32>, String) {
@@ -78,10 +78,11 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let variable = format!("KEY={env}");
     assert_eq!(with(&cluster, &ci, &["submit", "-q", "guarded", "-e", &variable, "--", "true"]).0, Some(0));
     let mut jobs = 1;
-    for (program, script) in [("sh", CURL), ("python3", PYTHON)] {
-        let has = |what: &[&str]| Command::new(what[0]).args(&what[1..]).output().is_ok_and(|ran| ran.status.success());
-        if !has(&["curl", "--version"]) || (program == "python3" && !has(&["python3", "-c", "import requests"])) {
-            println!("skipped: this machine can't run {script}");
+    // The Python environment of `scripts/test` has the `requests` library.
+    let python = cache_directory().unwrap_or_default().join("python/bin/python3");
+    for (program, script) in [(Path::new("/bin/sh"), CURL), (&python, PYTHON)] {
+        if !program.exists() {
+            skip(Tier::All, &format!("{} is missing", program.display()));
             continue;
         }
         for follower in &followers {
@@ -93,7 +94,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
                 .output()
                 .expect("it starts");
             let said = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success() && said.contains(r#""id":"#), "{program}: {said}{output:?}");
+            assert!(output.status.success() && said.contains(r#""id":"#), "{script}: {said}{output:?}");
             jobs += 1;
         }
     }

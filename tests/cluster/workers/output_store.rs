@@ -32,7 +32,7 @@ fn little_space(cluster: &Cluster) -> Fault {
 
 #[test]
 fn running_stream_on_a_disk_that_fills_up_stops_growing() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "default");
     let line = "seq 5000; until test -e go; do sleep 0.05; done; seq 2000000";
     let id = world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
@@ -49,7 +49,7 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
 
 #[test]
 fn idle_node_with_little_space_evicts_output_and_accepts_jobs() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     run_verbose_job(&cluster);
     copied(&cluster);
     cluster.nodes.iter().for_each(|node| node.fail(little_space(&cluster)));

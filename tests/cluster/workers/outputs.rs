@@ -3,7 +3,6 @@
 use std::{
     fs::{self, File},
     path::PathBuf,
-    process::Command,
     time::Duration,
 };
 
@@ -12,7 +11,7 @@ use serde_json::json;
 
 use crate::{
     cli::exit_codes::typed,
-    harness::{Cluster, Fault, LATEST_RELEASE, Node, Process, World, eventually, released_program},
+    harness::{Cluster, Fault, LATEST_RELEASE, Node, Process, World, compile_library, eventually, released_program},
     upgrade::rolling::restart_with,
 };
 
@@ -97,7 +96,7 @@ fn logs_with_missing_output_reports_unreachable_member() {
 
 #[test]
 fn low_disk_space_drops_output_without_failing_commands() {
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let disk = statvfs(cluster.directory()).expect("the directory is there");
     // Output is stored while 1 GiB is free, or a quarter of a small disk. Jobs are accepted down to half of that.
@@ -256,13 +255,8 @@ fn partitioned_worker_buffers_output() {
 fn start_with_blocked_output_scan_becomes_ready() {
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
-    let [library, blocked] = ["block_output_scan.so", "scan-blocked"].map(|name| cluster.directory().join(name));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/workers/block_output_scan.c");
-    let Ok(compiled) = Command::new("cc").args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library).status()
-    else {
-        return eprintln!("skipped: this test needs a C compiler (cc)");
-    };
-    assert!(compiled.success(), "cannot compile {source}");
+    let library = compile_library("block_output_scan", include_str!("block_output_scan.c"), cluster.directory());
+    let blocked = cluster.directory().join("scan-blocked");
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
     eventually("the output is stored", SOON, || (stored_bytes(node, 1) > 0).then_some(()));
     node.kill();

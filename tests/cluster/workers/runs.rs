@@ -150,7 +150,7 @@ fn stalls_of_a_busy_leader_bury_no_job() {
 #[test]
 fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     const FULL: Fault = Fault::LittleSpace(64 << 20);
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
     let [go, end] = ["go", "end"].map(|name| cluster.directory().join(name));
     let until = |file: &Path| format!("until test -e {}; do sleep 0.05; done", file.display());

@@ -7,17 +7,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use nix::unistd::{User, geteuid};
+use nix::unistd::User;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Process, SETTLE, eventually};
+use crate::harness::{Cluster, Process, SETTLE, eventually, skip_unless_root};
 
 const SETTINGS: &str = "\n[commands]\nuser = \"daemon\"\nusers = [\"nobody\"]\n";
 
 /// Starts a node that runs commands as other users. Returns `None` without root.
 fn cluster() -> Option<Cluster> {
-    if !geteuid().is_root() {
-        eprintln!("skipped: only root can run commands as other users");
+    if skip_unless_root() {
         return None;
     }
     let cluster = Cluster::builder().nodes(1).lay_out();

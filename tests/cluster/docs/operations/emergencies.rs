@@ -107,7 +107,7 @@ fn full_disk_procedure_restores_service() {
     const LOW: Fault = Fault::LittleSpace(256 << 20);
     const FULL: Fault = Fault::LittleSpace(64 << 20);
     let [status, policy, snapshot] = commands("A disk is full");
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let site = Site::new(cluster);
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -142,7 +142,7 @@ fn full_disk_procedure_restores_service() {
 fn wrong_leader_clock_procedure_restores_timed_jobs() {
     const HOUR_S: u64 = 3600;
     let [status, transfer] = commands("A clock is wrong");
-    let Some(cluster) = Cluster::failing() else { return };
+    let cluster = Cluster::failing();
     let site = Site::new(cluster);
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();

@@ -12,7 +12,10 @@ use std::{
 use serde_json::Value;
 
 use self::walkthroughs::{assert_documented_output, run_in_terminal};
-use crate::{harness::Cluster, jobs::holders::await_newest_level};
+use crate::{
+    harness::{Cluster, Tier, skip},
+    jobs::holders::await_newest_level,
+};
 
 /// A command from a page, and the output that the page shows for it.
 pub struct Example {
@@ -178,8 +181,7 @@ fn backup_examples_restore_the_jobs_on_a_new_node() {
 #[test]
 fn http_examples_run_as_written() {
     if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("curl is not installed: its examples were not run");
-        return;
+        return skip(Tier::Quick, "curl is not installed");
     }
     let cluster = Cluster::start();
     let examples = blocks("docs/clients/http.md", "## Quick start with curl").swap_remove(0);

@@ -19,7 +19,7 @@ use nix::{
 use regex::Regex;
 
 use super::{Example, blocks, run};
-use crate::harness::{Cluster, within};
+use crate::harness::{Cluster, Tier, skip, within};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_raftq");
 /// A page takes about ten seconds. This deadline expires before the test runner's, so that a failure shows the output.
@@ -31,7 +31,7 @@ const SEPARATOR: &str = "--- command succeeded ---";
 fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
     let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
     if let Some(program) = ["curl", "python3"].into_iter().find(is_missing) {
-        return eprintln!("skipped: the README's examples need {program}");
+        return skip(Tier::Quick, &format!("{program} is not installed"));
     }
     let cluster = Cluster::builder().lay_out();
     create_checkout(&cluster);

@@ -15,7 +15,7 @@ use nix::{
 use serde_json::{Value, json};
 
 use super::{SOON, why};
-use crate::harness::{Cluster, Process, World, eventually, stays};
+use crate::harness::{Cluster, Process, Tier, World, eventually, skip, stays};
 
 /// The ports of the controller and the two nodes in `slurm.conf`.
 const PORTS: std::ops::RangeInclusive<u16> = 26_817..=26_819;
@@ -155,7 +155,7 @@ fn autoscale_on_slurm_runs_all_sizes_and_cancels_surplus_workers() {
     let cluster = Cluster::of_one();
     let slurm = match Slurm::start(cluster.directory(), |site| site) {
         Ok(slurm) => slurm,
-        Err(reason) => return eprintln!("skipped: {reason}"),
+        Err(reason) => return skip(Tier::Release, &reason),
     };
     let world = World::new(&cluster, "etl");
     let runners = slurm.runners(&cluster, &[], &["--max", "12"]);
@@ -194,7 +194,7 @@ fn autoscale_on_restricted_slurm_replaces_held_workers() {
     let cluster = Cluster::of_one();
     let slurm = match Slurm::start(cluster.directory(), difficult) {
         Ok(slurm) => slurm,
-        Err(reason) => return eprintln!("skipped: {reason}"),
+        Err(reason) => return skip(Tier::Release, &reason),
     };
     let world = World::new(&cluster, "etl");
     let profile = [("SQUEUE_STATES", "RUNNING"), ("SINFO_PARTITION", "none"), ("SBATCH_WAIT", "1")];

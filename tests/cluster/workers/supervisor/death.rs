@@ -1,6 +1,7 @@
 //! Tests that no command outlives a killed or stopped node or supervisor.
 
 use super::*;
+use crate::harness::{Tier, skip};
 use std::{
     io::{BufRead, BufReader},
     process::{Child, Command, Stdio},
@@ -142,7 +143,7 @@ async fn killed_supervisor_leaves_no_detached_process() {
     until_async("it runs", || living(&token).len() >= 2).await;
     let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", bench.supervisor)).unwrap();
     if !cgroup.contains("/raftq-") {
-        return eprintln!("skipped: no cgroup may be made here");
+        return skip(Tier::Release, "it cannot create a cgroup");
     }
     kill(Pid::from_raw(bench.supervisor as i32), Signal::SIGKILL).unwrap();
     failed(&report_of(&handle).await, FailureReason::LostContact);

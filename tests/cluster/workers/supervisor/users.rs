@@ -8,23 +8,16 @@ use std::{
 
 use nix::{
     sys::signal::{Signal, kill},
-    unistd::{Pid, geteuid},
+    unistd::Pid,
 };
 use raftq_worker::{CancelMode, FailureReason, RunAsPolicy};
 use serde_json::json;
 
 use super::{Bench, failed, living, none_lives, report_of, succeeded, unique, until, until_async};
+use crate::harness::skip_unless_root;
 
 /// A user that exists on every Debian system.
 const USER: &str = "daemon";
-
-fn skipped() -> bool {
-    let is_root = geteuid().is_root();
-    if !is_root {
-        eprintln!("skipped: only root can run commands as {USER}");
-    }
-    !is_root
-}
 
 fn bench_of_user() -> Bench {
     bench_as(USER)
@@ -46,7 +39,7 @@ fn key(directory: &Path) -> String {
 
 #[tokio::test]
 async fn command_as_other_user_has_only_that_users_permissions() {
-    if skipped() {
+    if skip_unless_root() {
         return;
     }
     let bench = bench_of_user();
@@ -70,7 +63,7 @@ async fn command_as_other_user_has_only_that_users_permissions() {
 
 #[tokio::test]
 async fn command_as_other_user_can_use_job_files() {
-    if skipped() {
+    if skip_unless_root() {
         return;
     }
     let bench = bench_of_user();
@@ -86,7 +79,7 @@ async fn command_as_other_user_can_use_job_files() {
 
 #[tokio::test]
 async fn command_as_other_user_cannot_access_foreign_files() {
-    if skipped() {
+    if skip_unless_root() {
         return;
     }
     let bench = bench_of_user();
@@ -114,7 +107,7 @@ async fn command_as_other_user_cannot_access_foreign_files() {
 
 #[tokio::test]
 async fn start_failure_as_other_user_reports_the_cause() {
-    if skipped() {
+    if skip_unless_root() {
         return;
     }
     let bench = bench_of_user();
@@ -161,7 +154,7 @@ fn tree(token: &str) -> String {
 
 #[tokio::test]
 async fn cancel_as_other_user_kills_entire_process_tree() {
-    if skipped() {
+    if skip_unless_root() {
         return;
     }
     let bench = bench_of_user();
@@ -181,7 +174,7 @@ async fn cancel_as_other_user_kills_entire_process_tree() {
 
 #[tokio::test]
 async fn supervisor_crash_kills_process_tree_of_other_user() {
-    if skipped() {
+    if skip_unless_root() {
         return;
     }
     let bench = bench_of_user();
