@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, SETTLE, eventually};
 
 /// The newest feature level of the latest release.
-const NEWEST_RECORDED_LEVEL: u32 = 10;
+const NEWEST_RECORDED_LEVEL: u32 = 11;
 /// A node reports only its latest hash mark, and writes a new mark ten seconds after it starts. An overloaded machine can
 /// therefore miss the recorded mark, in which case the replay is repeated. A wrong hash is never retried.
 const ATTEMPTS: u32 = 5;

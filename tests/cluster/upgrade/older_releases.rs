@@ -3,6 +3,11 @@
 use super::rolling::rolling_upgrade;
 
 #[test]
+fn rolling_upgrade_from_cc49442_keeps_replicas_identical() {
+    rolling_upgrade("cc49442");
+}
+
+#[test]
 fn rolling_upgrade_from_a4ce49b_keeps_replicas_identical() {
     rolling_upgrade("a4ce49b");
 }

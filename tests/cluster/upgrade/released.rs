@@ -181,7 +181,9 @@ fn follows_from_a_restore(release: &Release, difference: &str) -> bool {
         matches!(status, Some("reserved" | "running" | "canceling"))
     };
     match place.strip_prefix("job ").and_then(|rest| rest.split_once('.')) {
-        Some((id, field)) => held(id) || field == "held_by.0" || field == "held_by",
+        Some((id, field)) => {
+            held(id) || field == "held_by.0" || field == "held_by" || field.starts_with("wait_reasons")
+        }
         None => {
             let changed = ["paused", "totals.canceled", "waiting_since"];
             let of_queue = place.contains("counts") || changed.iter().any(|field| place.ends_with(field));

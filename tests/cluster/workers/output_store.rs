@@ -6,7 +6,7 @@ use nix::sys::statvfs::statvfs;
 use serde_json::json;
 
 use crate::{
-    harness::{Call, Cluster, Fault, LATEST_RELEASE, Node, Process, World, eventually},
+    harness::{Call, Cluster, Fault, Node, Process, World, eventually},
     upgrade::rolling::restart_with,
     workers::outputs::{assert_same, copied, files, metric, numbers, released_cluster, stored_bytes},
 };
@@ -139,9 +139,10 @@ fn job_with_many_retries_retains_the_files_of_ten_attempts() {
     assert_same(&Process::output(&cluster, &["logs", &id, "--attempt", "16"]).1, &numbers(5000), "the oldest attempt");
 }
 
+/// Release cc49442 stores no checksums.
 #[test]
 fn copy_on_a_member_of_an_older_version_is_verified() {
-    let Some((cluster, _)) = released_cluster(LATEST_RELEASE) else { return };
+    let Some((cluster, _)) = released_cluster("cc49442") else { return };
     let expected = run_verbose_job(&cluster);
     eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) == 2).then_some(()));
     let upgraded = cluster.leader();

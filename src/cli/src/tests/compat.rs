@@ -2,7 +2,7 @@
 //!
 //! `tests/fixtures/released/*/cli.txt` has a line for each command and flag, with facts such as the accepted values and the
 //! default. Each fact must still hold, and no flag can have become `required`. The facts are followed by example
-//! commands from that release's documentation, in shell syntax. `cargo test released_form -- --ignored --nocapture`
+//! commands from that release's documentation, in shell syntax. `cargo test --lib print_cli_surface -- --ignored --nocapture`
 //! prints the facts of the current version.
 
 use std::{
@@ -14,10 +14,11 @@ use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
 use crate::{Cli, parse::implicit_separator::insert_separator};
 
-const RELEASED: [&str; 3] = [
+const RELEASED: [&str; 4] = [
     include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
     include_str!("../../../../tests/fixtures/released/a4ce49b/cli.txt"),
     include_str!("../../../../tests/fixtures/released/cc49442/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/44643c4/cli.txt"),
 ];
 const REQUIRED: &str = "required";
 
