@@ -40,7 +40,7 @@ macro_rules! extended_layout {
     ) => {
         #[allow(non_camel_case_types, reason = "each type parameter is named after its field")]
         const _: () = {
-            use $crate::codec::extension::{Carrier, is_default, list};
+            use $crate::codec::extension::{Carrier, is_default};
 
             #[derive(serde::Serialize, serde::Deserialize)]
             struct Layout<$($before,)* $carrier, $($after,)*> {
@@ -53,7 +53,8 @@ macro_rules! extended_layout {
                 fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                     let Self { $($before,)* $carrier, $($after,)* $($first,)+ $($later,)* } = self;
                     let is_used = [$(!is_default($first))||+, $(!is_default($later),)*];
-                    let $carrier = Carrier::new($carrier.as_ref(), list!(($($first,)+) $(, $later)*), &is_used);
+                    let additions = $crate::codec::extension::list!(($($first,)+) $(, $later)*);
+                    let $carrier = Carrier::new($carrier.as_ref(), additions, &is_used);
                     Layout { $($before,)* $carrier, $($after,)* }.serialize(serializer)
                 }
             }
@@ -61,7 +62,8 @@ macro_rules! extended_layout {
             impl<'de> serde::Deserialize<'de> for $type {
                 fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                     let Layout { $($before,)* $carrier, $($after,)* } = Layout::deserialize(deserializer)?;
-                    let ($carrier, list!(($($first,)+) $(, $later)*)) = Carrier::into_parts($carrier);
+                    let ($carrier, additions) = Carrier::into_parts($carrier);
+                    let $crate::codec::extension::list!(($($first,)+) $(, $later)*) = additions;
                     Ok(Self { $($before,)* $carrier, $($after,)* $($first,)+ $($later,)* })
                 }
             }
@@ -72,7 +74,7 @@ macro_rules! extended_layout {
 /// Builds or matches the nested pairs `(a, (b, ()))`, over which a trait can recurse.
 macro_rules! list {
     () => { () };
-    ($head:tt $(, $tail:tt)*) => { ($head, list!($($tail),*)) };
+    ($head:tt $(, $tail:tt)*) => { ($head, $crate::codec::extension::list!($($tail),*)) };
 }
 
 pub(crate) use {extended_layout, list};
