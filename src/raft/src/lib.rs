@@ -47,6 +47,8 @@
 //! - **The log is purged only up to a snapshot, and a snapshot is valid only after the state store is flushed.** The
 //!   state store therefore needs no write-ahead log: a crash loses its last batches, and replaying the log restores
 //!   them.
+//! - **A restart does not move the state backward.** The node replays its log up to the stored commit index before it
+//!   serves anyone. A change to access control is synced before it takes effect.
 //! - **A node with a new disk is not the same voter.** Votes and acknowledgments are stored on a disk and are lost with
 //!   it. Every peer request therefore identifies the cluster, the sender, the receiver and the receiver's disk, and a
 //!   node serves only requests addressed to it. A node without a cluster serves only probes, introductions and

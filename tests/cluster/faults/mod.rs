@@ -9,4 +9,5 @@ pub mod network;
 mod outages;
 mod panic_recovery;
 mod power;
+mod restarts;
 mod slow_disks;

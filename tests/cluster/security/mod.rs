@@ -1,6 +1,7 @@
 //! TLS and tokens.
 
 mod insecure;
+mod restarts;
 mod rotation;
 pub mod tls;
 mod tls_and_tokens;

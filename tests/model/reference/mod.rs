@@ -216,7 +216,7 @@ impl Model {
             Command::Forget { resource_group } => self.forget(resource_group),
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => self.worker(change),
-            Command::As(..) | Command::Token(_) | Command::AuthMode(_) => {
+            Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
             }
             Command::EditLimit { .. } | Command::Fair { .. } | Command::PauseWorker { .. } => {

@@ -76,6 +76,9 @@ fn describe_denial(denial: &Denial) -> String {
             format!("job {id} belongs to another user; acting on other users' jobs requires the role operate")
         }
         Denial::OtherHolder => denial.to_string(),
+        Denial::Anonymous => "this cluster requires a token; store your token with `raftq login`, or specify its file \
+                              with --token-file or RAFTQ_TOKEN_FILE"
+            .to_owned(),
     }
 }
 

@@ -60,6 +60,10 @@ fn apply_request(step: &mut ApplyContext, request: &CommandRequest) -> CommandRe
 
 /// Applies one request, unless its idempotency key already has a stored response.
 fn apply_idempotently(step: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
+    // This comes first, so that an anonymous request neither reads a stored response nor uses up its key.
+    if let Err(refusal) = authorize::check_anonymous(step, &request.command) {
+        return CommandResponse::Refused(refusal);
+    }
     let Some(key) = &request.key else { return dispatch(step, &request.command) };
     match idempotency::look_up(step, key) {
         idempotency::KeyLookup::New => {
@@ -119,6 +123,7 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Token(change) => commands::admin::access::change_token(step, change),
         Command::AuthMode(mode) => commands::admin::access::set_auth_mode(step, *mode),
         Command::As(token, command) => authorize::run_authorized(step, token, command, dispatch),
+        Command::Anonymous(command) => return dispatch(step, command),
         Command::Chunk { command, ids, versions, next } => {
             let changed = commands::bulk::changed_jobs(step, ids, versions);
             let answer = match changed.is_empty() {

@@ -1,4 +1,4 @@
-//! Authorizes requests that carry a token.
+//! Authorizes API requests.
 //!
 //! [`run_authorized`] checks the role and the queues that the request specifies. Jobs that are specified by ID are
 //! checked when the command looks them up with [`ApplyContext::find_authorized`]. A job outside the token's scope is
@@ -26,6 +26,15 @@ use crate::{
     state::State,
     step::{ApplyContext, observe, permissions::RequestPermissions},
 };
+
+/// Rejects an API request without a token while tokens are required. The node that admitted the request may not have
+/// applied the change of the mode yet.
+pub fn check_anonymous(step: &ApplyContext, command: &Command) -> Result<(), Refusal> {
+    match matches!(command, Command::Anonymous(_)) && step.state.access.mode == AuthMode::Require {
+        true => Err(Refusal::Denied(Denial::Anonymous)),
+        false => Ok(()),
+    }
+}
 
 /// Runs a command with the permissions of the request's token.
 pub fn run_authorized(

@@ -147,8 +147,8 @@ impl NodeCore {
     }
 
     /// Whether a member's log is more up to date than this node's, by Raft's rule for elections. `None` if the member
-    /// does not respond. The applied index would not do: after a restart without a leader, it is as old as the last
-    /// flush.
+    /// does not respond. The applied index would not do: it omits entries that only the lost leader knew to be
+    /// committed.
     async fn has_newer_log(&self, id: u64, member: &Member) -> Option<bool> {
         let own = self.log.last_id();
         match self.call_member::<_, Option<LogId>>((id, member), RpcKind::LastLogId, &(), RESPONSE_TIMEOUT).await {
@@ -178,8 +178,8 @@ impl NodeCore {
         run_blocking(move || snapshots.load_scratch_store(file.path())).await
     }
 
-    /// Applies the log entries that `store` does not include yet. After a restart without a leader, those are all
-    /// entries since the last flush.
+    /// Applies the log entries that `store` does not include yet. This node has not learned whether
+    /// they are committed.
     async fn apply_remaining_log(&self, store: &Arc<Store>) -> Result<HighWaterMarks, RestoreError> {
         let (store, knows) = (Arc::clone(store), self.replica.knows);
         // A failure of the copy must fail the recovery without stopping the node.
@@ -187,8 +187,9 @@ impl NodeCore {
             run_blocking(move || Replica::load(store, knows, FatalErrorSlot::new()).map_err(restore_failed)).await?,
         );
         let program = self.options.raft.program.clone();
-        let (applier, thread) = Applier::start(Arc::clone(&replica), self.options.id, program, FatalErrorSlot::new())
-            .map_err(restore_failed)?;
+        let (applier, thread) =
+            Applier::start(Arc::clone(&replica), None, self.options.id, program, FatalErrorSlot::new())
+                .map_err(restore_failed)?;
         let next_index = replica.current().applied.log_id.next_index();
         let replayed = self.replay_log(&applier, next_index).await;
         run_blocking(move || {

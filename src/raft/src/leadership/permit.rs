@@ -36,7 +36,9 @@ pub struct PermitConditions {
 pub fn sets_pool_timeout(command: &Command) -> bool {
     match command {
         Command::Policy(change) | Command::PolicyAndFailureCommand(change, _) => change.pool_timeout_ms.is_some(),
-        Command::As(_, command) | Command::IfVersion { command, .. } => sets_pool_timeout(command),
+        Command::As(_, command) | Command::Anonymous(command) | Command::IfVersion { command, .. } => {
+            sets_pool_timeout(command)
+        }
         _ => false,
     }
 }

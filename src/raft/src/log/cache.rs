@@ -1,14 +1,16 @@
-//! The part of the log that is in memory: the vote, the first and last index, and the newest entries.
+//! The part of the log that is in memory: the vote, the first, last and committed index, and the newest entries.
 
 use std::collections::VecDeque;
 
 use crate::{
+    log::commit::CommitRecord,
     storage::MetadataKey,
     types::{LogEntry, LogId, Vote, entry_bytes, entry_disk_bytes},
 };
 
 pub(crate) const VOTE: MetadataKey = MetadataKey(1);
 pub(crate) const PURGED: MetadataKey = MetadataKey(2);
+pub(crate) const COMMITTED: MetadataKey = MetadataKey(3);
 
 /// The cache limit in encoded bytes. Entries that are not durable yet stay cached even beyond the limit. The cache
 /// serves followers that keep up, which are at most about one second behind.
@@ -22,6 +24,9 @@ pub struct LogCache {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
+    /// The last entry that is known to be committed.
+    pub committed: Option<LogId>,
+    pub commit_record: CommitRecord,
     /// The index of the very first entry: 0 except in openraft's conformance tests.
     base: u64,
     /// The newest entries, up to `last`, without a gap.
@@ -36,8 +41,8 @@ pub struct LogCache {
 
 impl LogCache {
     /// Creates an empty log whose entries up to `purged` have been purged.
-    pub fn new(vote: Option<Vote>, purged: Option<LogId>) -> Self {
-        Self { vote, purged, last: purged, ..Self::default() }
+    pub fn new(vote: Option<Vote>, purged: Option<LogId>, commit_record: CommitRecord) -> Self {
+        Self { vote, purged, last: purged, commit_record, ..Self::default() }
     }
 
     pub fn first_index(&self) -> u64 {
@@ -82,6 +87,9 @@ impl LogCache {
 
     /// Adds an entry that was read from disk.
     pub fn load(&mut self, entry: LogEntry) {
+        if self.commit_record.covers(entry.log_id) {
+            self.committed = Some(entry.log_id);
+        }
         self.push(entry);
         self.mark_durable(self.next_index());
     }

@@ -2,5 +2,6 @@
 //! in-memory part.
 
 pub mod cache;
+mod commit;
 pub mod store;
 pub mod writer;

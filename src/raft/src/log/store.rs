@@ -9,6 +9,9 @@
 //! One thread writes entries, votes, truncations and purges in call order. Operations accumulate during a sync, and the
 //! next sync covers all of them, which provides group commit without a timer. The [`LogCache`] caches the newest
 //! entries, so replication and apply normally do not read from disk.
+//!
+//! The commit index is the journal's unsynced note, so storing it costs no sync. At startup, openraft applies the log
+//! up to that index before the node serves anyone.
 
 use std::{
     fmt::Debug,
@@ -25,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::{
     fatal::FatalErrorSlot,
     log::{
-        cache::{LogCache, PURGED, VOTE},
+        cache::{COMMITTED, LogCache, PURGED, VOTE},
         writer::{self, SyncLatency, WriteAck, WriterCommand},
     },
     storage::{Journal, MetadataKey, StorageError},
@@ -112,6 +115,26 @@ impl LogStore {
     /// purge.
     pub fn purge_point(&self, keep_bytes: u64) -> Option<u64> {
         self.cache().purge_point(keep_bytes)
+    }
+
+    /// Writes the commit index to the journal without a sync, so that it survives the death of this process.
+    pub fn record_commit(&self) -> Result<(), StorageError> {
+        let record = codec::encode(Format::META, &self.cache().commit_record);
+        self.journal.set_unsynced_metadata(COMMITTED, record)
+    }
+
+    /// Blocks until the recorded commit index, and every entry up to it, would survive a power failure.
+    pub fn sync_commit(&self) -> Result<(), StorageError> {
+        let (done, waiting) = oneshot::channel();
+        // If the writer has stopped, the command is dropped, which ends the wait.
+        drop(self.orders.blocking_send(WriterCommand::SyncCommit { done }));
+        let synced = waiting.blocking_recv().unwrap_or_else(|_| Err(io::Error::other("the log writer has stopped")));
+        synced.map_err(|error| StorageError::from_io(self.journal.path(), &error))
+    }
+
+    /// Like [`Self::sync_commit`], but does not wait. A full queue needs no request, because every write does the same.
+    pub fn request_commit_sync(&self) {
+        drop(self.orders.try_send(WriterCommand::SyncCommit { done: oneshot::channel().0 }));
     }
 
     fn cache(&self) -> MutexGuard<'_, LogCache> {
@@ -230,6 +253,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.send_command_and_wait(|done| WriterCommand::Vote { vote, done }).await
     }
 
+    /// Only remembers the commit. The apply thread writes it, because this thread must not wait for the file system.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        let mut cache = self.cache();
+        cache.committed = committed;
+        if let Some(committed) = committed {
+            cache.commit_record.advance(committed);
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        Ok(self.cache().committed)
+    }
+
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = LogEntry> + Send,
@@ -256,7 +293,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 fn load(journal: &Journal) -> Result<LogCache, StorageError> {
-    let mut tail = LogCache::new(read_metadata(journal, VOTE)?, read_metadata(journal, PURGED)?);
+    let commit_record = read_metadata(journal, COMMITTED)?.unwrap_or_default();
+    let mut tail = LogCache::new(read_metadata(journal, VOTE)?, read_metadata(journal, PURGED)?, commit_record);
     let mut wrong = None;
     journal.read(tail.first_index(), u64::MAX, &mut |index, bytes| {
         match decode_entry(bytes) {

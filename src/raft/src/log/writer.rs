@@ -31,10 +31,25 @@ pub type WriteAck = oneshot::Sender<Result<(), io::Error>>;
 
 /// An operation for the writer. Operations are executed in call order.
 pub enum WriterCommand {
-    Append { entries: Vec<LogEntry>, done: IOFlushed<TypeConfig> },
-    Vote { vote: Vote, done: WriteAck },
-    Truncate { from: u64, done: WriteAck },
-    Purge { upto: LogId },
+    Append {
+        entries: Vec<LogEntry>,
+        done: IOFlushed<TypeConfig>,
+    },
+    Vote {
+        vote: Vote,
+        done: WriteAck,
+    },
+    Truncate {
+        from: u64,
+        done: WriteAck,
+    },
+    Purge {
+        upto: LogId,
+    },
+    /// Makes the recorded commit index durable, together with all earlier operations.
+    SyncCommit {
+        done: WriteAck,
+    },
     Shutdown,
 }
 
@@ -104,7 +119,11 @@ impl WriterTask {
                 self.journal.write(std::mem::take(&mut frame))?;
             }
         }
-        self.journal.write(frame)
+        self.journal.write(frame)?;
+        if group.iter().any(|order| matches!(order, WriterCommand::SyncCommit { .. })) {
+            self.journal.sync_metadata()?;
+        }
+        Ok(())
     }
 
     fn acknowledge(&self, group: impl Iterator<Item = WriterCommand>, result: &Result<(), String>) {
@@ -118,7 +137,9 @@ impl WriterTask {
                     done.io_completed(outcome());
                 }
                 // The operation is executed even if its caller is no longer waiting.
-                WriterCommand::Vote { done, .. } | WriterCommand::Truncate { done, .. } => drop(done.send(outcome())),
+                WriterCommand::Vote { done, .. }
+                | WriterCommand::Truncate { done, .. }
+                | WriterCommand::SyncCommit { done } => drop(done.send(outcome())),
                 WriterCommand::Purge { .. } | WriterCommand::Shutdown => {}
             }
         }
@@ -138,7 +159,7 @@ fn encode_command(frame: &mut Frame, order: &WriterCommand) {
             frame.release(upto.index + 1);
             frame.set_metadata(PURGED, &codec::encode(Format::META, upto));
         }
-        WriterCommand::Shutdown => {}
+        WriterCommand::SyncCommit { .. } | WriterCommand::Shutdown => {}
     }
 }
 

@@ -43,6 +43,9 @@ const DELETED_ROWS_INTERVAL: Duration = Duration::from_secs(5);
 /// The snapshot interval when disk space is low. Deleted rows free space only after a flush, but a flush also needs
 /// space.
 const LOW_SPACE_INTERVAL: Duration = Duration::from_secs(5);
+/// Every write to the log also syncs the commit index. After this long without a commit, the index gets a sync of its
+/// own.
+const IDLE_COMMIT_SYNC_DELAY: Duration = Duration::from_secs(2);
 /// While a follower catches up, the log may grow to this many times `log_keep_bytes`.
 const CATCH_UP_FACTOR: u64 = 8;
 /// A follower that has not responded for this long is no longer considered to be catching up.
@@ -53,6 +56,9 @@ pub struct MaintenanceTask {
     core: Arc<NodeCore>,
     last_snapshot: Instant,
     last_purge: Option<u64>,
+    applied: u64,
+    /// When the applied index last changed. `None` once its sync has been requested.
+    applied_at: Option<Instant>,
     last_status: Instant,
     last_clocks: Option<Instant>,
     status_term: Option<u64>,
@@ -74,6 +80,8 @@ impl MaintenanceTask {
             core,
             last_snapshot: now,
             last_purge: None,
+            applied: 0,
+            applied_at: None,
             last_status: now,
             last_clocks: None,
             status_term: None,
@@ -100,6 +108,7 @@ impl MaintenanceTask {
             self.stall.check(&self.core).await;
             self.check_snapshot().await;
             self.check_log().await;
+            self.sync_idle_commit();
             match self.core.own_leadership() {
                 Some(_) => self.run_leader_checks().await,
                 None => self.run_follower_checks().await,
@@ -164,6 +173,15 @@ impl MaintenanceTask {
         self.last_purge = Some(upto);
         if let Err(error) = core.raft.trigger().purge_log(upto).await {
             tracing::warn!(%error, "cannot truncate the log");
+        }
+    }
+
+    fn sync_idle_commit(&mut self) {
+        let applied = self.core.replica.summary().index;
+        if applied != self.applied {
+            (self.applied, self.applied_at) = (applied, Some(Instant::now()));
+        } else if self.applied_at.take_if(|at| at.elapsed() >= IDLE_COMMIT_SYNC_DELAY).is_some() {
+            self.core.log.request_commit_sync();
         }
     }
 

@@ -88,6 +88,9 @@ pub enum OpenError {
         marker.display()
     )]
     Superseded { data_dir: PathBuf, marker: PathBuf },
+    /// A committed entry could not be replayed.
+    #[error(transparent)]
+    Replay(Box<FatalError>),
     #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
@@ -105,12 +108,26 @@ pub struct Node {
 /// The threads that a node owns, in the order in which they stop.
 struct NodeThreads {
     consensus: RuntimeThread,
-    log: LogWriter,
     apply: ApplyThread,
+    log: LogWriter,
+}
+
+impl NodeThreads {
+    async fn join(self) {
+        let joined = tokio::task::spawn_blocking(move || {
+            self.consensus.join();
+            self.apply.join();
+            self.log.join();
+        });
+        if joined.await.is_err() {
+            tracing::error!("a thread of the node panicked");
+        }
+    }
 }
 
 impl Node {
-    /// Opens the data directory and starts Raft. The node responds to peers only after [`Node::serve_peers`] is called.
+    /// Opens the data directory, replays the committed entries and starts Raft. The node responds to peers only after
+    /// [`Node::serve_peers`] is called.
     ///
     /// # Errors
     /// Fails without changing anything if the data directory belongs to another node, is incomplete, or is unreadable.
@@ -160,7 +177,15 @@ impl Node {
         };
         // openraft spawns its tasks on the runtime that creates it.
         let raft = consensus.spawn(Raft::new(options.id, config, network, opened.log.clone(), machine)).await;
-        let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?.map_err(|e| OpenError::Raft(e.to_string()))?;
+        let raft = match raft.map_err(|e| OpenError::Raft(e.to_string()))? {
+            Ok(raft) => raft,
+            Err(error) => {
+                threads.join().await;
+                let reason = stop.watch().borrow().clone();
+                return Err(reason
+                    .map_or_else(|| OpenError::Raft(error.to_string()), |reason| OpenError::Replay(reason.into())));
+            }
+        };
         // openraft's metrics reflect the state on disk only after it has responded to a first call.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(metrics.set(raft.metrics()));
@@ -392,7 +417,7 @@ impl Node {
     }
 
     /// Whether this node is the leader and has applied all entries of earlier leaders. Until then its state can be
-    /// stale. After a crash of all nodes, the state can be as old as the last flush.
+    /// stale.
     pub fn has_taken_over(&self) -> bool {
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -482,15 +507,8 @@ impl Node {
         self.tasks.wait().await;
         self.core.peers.close();
         let threads = self.threads.lock().expect("no holder of this lock panics").take();
-        let Some(NodeThreads { consensus, log, apply }) = threads else { return };
-        let joined = tokio::task::spawn_blocking(move || {
-            consensus.join();
-            log.join();
-            apply.join();
-        });
-        if joined.await.is_err() {
-            tracing::error!("a thread of the node panicked");
-        }
+        let Some(threads) = threads else { return };
+        threads.join().await;
         let core = self.core;
         // Other clones of this node may still be alive, but the database's background threads stop here.
         if tokio::task::spawn_blocking(move || core.replica.store().quiesce()).await.is_err() {
@@ -528,7 +546,7 @@ impl OpenedStorage {
         let (log, writer) = LogStore::open(Arc::clone(&stores.log), replica.current().applied.log_id, stop.clone())?;
         // Nothing that remains in the log has been purged, so all of it counts toward the next snapshot.
         replica.bytes_since_snapshot.store(log.bytes(), Ordering::Relaxed);
-        let (applier, apply_thread) = Applier::start(Arc::clone(&replica), node, program, stop)?;
+        let (applier, apply_thread) = Applier::start(Arc::clone(&replica), Some(log.clone()), node, program, stop)?;
         Ok(Self { stores, log, writer, replica, applier, apply_thread })
     }
 }

@@ -56,9 +56,13 @@ impl FreeSpace {
 /// Whether a command is accepted in the given disk state.
 pub fn accepts(space: DiskState, command: &Command) -> bool {
     match (space, command) {
-        (_, Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command)) => {
-            accepts(space, command)
-        }
+        (
+            _,
+            Command::Chunk { command, .. }
+            | Command::IfVersion { command, .. }
+            | Command::As(_, command)
+            | Command::Anonymous(command),
+        ) => accepts(space, command),
         (DiskState::Sufficient, _) => true,
         (DiskState::Low, _) => !adds_job_data(command),
         (DiskState::Full, _) => frees_space_or_holds_work(command),

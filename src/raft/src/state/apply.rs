@@ -4,6 +4,10 @@
 //! then are callers and listeners notified. A panic outside the core means a broken invariant or an unreadable disk.
 //! The process then aborts, because a replica that skipped an entry would be worse than none.
 //!
+//! The commit index is recorded before a chunk is applied, so a restarted node replays everything that it has served.
+//! A power failure can still lose the newest commits, until a leader repeats them. That is not acceptable for a change
+//! to access control, so the log is synced before any reader can see such a change.
+//!
 //! Applying small entries on the consensus thread would save two thread wakeups. But the cost of an entry depends on
 //! the state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
 
@@ -17,6 +21,7 @@ use openraft::{EntryPayload, storage::ApplyResponder};
 use raftq_common::os::abort_on_panic::AbortOnPanic;
 use raftq_core::rows::{RowChanges, RowKey};
 use raftq_types::{
+    applied::Effect,
     codec::{self, Format},
     command::{QueueEntry, panic_record::ApplyUnits},
     feature_level::FeatureLevel,
@@ -27,6 +32,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     fatal::{FatalError, FatalErrorSlot},
+    log::store::LogStore,
     stall_meter::StallMeter,
     state::{
         panic_recovery::{RecoveryPolicy, RetryableApply, SkippedUnits},
@@ -72,6 +78,7 @@ pub struct ApplyThread {
 
 struct ApplyWorker {
     replica: Arc<Replica>,
+    log: Option<LogStore>,
     node: u64,
     program: RecoveryPolicy,
     stop: FatalErrorSlot,
@@ -95,14 +102,16 @@ struct ApplyResults {
 }
 
 impl Applier {
+    /// `log` is the log that a restart would replay into this replica. A temporary replica has none.
     pub fn start(
         replica: Arc<Replica>,
+        log: Option<LogStore>,
         node: u64,
         program: RecoveryPolicy,
         stop: FatalErrorSlot,
     ) -> io::Result<(Self, ApplyThread)> {
         let (tasks, waiting) = mpsc::channel(TASKS_MAX);
-        let work = Arc::new(ApplyWorker { replica, node, program, stop, pace: StallMeter::default() });
+        let work = Arc::new(ApplyWorker { replica, log, node, program, stop, pace: StallMeter::default() });
         let (here, there) = (Arc::clone(&work), work);
         let thread = std::thread::Builder::new().name("raft-apply".to_owned()).spawn(move || there.run(waiting))?;
         Ok((Self { tasks: tasks.clone(), work: here }, ApplyThread { thread, tasks }))
@@ -183,6 +192,7 @@ impl ApplyWorker {
     }
 
     fn apply(&self, items: Vec<ApplyItem>) -> Result<(), StorageError> {
+        self.with_log(LogStore::record_commit)?;
         let mut done = ApplyResults::default();
         let summary = {
             let mut current = self.replica.current_mut();
@@ -219,11 +229,13 @@ impl ApplyWorker {
         // If the state cannot be reloaded, readers would wait for it forever and prevent a graceful shutdown.
         let (done, left_out) = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
         let done = done?;
+        if done.changes_access() {
+            self.with_log(LogStore::sync_commit)?;
+        }
         let batch = self.build_write_batch(current, &done)?;
         self.stop_on_error(current.store.write(batch))?;
         if current.applied.feature_level > level {
-            // Make the new level durable. After a crash, a leader accepts requests before it has replayed its log, and
-            // would reject requests that members at the old level cannot read.
+            // From now on, an older version must reject this data directory as soon as it opens the state.
             self.stop_on_error(current.store.flush())?;
         }
         if let Some(last) = left_out.last() {
@@ -251,6 +263,10 @@ impl ApplyWorker {
         self.stop_on_error(put_changes(&changes, &current.store, &mut batch))?;
         current.applied.write_to(&mut batch);
         Ok(batch)
+    }
+
+    fn with_log(&self, write: fn(&LogStore) -> Result<(), StorageError>) -> Result<(), StorageError> {
+        self.stop_on_error(self.log.as_ref().map_or(Ok(()), write))
     }
 
     /// Stops the node if the disk has failed.
@@ -341,6 +357,10 @@ impl ApplyWorker {
 }
 
 impl ApplyResults {
+    fn changes_access(&self) -> bool {
+        self.entries.iter().flat_map(|entry| &entry.effects).any(|effect| matches!(effect, Effect::AccessChanged))
+    }
+
     fn append(&mut self, next: Self) {
         self.count += next.count;
         self.bytes += next.bytes;

@@ -82,15 +82,18 @@ pub(super) fn inject_fault(file: &Path) -> io::Result<()> {
 /// The data directories whose state stores lose unflushed data when they are closed.
 static LOSSY_DATA_DIRS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// Makes state stores that are subsequently opened in this data directory lose unflushed data, as in a crash or power
-/// failure. By default, RocksDB flushes a store when it is closed.
+/// Makes stores that are subsequently opened in this data directory end as in a crash. By default, RocksDB flushes a
+/// store when it is closed, and the journal writes a last frame.
 pub fn lose_unflushed_on_close(data_dir: &Path) {
     LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics").insert(data_dir.to_path_buf());
 }
 
+pub(super) fn crashes_on_close(store: &Path) -> bool {
+    LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics").iter().any(|data_dir| store.starts_with(data_dir))
+}
+
 pub(super) fn apply_fault_options(store: &Path, options: Options) -> Options {
-    let forgetful = LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics");
-    match forgetful.iter().any(|data_dir| store.starts_with(data_dir)) {
+    match crashes_on_close(store) {
         true => with_raw_option(&options, "avoid_flush_during_shutdown=true"),
         false => options,
     }

@@ -5,7 +5,7 @@
 //!
 //! | Store | Contents | Durability | On corruption |
 //! |---|---|---|---|
-//! | log ([`Journal`]) | Raft entries, vote | synced before acknowledgment | fails to open, except for a torn tail |
+//! | log ([`Journal`]) | Raft entries, vote, commit index | synced before acknowledgment | fails to open, except for a torn tail |
 //! | state ([`Store`], RocksDB) | applied rows | flushed atomically before the log is purged | fails to open |
 //!
 //! ```text
@@ -42,6 +42,8 @@ pub use error::StorageError;
 #[cfg(test)]
 pub use fault::{BROKEN, DiskFault, abort_at_write, delayed_writes, lose_unflushed_on_close, set_disk_fault};
 pub use identity::{ClusterId, DiskId, DiskIdentity};
+#[cfg(test)]
+pub use journal::damage;
 pub use journal::{Frame, Journal, MetadataKey};
 pub use snapshot::StoreSnapshot;
 pub use store::{Batch, ColumnFamilySpec, Store, StoreUsage};

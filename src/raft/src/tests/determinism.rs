@@ -45,7 +45,8 @@ async fn applied(log: &[LogEntry], sizes: &[usize]) -> Vec<(&'static str, Vec<u8
     let replica =
         Arc::new(Replica::load(Arc::clone(&stores.state), FeatureLevel::NEWEST, FatalErrorSlot::new()).expect("loads"));
     let (applier, thread) =
-        Applier::start(Arc::clone(&replica), 1, RecoveryPolicy::default(), FatalErrorSlot::new()).expect("starts");
+        Applier::start(Arc::clone(&replica), None, 1, RecoveryPolicy::default(), FatalErrorSlot::new())
+            .expect("starts");
     let (mut rest, mut sizes) = (log, sizes.iter().cycle());
     while !rest.is_empty() {
         let size = sizes.next().expect("cycles").min(&rest.len()).to_owned();

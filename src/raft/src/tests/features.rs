@@ -88,7 +88,7 @@ async fn active_level_is_known_immediately_after_crash() {
     wait_until("the level is raised", async || cluster.node(1).feature_level() == FeatureLevel(4)).await;
     cluster.halt(1).await;
     let node = cluster.open(1).await.expect("opens again");
-    assert_eq!(node.feature_level(), FeatureLevel(4), "it has not read its log yet");
+    assert_eq!(node.feature_level(), FeatureLevel(4));
     node.halt().await;
 }
 

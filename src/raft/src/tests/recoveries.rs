@@ -76,7 +76,6 @@ async fn recover_with_older_log_reports_other_survivor() {
     for id in [1, 3, 4, 5] {
         cluster.halt(id).await;
     }
-    // Node 1 has the longer log, but without a leader it does not apply the entries again.
     cluster.restart(1).await;
     cluster.restart(2).await;
     let error = cluster.node(2).recover(CONFIRMED).await.expect_err("node 1 has an acknowledged write");

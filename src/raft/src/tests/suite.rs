@@ -36,8 +36,8 @@ impl Drop for TestStoreGuard {
         let (log, apply) = self.threads.take().expect("dropped once");
         // The suite drops this on its runtime, where blocking is not allowed.
         std::thread::spawn(move || {
-            log.join();
             apply.join();
+            log.join();
         })
         .join()
         .expect("threads end");
@@ -53,7 +53,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TestStoreGuard> for TestSt
         let (log, writer) = LogStore::open(stores.log, None, stop.clone()).expect("log opens");
         let replica = Arc::new(Replica::load(stores.state, FeatureLevel::NEWEST, stop.clone()).expect("state loads"));
         let (applier, apply) =
-            Applier::start(Arc::clone(&replica), 1, RecoveryPolicy::default(), stop).expect("apply thread starts");
+            Applier::start(Arc::clone(&replica), Some(log.clone()), 1, RecoveryPolicy::default(), stop)
+                .expect("apply thread starts");
         let identity = Arc::new(Mutex::new(stores.identity));
         let snapshots =
             Arc::new(SnapshotManager::new(data, identity, Arc::clone(&replica), applier.clone(), stores.state_name));

@@ -1,15 +1,10 @@
 //! Updates the API's state from applied entries, before those entries wake any waiting request.
 
-use std::time::Duration;
-
 use raftq_raft::AppliedBatch;
 use raftq_types::{applied::Effect, job::Status};
-use tokio::time::Instant;
 
 use super::HttpState;
 use crate::waiters::ApplyHook;
-
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl HttpState {
     pub fn handle_apply_hook(&self, news: ApplyHook<'_>) {
@@ -51,18 +46,8 @@ impl HttpState {
         }
     }
 
-    /// Reloads the tokens from the state. A change of the authentication mode is flushed to disk immediately.
-    /// Otherwise, after a crash, this node would use the old mode until it had replayed the log.
-    fn refresh_authenticator(&self) {
-        let before = self.door.access().mode;
+    /// Reloads the tokens from the state.
+    pub fn refresh_authenticator(&self) {
         self.node.with_state(|reading| self.door.refresh(reading.state()));
-        if self.door.access().mode != before {
-            let node = self.node.clone();
-            tokio::spawn(async move {
-                if let Err(error) = node.snapshot_now(Instant::now() + FLUSH_TIMEOUT).await {
-                    tracing::warn!(%error, "whether tokens are required is not yet in this node's files");
-                }
-            });
-        }
     }
 }

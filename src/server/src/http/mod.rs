@@ -54,7 +54,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
     let port = Arc::clone(&deps.tls.api);
     let http = Arc::new(HttpState::new(deps));
     // Load the tokens before the first request, which would otherwise be admitted without a token.
-    http.node.with_state(|reading| http.door.refresh(reading.state()));
+    http.refresh_authenticator();
     // The waiters outlive the listener, because in-flight requests may still depend on them.
     let waiters_stop = CancellationToken::new();
     let node = http.node.clone();

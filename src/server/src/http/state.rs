@@ -282,7 +282,7 @@ impl HttpState {
     }
 }
 
-fn request_summary(context: &RequestOptions, need: Permission) -> RequestSummary<'_> {
+pub fn request_summary(context: &RequestOptions, need: Permission) -> RequestSummary<'_> {
     RequestSummary {
         need,
         method: context.method().as_str(),

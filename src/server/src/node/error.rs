@@ -27,11 +27,20 @@ pub enum ServerError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
-    Open(#[from] OpenError),
+    Open(OpenError),
     #[error(transparent)]
     InsecureExposure(#[from] ExposureError),
     #[error(transparent)]
     Stopped(FatalError),
+}
+
+impl From<OpenError> for ServerError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Replay(reason) => Self::Stopped(*reason),
+            error => Self::Open(error),
+        }
+    }
 }
 
 impl ServerError {

@@ -1,4 +1,4 @@
-//! Reasons for denying a request that carries a token.
+//! Reasons for denying a request.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::{
 /// The wildcard that matches every queue.
 pub const ALL_QUEUES: &str = "*";
 
-/// The reason why a token does not permit a request.
+/// The reason why a request is not permitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Denial {
     /// The token was deleted.
@@ -36,6 +36,8 @@ pub enum Denial {
     },
     /// Another user's token holds the lease.
     OtherHolder,
+    /// Tokens are required, and the request has none.
+    Anonymous,
 }
 
 impl Denial {
@@ -58,7 +60,7 @@ impl Denial {
 
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Unknown | Self::Expired { .. } | Self::Revoked { .. } => "unauthorized",
+            Self::Anonymous | Self::Unknown | Self::Expired { .. } | Self::Revoked { .. } => "unauthorized",
             Self::Role { .. } | Self::Queue { .. } | Self::OtherSubmitter { .. } => "forbidden",
             Self::OtherHolder => "stale_lease",
         }
@@ -74,6 +76,7 @@ impl Denial {
             Self::Queue { .. } => "queue",
             Self::OtherSubmitter { .. } => "submitter",
             Self::OtherHolder => "holder",
+            Self::Anonymous => "no_token",
         }
     }
 }
@@ -98,6 +101,7 @@ impl std::fmt::Display for Denial {
                 write!(f, "job {id} is not yours; a token with the role operate may do this to everybody's jobs")
             }
             Self::OtherHolder => f.write_str("another user's token holds this lease"),
+            Self::Anonymous => f.write_str("this cluster requires a token"),
         }
     }
 }

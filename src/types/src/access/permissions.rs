@@ -127,7 +127,10 @@ impl AccessAction {
             | Command::PolicyAndFailureCommand(..)
             | Command::Token(_)
             | Command::AuthMode(_) => Self::AdministerAll,
-            Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command) => {
+            Command::Chunk { command, .. }
+            | Command::IfVersion { command, .. }
+            | Command::As(_, command)
+            | Command::Anonymous(command) => {
                 return Self::for_command(command);
             }
         };
@@ -202,9 +205,10 @@ pub fn command_name(command: &Command) -> &'static str {
         Command::Claim(_) => "claim",
         Command::Leases { .. } => "leases",
         Command::Schedule(_) => "schedule",
-        Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command) => {
-            command_name(command)
-        }
+        Command::Chunk { command, .. }
+        | Command::IfVersion { command, .. }
+        | Command::As(_, command)
+        | Command::Anonymous(command) => command_name(command),
         _ => "change settings",
     }
 }

@@ -28,7 +28,7 @@ impl Command {
             Self::Worker(WorkerChange::Register(registration)) => {
                 *self = Self::Worker(registration.clone().into_change(rules));
             }
-            Self::As(_, command) => command.downgrade(rules),
+            Self::As(_, command) | Self::Anonymous(command) => command.downgrade(rules),
             _ => {}
         }
     }
@@ -52,7 +52,9 @@ impl Command {
                     edit.spec = Err(refusal);
                 }
             }
-            Self::IfVersion { command, .. } | Self::As(_, command) => command.refuse_newer(level),
+            Self::IfVersion { command, .. } | Self::As(_, command) | Self::Anonymous(command) => {
+                command.refuse_newer(level);
+            }
             _ => {}
         }
     }
@@ -79,6 +81,9 @@ impl Command {
             Self::PolicyAndFailureCommand(..) | Self::Tell(_) => require(rules.failure_hooks, "on_failure_run"),
             Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
             Self::As(_, command) => require(rules.tokens, "tokens").and_then(|()| command.check_level(level)),
+            Self::Anonymous(command) => {
+                require(rules.anonymous_requests_are_rejected, "this command").and_then(|()| command.check_level(level))
+            }
             Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
                 require(rules.command_isolation, "this mode")
             }

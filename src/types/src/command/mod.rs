@@ -209,6 +209,9 @@ pub enum Command {
         id: Arc<str>,
         paused: bool,
     },
+    /// An API request without a token. A command with neither this wrapper nor [`Self::As`] comes from the node itself
+    /// or from its admin socket. Requires feature level 12.
+    Anonymous(Box<Command>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

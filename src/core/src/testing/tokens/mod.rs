@@ -1,6 +1,7 @@
 //! Tests for token authorization. The state is reloaded after each entry.
 
 mod all_queues;
+mod anonymous;
 mod deferred_children;
 mod disclosure;
 mod one_user;

@@ -279,7 +279,7 @@ fn read_u32(bytes: &mut &[u8]) -> u32 {
     u32::from_le_bytes(*number)
 }
 
-fn read_u64(bytes: &mut &[u8]) -> u64 {
+pub fn read_u64(bytes: &mut &[u8]) -> u64 {
     let (number, rest) = bytes.split_first_chunk().expect("the caller has checked the length");
     *bytes = rest;
     u64::from_le_bytes(*number)

@@ -2,28 +2,34 @@
 //!
 //! ```text
 //!  00000001.log   | frame | frame | … | continued |     a frame is one write: records, cuts, releases, notes
-//!  00000002.log   | frame | frame |  remains of an earlier use
+//!  00000002.log   | frame | frame | marker |  remains of an earlier use
 //!                                 ▲ the next write
 //! ```
 //!
 //! Files are reused once none of their contents are needed. Overwriting existing blocks requires no block allocation,
 //! so a sync takes half the time, and less than half the CPU time, of a sync after a write that extends the file.
 //! Writes are sequential, and each is durable before the next begins. A crash can therefore tear only the last frame,
-//! which was never acknowledged. An unreadable frame that is followed by other frames is corruption, and the journal
-//! fails to open.
+//! which was never acknowledged. After each sync, and before the write returns, an unsynced marker records that the
+//! frame is durable. An unreadable frame that is followed by another frame or by its marker is corruption, and the
+//! journal fails to open, because a node that dropped an acknowledged record could help elect a leader that lacks it.
 //!
 //! The journal also stores notes, which are a few small named values. Each file starts with all notes and a list of the
-//! records that are in other files. Records in older files that this list omits are no longer needed.
+//! records that are in other files. Records in older files that this list omits are no longer needed. One note can
+//! change without a sync: the marker holds its newest value, and every frame repeats it.
 //!
 //! RocksDB was rejected for the log. It writes the data twice, once for durability and once sorted. When it reuses its
 //! log files, it cannot distinguish a torn last record from corruption (`recycle_log_file_num` excludes every strict
 //! recovery mode). It also deletes 64 MiB files, and on a file system mounted with `discard`, syncs wait while the
 //! freed blocks are reported to the disk.
 
+#[cfg(test)]
+pub mod damage;
 mod frame;
 mod index;
+mod marker;
 mod replay;
 mod segment;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +46,7 @@ use self::{
     index::{FrameLocation, JournalIndex},
     replay::{SegmentEnd, replay},
     segment::Segment,
+    tail::Tail,
 };
 use super::error::StorageError;
 use raftq_common::os::disk::usable_disk_space;
@@ -57,11 +64,13 @@ pub struct Journal {
     path: PathBuf,
     index: Mutex<JournalIndex>,
     position: Mutex<WritePosition>,
+    tail: Arc<Tail>,
 }
 
 /// Where and how the next frame is written.
 struct WritePosition {
     journal: u64,
+    tail: Arc<Tail>,
     /// The current file. `None` if nothing was ever written.
     segment: Option<Arc<Segment>>,
     offset: u64,
@@ -85,11 +94,12 @@ impl Journal {
     /// empty journal. Nothing is written before [`Journal::sync_recovered`] or the first write.
     ///
     /// # Errors
-    /// A frame other than the last is corrupt, a file is missing, or the format is unsupported.
+    /// A synced frame is corrupt, a file is missing, or the format is unsupported.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         fs::create_dir_all(path).map_err(|e| StorageError::from_io(path, &e))?;
         let (position, index) = replay(path)?;
-        Ok(Self { path: path.to_path_buf(), index: Mutex::new(index), position: Mutex::new(position) })
+        let tail = Arc::clone(&position.tail);
+        Ok(Self { path: path.to_path_buf(), index: Mutex::new(index), position: Mutex::new(position), tail })
     }
 
     pub fn path(&self) -> &Path {
@@ -101,7 +111,7 @@ impl Journal {
         self.index().first()
     }
 
-    /// The last value of this note.
+    /// The last value of this note. The value of the unsynced note is current only until it is first set.
     pub fn metadata(&self, note: MetadataKey) -> Option<Vec<u8>> {
         self.index().metadata().get(&note).cloned()
     }
@@ -119,6 +129,28 @@ impl Journal {
         })
     }
 
+    /// Sets the unsynced note, without waiting for the disk. The value survives the death of the process, and a power
+    /// failure once another frame is written. A journal has only one such note.
+    ///
+    /// # Errors
+    /// As [`Journal::write`].
+    pub fn set_unsynced_metadata(&self, note: MetadataKey, value: Vec<u8>) -> Result<(), StorageError> {
+        self.tail.set_note(note, value).map_err(|error| StorageError::from_io(&self.path, &error))
+    }
+
+    /// Makes the unsynced note durable, unless a frame already has its current value.
+    ///
+    /// # Errors
+    /// As [`Journal::write`].
+    pub fn sync_metadata(&self) -> Result<(), StorageError> {
+        self.with_position(|position| match position.tail.is_note_synced() {
+            true => Ok(()),
+            false => position
+                .sync_recovered(&self.path)
+                .and_then(|()| position.write(Frame::default(), &self.path, &self.index)),
+        })
+    }
+
     /// Makes everything that was read at startup durable. Call this before relying on that data.
     ///
     /// # Errors
@@ -127,12 +159,16 @@ impl Journal {
         self.with_position(|position| position.sync_recovered(&self.path))
     }
 
-    /// Appends an empty frame before a period without writes. Corruption of the last frame is indistinguishable from a
-    /// torn write, so the last frame should hold no data.
+    /// Appends an empty frame before a period without writes. Unlike a marker, it survives a power failure, so
+    /// corruption of the last frame with data cannot be mistaken for a torn write.
     ///
     /// # Errors
     /// As [`Journal::write`].
     pub fn close(&self) -> Result<(), StorageError> {
+        #[cfg(test)]
+        if super::fault::crashes_on_close(&self.path) {
+            return Ok(());
+        }
         self.with_position(|position| {
             if position.segment.is_some() { position.append(Frame::default()).map(drop) } else { Ok(()) }
         })
@@ -207,6 +243,7 @@ impl WritePosition {
     fn new(files: Vec<Arc<Segment>>) -> Self {
         Self {
             journal: rand::random_range(1..=u64::MAX),
+            tail: Arc::default(),
             segment: None,
             offset: 0,
             last: 0,
@@ -221,7 +258,7 @@ impl WritePosition {
     /// - Rewrites the last frame. If its sync failed, the frame is readable but not on disk, although the kernel
     ///   considers it written.
     /// - Appends an empty frame. Otherwise, another crash during the next write could complete a torn frame by
-    ///   overwriting only part of it. Also, corruption of a frame is detected only if another frame follows.
+    ///   overwriting only part of it. The frame also takes over the note of the marker that it overwrites.
     fn sync_recovered(&mut self, path: &Path) -> Result<(), StorageError> {
         let Some(newest) = self.segment.as_ref().filter(|_| !self.is_settled) else { return Ok(()) };
         let failed = |error: io::Error| StorageError::from_io(path, &error);
@@ -264,8 +301,9 @@ impl WritePosition {
         let segment = self.segment.as_ref().expect("every journal that is written has a current file");
         #[cfg(test)]
         super::fault::inject_fault(segment.path()).map_err(|error| StorageError::from_io(segment.path(), &error))?;
-        let frame = frame.seal(self.header(segment, self.frames, FrameKind::Changes));
-        segment.write(self.offset, &frame).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+        let header = self.header(segment, self.frames, FrameKind::Changes);
+        let appended = self.tail.append((segment, self.offset), frame, header);
+        let frame = appended.map_err(|error| StorageError::from_io(segment.path(), &error))?;
         self.last = self.offset;
         self.offset += frame.header.disk_bytes() as u64;
         self.frames += 1;

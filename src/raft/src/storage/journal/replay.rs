@@ -3,8 +3,8 @@
 //!
 //! | Finding | Meaning |
 //! |---|---|
-//! | an unreadable frame with no frames after it | a torn write: the journal ends before that frame |
-//! | an unreadable frame or start of a file, followed by newer frames | corruption |
+//! | an unreadable frame or start of a file, followed by newer frames or by a marker that reports it as synced | corruption |
+//! | any other unreadable frame | a torn write: the journal ends before that frame |
 //! | a file that is shorter than its frames record, and ends on a frame boundary | corruption: the file was truncated |
 //! | no newer file, although the last frame is marked as continued | corruption |
 //! | a missing record | corruption |
@@ -18,9 +18,11 @@ use std::{
 
 use super::{
     SEGMENT_SUFFIX, WritePosition,
-    frame::{self, BLOCK, BlockContent, FrameHeader, FrameKind},
+    frame::{self, BLOCK, BlockContent, FrameChange, FrameHeader, FrameKind, MetadataKey},
     index::JournalIndex,
+    marker::Marker,
     segment::Segment,
+    tail::Tail,
 };
 use crate::storage::error::StorageError;
 
@@ -76,11 +78,10 @@ pub fn replay(path: &Path) -> Result<(WritePosition, JournalIndex), StorageError
     }
     check_format(&newest, offset)?;
     check_length(&newest, &end)?;
-    // Search for newer frames after the end of the newest file, and in files whose first frame is unreadable.
-    let is_later = |found: &FrameHeader| found.journal == journal && found.segment >= newest.number;
+    // Search after the end of the newest file, and in files whose first frame is unreadable.
     let unread = files.iter().filter(|segment| segment.number == 0).map(|segment| (segment, 0));
     for (segment, end) in unread.chain([(&newest, offset)]) {
-        if has_frame_after(segment, end, is_later)? {
+        if has_later_write(segment, end, journal, (newest.number, frames))? {
             return Err(corrupt_error(segment, end));
         }
     }
@@ -99,7 +100,12 @@ pub fn replay(path: &Path) -> Result<(WritePosition, JournalIndex), StorageError
         return Err(StorageError::corrupt(path, &format!("record {number} is missing")));
     }
     warn_if_torn(&newest, journal, &end)?;
+    let note = read_unsynced_note(&newest, journal, &end)?;
+    if let Some((key, value)) = &note {
+        index.apply_frame(&newest, last, &[FrameChange::Metadata(*key, value)]);
+    }
     let written = WritePosition {
+        tail: Arc::new(Tail::with_note(note)),
         journal,
         segment: Some(newest),
         offset,
@@ -155,7 +161,8 @@ fn check_length(segment: &Segment, end: &SegmentEnd) -> Result<(), StorageError>
     Err(StorageError::corrupt(segment.path(), &cut))
 }
 
-/// Warns if the log ends with a partial frame. The usual cause is a crash, but it can also be corruption.
+/// Warns if the log ends with a partial frame. The cause is a crash during a write, unless corruption coincided with
+/// the loss of the marker.
 fn warn_if_torn(segment: &Segment, journal: u64, end: &SegmentEnd) -> Result<(), StorageError> {
     let next = (journal, segment.number, end.frames);
     let is_torn =
@@ -164,7 +171,7 @@ fn warn_if_torn(segment: &Segment, journal: u64, end: &SegmentEnd) -> Result<(),
         tracing::warn!(
             path = %segment.path().display(),
             offset = end.offset,
-            "skipping the last log record, which is corrupt; the cause is a crash during a write or a faulty disk"
+            "skipping the last log record, which is incomplete because of a crash during the write"
         );
     }
     Ok(())
@@ -192,24 +199,49 @@ fn replay_segment(segment: &Arc<Segment>, journal: u64, index: &mut JournalIndex
     Ok(end)
 }
 
-/// Whether a complete frame that `is_wanted` accepts begins at any block after `offset`.
-fn has_frame_after(
+/// Whether a block after `offset` proves that more was synced than was read, which is `frames` frames of the segment
+/// `newest`.
+fn has_later_write(
     segment: &Segment,
     offset: u64,
-    is_wanted: impl Fn(&FrameHeader) -> bool,
+    journal: u64,
+    (newest, frames): (u64, u64),
 ) -> Result<bool, StorageError> {
+    let is_later_marker = |marker: Marker| {
+        let synced = (marker.segment, marker.synced_frames);
+        marker.journal == journal && marker.synced_frames > 0 && synced > (newest, frames)
+    };
     let search = || -> io::Result<bool> {
         for at in (offset + BLOCK as u64..segment.bytes()).step_by(BLOCK) {
-            if let BlockContent::Frame(header) = segment.read_header(at)?
-                && is_wanted(&header)
-                && segment.read(at)?.is_some()
-            {
+            let Some(block) = segment.read_block(at)? else { break };
+            let is_later = match FrameHeader::parse(&block) {
+                BlockContent::Frame(header) => {
+                    header.journal == journal && header.segment >= newest && segment.read(at)?.is_some()
+                }
+                BlockContent::NewerFormat { .. } | BlockContent::Nothing => {
+                    Marker::parse(&block).is_some_and(is_later_marker)
+                }
+            };
+            if is_later {
                 return Ok(true);
             }
         }
         Ok(false)
     };
     search().map_err(|error| StorageError::from_io(segment.path(), &error))
+}
+
+/// The note of the marker that follows the last frame. Any other marker is older than that frame.
+fn read_unsynced_note(
+    segment: &Segment,
+    journal: u64,
+    end: &SegmentEnd,
+) -> Result<Option<(MetadataKey, Vec<u8>)>, StorageError> {
+    let block = segment.read_block(end.offset).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+    let marker = block.as_ref().and_then(Marker::parse);
+    let is_current =
+        |marker: &Marker| (marker.journal, marker.segment, marker.frames) == (journal, segment.number, end.frames);
+    Ok(marker.filter(is_current).and_then(|marker| marker.note))
 }
 
 pub fn corrupt_error(segment: &Segment, offset: u64) -> StorageError {

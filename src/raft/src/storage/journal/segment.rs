@@ -8,7 +8,10 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use super::frame::{BLOCK, BlockContent, FrameHeader, SealedFrame};
+use super::{
+    frame::{BLOCK, BlockContent, FrameHeader, SealedFrame},
+    marker::Marker,
+};
 use crate::storage::{error::StorageError, file_id::FileId};
 
 /// A file grows in steps of this size, so that most writes go to existing blocks even during its first use. A sync
@@ -56,17 +59,35 @@ impl Segment {
 
     /// Writes a frame. It is on disk when this returns.
     pub fn write(&self, offset: u64, frame: &SealedFrame) -> io::Result<()> {
+        self.write_unsynced(offset, frame)?;
+        self.sync()
+    }
+
+    /// Writes a frame, and leaves at least one block after it for a marker.
+    pub fn write_unsynced(&self, offset: u64, frame: &SealedFrame) -> io::Result<()> {
         #[cfg(test)]
         super::tests::crash(&self.file, offset, frame.blocks())?;
-        self.file.write_all_at(frame.blocks(), offset)?;
+        // A signal can kill the process between two blocks. The first block goes last, so that the marker that it
+        // replaces stays intact until the frame is complete.
+        let (first, rest) = frame.blocks().split_at(BLOCK);
+        self.file.write_all_at(rest, offset + BLOCK as u64)?;
+        self.file.write_all_at(first, offset)?;
         let end = offset + frame.blocks().len() as u64;
         if end >= self.bytes() {
             self.file.write_all_at(&vec![0; GROWTH_BYTES], end)?;
             self.bytes.store(end + GROWTH_BYTES as u64, Ordering::Relaxed);
         }
+        Ok(())
+    }
+
+    pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()?;
         self.synced_bytes.store(self.bytes(), Ordering::Relaxed);
         Ok(())
+    }
+
+    pub fn write_marker(&self, offset: u64, marker: &Marker) -> io::Result<()> {
+        self.file.write_all_at(&marker.encode(), offset)
     }
 
     /// Zeroes the first block, so that the file no longer starts with a frame.
@@ -82,25 +103,25 @@ impl Segment {
         Ok(blocks.iter().any(|byte| *byte != 0))
     }
 
-    /// Parses the header at `offset`. Finds nothing if the block is beyond the end of the file.
-    pub fn read_header(&self, offset: u64) -> io::Result<BlockContent> {
+    /// The block at `offset`, or `None` beyond the end of the file.
+    pub fn read_block(&self, offset: u64) -> io::Result<Option<[u8; BLOCK]>> {
         let mut block = [0; BLOCK];
         match self.file.read_exact_at(&mut block, offset) {
-            Ok(()) => Ok(FrameHeader::parse(&block)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(BlockContent::Nothing),
+            Ok(()) => Ok(Some(block)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Parses the header at `offset`. Finds nothing if the block is beyond the end of the file.
+    pub fn read_header(&self, offset: u64) -> io::Result<BlockContent> {
+        Ok(self.read_block(offset)?.map_or(BlockContent::Nothing, |block| FrameHeader::parse(&block)))
     }
 
     /// Whether the block at `offset` contains at least a partial header of `frame`, which is a tuple of journal ID,
     /// segment number and frame number.
     pub fn has_partial_header(&self, offset: u64, frame: (u64, u64, u64)) -> io::Result<bool> {
-        let mut block = [0; BLOCK];
-        match self.file.read_exact_at(&mut block, offset) {
-            Ok(()) => Ok(FrameHeader::matches_partial(&block, frame)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(self.read_block(offset)?.is_some_and(|block| FrameHeader::matches_partial(&block, frame)))
     }
 
     /// The frame at `offset`, if it is complete.

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use super::{
     Frame, Journal, MetadataKey, SEGMENT_BYTES,
+    damage::{LastFrameByte, lose_power},
     frame::{BLOCK, BlockContent, FrameChange, FrameHeader, FrameKind, RecordRange, SealedFrame},
 };
 use crate::storage::StorageError;
@@ -184,15 +185,13 @@ fn torn_write_is_atomic() {
     }
 }
 
-/// Only corruption of the last frame can go undetected, because it looks like a torn, unacknowledged write.
 #[test]
 fn corruption_that_loses_data_is_rejected() {
     let mut refused = 0;
     for seed in 0..150 {
         let mut stage = JournalFixture::new(seed);
-        let before = stage.written(40);
+        let mut model = stage.written(40);
         let journal = stage.open().expect("opens");
-        let mut model = before.clone();
         journal.write(model.change(&mut stage.rng)).expect("writes");
         drop(journal);
         let files = stage.files();
@@ -203,14 +202,7 @@ fn corruption_that_loses_data_is_rejected() {
         bytes[at] ^= 1 << stage.rng.random_range(0..8);
         fs::write(path, &bytes).expect("writes");
         match stage.open() {
-            Ok(journal) => {
-                let left = Model::of(&journal);
-                assert!(
-                    left == model || left == before,
-                    "seed {seed}: byte {at} of {}: {left:?} is neither {before:?} nor {model:?}",
-                    path.display()
-                );
-            }
+            Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}: byte {at} of {}", path.display()),
             Err(StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }) => {
                 refused += 1;
                 assert!(fs::read(path).expect("reads") == bytes, "seed {seed}: what does not read was changed");
@@ -230,24 +222,59 @@ fn logged(act: impl FnOnce()) -> String {
 }
 
 #[test]
-fn corrupt_last_record_is_reported_but_stale_data_is_not() {
+fn corrupt_last_frame_is_rejected() {
+    for seed in 0..100 {
+        let mut stage = JournalFixture::new(seed);
+        let writes = stage.rng.random_range(1..40);
+        let model = stage.written(writes);
+        // Half of the damage hits the header.
+        let position = stage.rng.random_range(0..if seed % 2 == 0 { 56 } else { 3 * BLOCK as u64 });
+        let byte = LastFrameByte::find(stage.directory.path(), position);
+        byte.invert();
+        let error = stage.open().err().unwrap_or_else(|| panic!("seed {seed}: the frame was dropped"));
+        assert!(matches!(error, StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }), "{error}");
+        byte.invert();
+        assert_eq!(Model::of(&stage.open().expect("opens")), model, "seed {seed}");
+    }
+}
+
+#[test]
+fn torn_last_frame_is_reported_but_stale_data_is_not() {
     for seed in 0..60 {
         let mut stage = JournalFixture::new(seed);
-        stage.written(40);
-        let mut last = None;
-        let clean = logged(|| {
+        let model = stage.written(40);
+        assert_eq!(logged(|| drop(stage.open().expect("opens"))), "", "seed {seed}");
+        lose_power(stage.directory.path(), stage.rng.random_range(1..12) * SECTOR);
+        let log = logged(|| assert_eq!(Model::of(&stage.open().expect("opens")), model, "seed {seed}"));
+        assert!(log.contains("the last log record, which is incomplete"), "seed {seed}: {log}");
+    }
+}
+
+#[test]
+fn unsynced_note_survives_crashes_and_after_a_sync_power_failures() {
+    const NOTE: MetadataKey = MetadataKey(9);
+    for seed in 0..40 {
+        let mut stage = JournalFixture::new(seed);
+        let mut model = stage.written(3);
+        let mut newest = None;
+        for value in 0..60 {
             let journal = stage.open().expect("opens");
-            let position = journal.position.lock().expect("nobody panicked");
-            last = Some((position.segment.as_ref().expect("written").path().to_owned(), position.last));
-        });
-        assert_eq!(clean, "", "seed {seed}");
-        let (path, offset) = last.expect("opened");
-        let file = File::options().read(true).write(true).open(path).expect("opens");
-        let (at, mut byte) = (offset + stage.rng.random_range(40..60), [0]);
-        file.read_exact_at(&mut byte, at).expect("reads");
-        file.write_all_at(&[!byte[0]], at).expect("writes");
-        let told = logged(|| drop(stage.open()));
-        assert!(told.contains("the last log record, which is corrupt"), "seed {seed}: {told}");
+            assert_eq!(journal.metadata(NOTE), newest, "seed {seed}");
+            journal.sync_recovered().expect("syncs");
+            let synced = newest.replace(vec![value]);
+            journal.set_unsynced_metadata(NOTE, vec![value]).expect("writes");
+            let next = stage.rng.random_range(0..3);
+            match next {
+                0 => journal.write(model.change(&mut stage.rng)).expect("writes"),
+                1 => journal.sync_metadata().expect("syncs"),
+                _ => {}
+            }
+            drop(journal);
+            if stage.rng.random() {
+                lose_power(stage.directory.path(), 0);
+                newest = if next < 2 { newest } else { synced };
+            }
+        }
     }
 }
 

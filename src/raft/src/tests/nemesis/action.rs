@@ -9,6 +9,12 @@ pub enum NemesisAction {
     /// Crashes a process. Only the flushed state survives.
     Halt(usize),
     HaltAll,
+    /// Cuts a machine's power after this many bytes of a write to the log, and starts the node again.
+    LosePower(usize, usize),
+    /// Crashes a process, and damages the byte at this position of its last write to the log.
+    DamageBlock(usize, u64),
+    /// Creates and revokes a token. This node loses power as soon as it rejects the token, and starts again.
+    Revoke(usize),
     /// Shuts down a process gracefully.
     Stop(usize),
     Start(usize),
@@ -59,13 +65,14 @@ const CLOCKS: [i64; 7] = [0, HOUR, -HOUR, 3 * DAY, -3 * DAY, 36_500 * DAY, -20_0
 /// The last two sizes exceed the limit: one barely, and one by so much that older nodes could write but not read it.
 const LARGE_MIB: [usize; 4] = [1, 8, 49, 70];
 const OUTPUT_MIB: [usize; 3] = [1, 9, 24];
+const TORN_BYTES: [usize; 4] = [0, 512, 4_096, 9_728];
 const STALL_MS: [u64; 3] = [500, 1_500, 3_000];
 const SLOW_MS: [u64; 4] = [5, 50, 400, 1_000];
 
 impl NemesisAction {
     pub fn random(rng: &mut StdRng) -> Self {
         let (one, other) = (rng.random_range(0..12), rng.random_range(0..12));
-        match rng.random_range(0..116) {
+        match rng.random_range(0..134) {
             0..12 => Self::Halt(one),
             12..14 => Self::HaltAll,
             14..17 => Self::Stop(one),
@@ -91,6 +98,9 @@ impl NemesisAction {
             100..104 => Self::Rest(rng.random_range(100..3_000)),
             104..109 => Self::StallMajority(one, *STALL_MS.choose(rng).expect("there are some")),
             109..114 => Self::LargeOutput(one, *OUTPUT_MIB.choose(rng).expect("there are some")),
+            114..121 => Self::LosePower(one, *TORN_BYTES.choose(rng).expect("there are some")),
+            121..125 => Self::DamageBlock(one, rng.random_range(0..8_192)),
+            125..132 => Self::Revoke(one),
             _ => Self::ReplaceBy(one, other),
         }
     }

@@ -28,6 +28,7 @@ mod known;
 mod operator;
 mod outputs;
 mod regressions;
+mod restarts;
 mod roles;
 mod summary;
 mod timeouts;

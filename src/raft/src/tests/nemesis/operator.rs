@@ -53,6 +53,9 @@ impl NemesisCluster {
             | NemesisAction::SetClock(n, _)
             | NemesisAction::Upgrade(n) => nth(self.hosts.keys().copied(), n),
             NemesisAction::Halt(n)
+            | NemesisAction::LosePower(n, _)
+            | NemesisAction::DamageBlock(n, _)
+            | NemesisAction::Revoke(n)
             | NemesisAction::Stop(n)
             | NemesisAction::Restart(n)
             | NemesisAction::Snapshot(n)
@@ -82,6 +85,9 @@ impl NemesisCluster {
         match act {
             NemesisAction::Halt(_) => self.halt(id).await,
             NemesisAction::HaltAll => self.halt_all().await,
+            NemesisAction::LosePower(_, torn_bytes) => self.restart_after_power_failure(id, torn_bytes).await?,
+            NemesisAction::DamageBlock(_, position) => self.damage_last_write(id, position).await?,
+            NemesisAction::Revoke(_) => self.revoke_before_power_failure(id).await?,
             NemesisAction::Stop(_) => {
                 let node = self.take(id).expect("it runs");
                 node.shutdown().await;
@@ -168,7 +174,7 @@ impl NemesisCluster {
         }
     }
 
-    /// Halts all nodes concurrently, as in a power failure.
+    /// Halts all nodes concurrently.
     pub async fn halt_all(&mut self) {
         let ids: Vec<u64> = self.hosts.keys().copied().collect();
         let nodes: Vec<Node> = ids.into_iter().filter_map(|id| self.take(id)).collect();

@@ -11,6 +11,17 @@ const REGRESSIONS: &[(u64, &[NemesisAction])] = &[
     (695, &[NemesisAction::Replace(3)]),
     // A leader that had replaced itself started another membership change, which Raft does not expect.
     (3_502_210_327, &[NemesisAction::Transfer(0), NemesisAction::Replace(0), NemesisAction::Add]),
+    // A restarted node forgot the entries since its last flush, including revocations.
+    (
+        112,
+        &[
+            NemesisAction::Revoke(0),
+            NemesisAction::Revoke(1),
+            NemesisAction::Restart(2),
+            NemesisAction::LosePower(0, 512),
+            NemesisAction::DamageBlock(1, 60),
+        ],
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

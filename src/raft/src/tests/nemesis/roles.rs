@@ -31,8 +31,9 @@ fn id(role: Role) -> String {
 
 /// Creates the tokens and enables authentication, once all members support tokens.
 pub async fn create_tokens(shared: SharedState) {
-    for step in Role::ALL.map(create).into_iter().chain([Command::AuthMode(AuthMode::Require)]) {
-        while !is_done(&shared, &step).await {
+    for step in Role::ALL.map(|role| create(&id(role), role)).into_iter().chain([Command::AuthMode(AuthMode::Require)])
+    {
+        while applied_at(&shared, &step).await.is_none() {
             if shared.is_over.load(Ordering::SeqCst) {
                 return;
             }
@@ -42,19 +43,27 @@ pub async fn create_tokens(shared: SharedState) {
     shared.has_tokens.store(true, Ordering::SeqCst);
 }
 
-async fn is_done(shared: &SharedState, step: &Command) -> bool {
+/// Creates a token that no client uses, and revokes it. Returns the index of the revocation.
+pub async fn revoke_new_token(shared: &SharedState) -> Option<u64> {
+    let id: String = (0..8).map(|_| rand::random_range('a'..='z')).collect();
+    applied_at(shared, &create(&id, Role::Read)).await?;
+    applied_at(shared, &Command::Token(TokenChange::Revoke { id: id.into() })).await
+}
+
+/// Proposes a command once, and returns its index if it took effect.
+async fn applied_at(shared: &SharedState, step: &Command) -> Option<u64> {
     // Versions before level 4 have no route for tokens, but a node that only simulates an old version would create
     // them.
     let makes_tokens = |node: &Node| node.has_taken_over() && node.feature_level() >= FeatureLevel(4);
-    let Some(leader) = shared.nodes().into_iter().find(makes_tokens) else { return false };
-    let asked = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await;
+    let leader = shared.nodes().into_iter().find(makes_tokens)?;
+    let committed = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await.ok()?;
     // A conflict means that an earlier attempt created the token.
-    asked.is_ok_and(|committed| {
-        matches!(committed.answer, CommandResponse::Done | CommandResponse::Refused(Refusal::Conflict { .. }))
-    })
+    let is_done =
+        matches!(committed.answer, CommandResponse::Done | CommandResponse::Refused(Refusal::Conflict { .. }));
+    is_done.then_some(committed.index)
 }
 
-fn create(role: Role) -> Command {
+fn create(id: &str, role: Role) -> Command {
     let token = NewToken {
         name: role.name().into(),
         // All requests in this test belong to this user, with or without a token.
@@ -66,5 +75,5 @@ fn create(role: Role) -> Command {
         digest: [0; 32],
         expires_at: None,
     };
-    Command::Token(TokenChange::Create { id: id(role).into(), token: Box::new(token) })
+    Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) })
 }

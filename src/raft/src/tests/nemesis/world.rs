@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::*, client::SharedState, outputs::WrittenOutput, timeouts::TimeBudget};
+use super::{super::*, client::SharedState, outputs::WrittenOutput, restarts::ServedState, timeouts::TimeBudget};
 use crate::{
     storage::{self, DiskFault, StorageError},
     transport::drop_injection::{self, DropKind},
@@ -38,11 +38,15 @@ struct ObservedMembership {
 
 /// A machine with its disk, and the node on it if it runs.
 pub struct Host {
-    options: NodeOptions,
+    pub options: NodeOptions,
     pub node: Option<Node>,
+    /// What the node that last ran here had acted on. `None` if its disk was broken.
+    pub served: Option<ServedState>,
     /// The state store of the node that last ran here. A client can still be using that store.
     last_store: Option<Arc<storage::Store>>,
     pub disk_fault: Option<DiskFault>,
+    /// Whether the disk has been broken since the node started.
+    has_broken: bool,
     pub clock_minutes: i64,
 }
 
@@ -122,7 +126,15 @@ impl NemesisCluster {
             clock: Clock::with_skew(0),
         };
         storage::lose_unflushed_on_close(&options.data_dir);
-        let host = Host { options, node: None, last_store: None, disk_fault: None, clock_minutes: 0 };
+        let host = Host {
+            options,
+            node: None,
+            served: None,
+            last_store: None,
+            disk_fault: None,
+            has_broken: false,
+            clock_minutes: 0,
+        };
         self.hosts.insert(id, host);
     }
 
@@ -154,7 +166,7 @@ impl NemesisCluster {
                 return Err(format!("node {id} does not start: its state store is still in use"));
             }
         }
-        host.last_store = None;
+        (host.last_store, host.has_broken) = (None, false);
         let (listener, node) = loop {
             let listener = TcpListener::bind(&options.peer).await;
             // A client may still hold a part of the node that ran here.
@@ -172,12 +184,13 @@ impl NemesisCluster {
                 return Err(format!("node {id} does not start: its data or its port is in use"));
             }
         };
+        let restarted = self.hosts[&id].served.as_ref().map_or(Ok(()), |served| served.check_restarted(&node));
         node.serve_peers(listener);
         node.start_cluster_discovery(false);
         self.shared.running.lock().expect("no holder of this lock panics").insert(id, node.clone());
         self.hosts.get_mut(&id).expect("it is there").node = Some(node);
         self.apply_partitions();
-        Ok(())
+        restarted
     }
 
     /// Takes a node out of its host and out of the clients' list of running nodes.
@@ -186,6 +199,7 @@ impl NemesisCluster {
         self.shared.running.lock().expect("no holder of this lock panics").remove(&id);
         let host = self.hosts.get_mut(&id)?;
         let node = host.node.take()?;
+        host.served = (!host.has_broken).then(|| ServedState::of(&node));
         host.last_store = Some(node.core().replica.store());
         Some(node)
     }
@@ -204,6 +218,7 @@ impl NemesisCluster {
     pub fn set_disk_fault(&mut self, id: u64, fault: Option<DiskFault>) {
         let host = self.hosts.get_mut(&id).expect("it is there");
         host.disk_fault = fault;
+        host.has_broken |= fault == Some(DiskFault::Broken);
         storage::set_disk_fault(&host.options.data_dir.join("log"), fault);
     }
 

@@ -56,7 +56,6 @@ pub struct RequestSummary<'a> {
 /// The reason for denying a request.
 #[derive(Debug)]
 enum AuthError {
-    MissingToken,
     Malformed(raftq_common::token::NoSecret),
     Denied(Denial),
     /// The token has expired or was revoked. A client that has the secret is allowed to learn the token's identity and
@@ -98,7 +97,9 @@ impl Authenticator {
             Credentials::Token(secret) => secret,
             // The usual case in a cluster without tokens.
             Credentials::None if access.mode == AuthMode::Off => return Some(Ok(Principal::Anonymous)),
-            Credentials::None => return Some(self.authorize(&access, Err(AuthError::MissingToken), asked)),
+            Credentials::None => {
+                return Some(self.authorize(&access, Err(AuthError::Denied(Denial::Anonymous)), asked));
+            }
             Credentials::Malformed(problem) => {
                 return Some(self.authorize(&access, Err(AuthError::Malformed(*problem)), asked));
             }
@@ -130,6 +131,11 @@ impl Authenticator {
         if let Ok(view) = node.view(consistency, 0, deadline).await {
             view.with_state(|reading| self.refresh(reading.state()));
         }
+        self.admit_as_known(credentials, asked)
+    }
+
+    /// Like [`Self::admit`], for a node that has caught up, so that a token that it does not know does not exist.
+    pub fn admit_as_known(&self, credentials: &Credentials, asked: RequestSummary<'_>) -> Result<Principal, ApiError> {
         match self.admit(credentials, asked) {
             Some(admitted) => admitted,
             None => self.authorize(&self.access(), Err(AuthError::Denied(Denial::Unknown)), asked),
@@ -293,7 +299,6 @@ impl AuthError {
 
     fn reason(&self) -> &'static str {
         match self {
-            Self::MissingToken => "no_token",
             Self::Malformed(_) => "malformed",
             Self::Denied(denial) => denial.reason(),
             Self::ExpiredOrRevoked { reason, .. } => reason,
@@ -304,11 +309,6 @@ impl AuthError {
 impl From<AuthError> for ApiError {
     fn from(problem: AuthError) -> Self {
         let message = match &problem {
-            AuthError::MissingToken => {
-                "this cluster requires a token; store your token with `raftq login`, or specify its file with \
-                 --token-file or RAFTQ_TOKEN_FILE"
-                    .to_owned()
-            }
             AuthError::Malformed(problem) => problem.to_string(),
             AuthError::ExpiredOrRevoked { told, .. } => told.clone(),
             AuthError::Denied(denial) => return Self::Rejected(Refusal::Denied(denial.clone())),

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! `Authenticator` rejects requests early and cheaply. For writes, the state machine makes the final decision, so that
-//! all members agree. Reads are restricted by [`Principal::read_scope`]: anything outside a token's scope appears not
-//! to exist.
+//! all members agree. A read is authorized again once the node has caught up (`revalidate`). Reads are
+//! restricted by [`Principal::read_scope`]: anything outside a token's scope appears not to exist.
 //!
 //! Each step has a separate type because the lifetimes differ. A
 //! [`ClientConnection`](super::conn::client_connection::ClientConnection) lasts as long as the connection,
@@ -36,6 +36,7 @@ use raftq_types::{
         permissions::{AccessAction, check_action},
     },
     command::Command,
+    feature_level::Rules,
 };
 
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
@@ -118,8 +119,8 @@ impl Principal {
         self.verified_token().and_then(|known| known.token.run_as.as_deref())
     }
 
-    /// Attaches the token to the command, so that the state machine can authorize the command.
-    pub fn attach_token(&self, mut command: Command) -> Command {
+    /// Attaches this identity to the command, so that the state machine can authorize the command.
+    pub fn attach_to(&self, mut command: Command, rules: &Rules) -> Command {
         match self {
             Self::Token(known) => {
                 if let Some(user) = self.run_as() {
@@ -127,6 +128,7 @@ impl Principal {
                 }
                 Command::As(Arc::clone(&known.id), Box::new(command))
             }
+            Self::Anonymous if rules.anonymous_requests_are_rejected => Command::Anonymous(Box::new(command)),
             Self::Anonymous | Self::AdminSocket => command,
         }
     }

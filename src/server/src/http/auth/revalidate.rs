@@ -1,14 +1,16 @@
-//! Checks whether a request still has the permissions with which it was admitted. Streams and long polls check this
-//! while they run.
+//! Checks whether a request still has the permissions with which it was admitted. Reads check this once the node has
+//! caught up, and streams and long polls while they run.
 
 use std::time::Duration;
 
+use raftq_core::{AccessState, State};
 use raftq_types::{
     access::{AuthMode, TokenValidity},
     ids::WallMs,
 };
 
-use super::{Authenticator, Principal, VerifiedToken};
+use super::{Authenticator, Credentials, Principal, RequestSummary, VerifiedToken};
+use crate::http::error::ApiError;
 
 /// A token's expiry is rechecked at this interval, in case the clock was adjusted.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,7 +37,30 @@ impl Authenticator {
 
     /// Returns whether the request would be admitted again with the same permissions.
     pub fn is_still_authorized(&self, who: &Principal) -> bool {
-        let access = self.access();
+        self.is_authorized_in(&self.access(), who)
+    }
+
+    /// Checks a read against the state that it is about to see. A node admits a request with the tokens that it knows
+    /// on arrival, and may apply changes to them while the request waits for the leader's commit index.
+    pub fn authorize_read(
+        &self,
+        state: &State,
+        (who, credentials): (&Principal, &Credentials),
+        asked: RequestSummary<'_>,
+    ) -> Result<(), ApiError> {
+        if self.is_authorized_in(state.access(), who) {
+            return Ok(());
+        }
+        if self.is_still_authorized(who) {
+            self.refresh(state);
+        }
+        match self.admit_as_known(credentials, asked)?.allows_as_much_as(who) {
+            true => Ok(()),
+            false => Err(ApiError::new("busy", "the token's permissions changed during the request; retry")),
+        }
+    }
+
+    fn is_authorized_in(&self, access: &AccessState, who: &Principal) -> bool {
         let is_required = access.mode == AuthMode::Require;
         match who {
             Principal::AdminSocket => true,
@@ -51,5 +76,16 @@ impl Authenticator {
     fn time_left(&self, known: &VerifiedToken) -> Option<Duration> {
         let WallMs(end) = self.access().tokens.get(&known.id)?.expires_at?;
         Some(Duration::from_millis(end.saturating_sub(self.now().0)))
+    }
+}
+
+impl Principal {
+    /// Whether a handler that acts for `earlier` reveals nothing that this identity may not read.
+    fn allows_as_much_as(&self, earlier: &Self) -> bool {
+        let Some(now) = self.verified_token().filter(|now| now.is_required) else { return true };
+        let is_unchanged = earlier.verified_token().is_some_and(|earlier| {
+            earlier.is_required && (earlier.token.roles, &earlier.token.queues) == (now.token.roles, &now.token.queues)
+        });
+        is_unchanged || self.is_administrator()
     }
 }

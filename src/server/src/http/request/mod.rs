@@ -36,6 +36,7 @@ use super::{
     conn::disconnect::DisconnectWatcher,
     error::ApiError,
     request::headers::{FollowerPolicy, RequestOptions, TIME_ZONE, forwarded_headers},
+    state::request_summary,
 };
 use crate::{
     calendar::{Direction, ReferenceTime},
@@ -62,6 +63,8 @@ pub struct ApiRequest {
     pub body: Bytes,
     pub caller: DisconnectWatcher,
     pub who: Principal,
+    /// What the route requires.
+    need: Permission,
 }
 
 /// A request whose body is raw bytes instead of JSON.
@@ -243,7 +246,7 @@ impl ApiRequest {
                 _ => read_body(&context, body).await?,
             };
             check_media_type(context.method(), &headers, &body, takes_bytes)?;
-            let call = Self { http, context, headers, body, caller, who };
+            let call = Self { http, context, headers, body, caller, who, need };
             call.http.wait_for_min_index(&call.context).await?;
             Ok(call)
         }
@@ -305,7 +308,7 @@ impl ApiRequest {
         command: Command,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
-        let command = self.who.attach_token(command);
+        let command = self.who.attach_to(command, self.http.node.feature_level().rules());
         let proposal = Proposal { principal: Arc::clone(&self.context.principal), key, command };
         let proposed = match self.should_use_peer_port() {
             true => Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed()),
@@ -448,6 +451,16 @@ impl ApiRequest {
 
     /// Returns a pinned view of the entire state at the requested consistency level.
     pub async fn view(&self) -> Result<StateView, ApiError> {
-        self.http.view(self.context.consistency, 0, self.context.deadline).await
+        let view = self.http.view(self.context.consistency, 0, self.context.deadline).await?;
+        self.authorize_read()?;
+        Ok(view)
+    }
+
+    /// Checks that the state that this node has applied by now still permits the request.
+    pub fn authorize_read(&self) -> Result<(), ApiError> {
+        let (sender, summary) = ((&self.who, &self.context.credentials), request_summary(&self.context, self.need));
+        let authorized =
+            self.http.node.with_state(|reading| self.http.door.authorize_read(reading.state(), sender, summary));
+        authorized.inspect_err(|error| audit::log_denial(&self.http, &self.context, self.caller.address(), error))
     }
 }

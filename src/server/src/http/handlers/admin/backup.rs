@@ -44,6 +44,7 @@ pub async fn backup(call: ApiRequest) -> Result<Response, ApiError> {
     let deadline = context.deadline.min(Instant::now() + READ_TIMEOUT);
     let Backup { index, bytes, chunks } =
         call.http.node.backup(context.consistency, deadline).await.map_err(|error| backup_error(&call, error))?;
+    call.authorize_read()?;
     let mut response = Body::from_stream(chunks).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));

@@ -60,7 +60,7 @@ pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let mode = if mode == AuthMode::Require { AuthMode::requiring(level, request.same_user) } else { mode };
     let committed = call.propose(Command::AuthMode(mode)).await?;
     // Refresh before responding, so that the client's next request to this node is authorized under the new mode.
-    call.http.node.with_state(|reading| call.http.door.refresh(reading.state()));
+    call.http.refresh_authenticator();
     call.http.door.clear_denials();
     Ok(JsonResponse::json(&AuthModeResponse { mode: mode.name().to_owned() }).at_index(committed.index))
 }
@@ -160,7 +160,9 @@ async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<Commit
     if status.cluster.is_some() {
         check_tokens(status.feature_level)?;
     }
-    call.propose(Command::Token(change)).await
+    let committed = call.propose(Command::Token(change)).await?;
+    call.http.refresh_authenticator();
+    Ok(committed)
 }
 
 /// Validates a token and stores it in a browser cookie that scripts cannot read.
