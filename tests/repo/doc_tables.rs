@@ -51,7 +51,7 @@ fn documented_limits_match_the_code() {
     let rows = table("docs/reference/http-api.md", "Limits");
     for (name, limit) in [
         ("jobs of a submission", limits::JOBS_PER_REQUEST_MAX as u64),
-        ("jobs of a claim", limits::CLAIM_MAX as u64),
+        ("jobs of a claim", u64::from(limits::CLAIM_MAX)),
         ("`wait_ms`", raftq_api::WAIT_MS_MAX),
         ("`lease_ms`", LEASE_MS_MAX),
         ("`lease_ms`, at least", LEASE_MS_MIN),
