@@ -18,10 +18,11 @@ const PAGES: [&str; 7] = [
 const PROGRAMS: [&str; 3] = ["raftq ", "sudo ", "systemctl "];
 
 /// The sections whose commands are covered by other tests.
-const ELSEWHERE: [(&str, &str); 6] = [
+const ELSEWHERE: [(&str, &str); 7] = [
     ("Three machines from scratch", "tests/system/package/upgrade-scenario"),
     ("Running without TLS", "tests/cluster/security/insecure.rs"),
     ("Without the package", "tests/system/package/upgrade-scenario"),
+    ("Catching up after a long outage", "tests/cluster/faults/catch_up.rs"),
     ("Upgrades", "tests/cluster/upgrade/rolling.rs"),
     ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),
