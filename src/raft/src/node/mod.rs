@@ -113,6 +113,13 @@ struct NodeThreads {
 }
 
 impl NodeThreads {
+    /// Stops the threads after Raft has failed to start. The apply thread knows the cause if the replay failed.
+    async fn abandon(self, stop: &FatalErrorSlot, error: String) -> OpenError {
+        self.join().await;
+        let reason = stop.watch().borrow().clone();
+        reason.map_or(OpenError::Raft(error), |reason| OpenError::Replay(reason.into()))
+    }
+
     async fn join(self) {
         let joined = tokio::task::spawn_blocking(move || {
             self.consensus.join();
@@ -179,12 +186,7 @@ impl Node {
         let raft = consensus.spawn(Raft::new(options.id, config, network, opened.log.clone(), machine)).await;
         let raft = match raft.map_err(|e| OpenError::Raft(e.to_string()))? {
             Ok(raft) => raft,
-            Err(error) => {
-                threads.join().await;
-                let reason = stop.watch().borrow().clone();
-                return Err(reason
-                    .map_or_else(|| OpenError::Raft(error.to_string()), |reason| OpenError::Replay(reason.into())));
-            }
+            Err(error) => return Err(threads.abandon(&stop, error.to_string()).await),
         };
         // openraft's metrics reflect the state on disk only after it has responded to a first call.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
