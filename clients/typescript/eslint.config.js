@@ -3,10 +3,12 @@ import js from "@eslint/js";
 import globals from "globals";
 import tseslint from "typescript-eslint";
 
+const TIMER_GLOBALS = ["setTimeout", "clearTimeout", "setInterval", "setImmediate", "queueMicrotask", "performance"];
+
 export default tseslint.config(
   { ignores: ["build/", "dist/", "**/node_modules/"] },
   js.configs.recommended,
-  { files: ["**/*.js"], languageOptions: { globals: globals.nodeBuiltin } },
+  { files: ["**/*.{js,mjs}"], languageOptions: { globals: globals.nodeBuiltin } },
   {
     files: ["src/**/*.ts", "conformance/**/*.ts"],
     extends: [tseslint.configs.recommendedTypeChecked],
@@ -14,5 +16,13 @@ export default tseslint.config(
       parserOptions: { project: "tsconfig.json", tsconfigRootDir: fileURLToPath(new URL(".", import.meta.url)) },
     },
   },
-  { files: ["test/**/*.mts"], extends: [tseslint.configs.recommended] },
+  {
+    // Fake timers replace these globals. src/timers.ts has the real functions.
+    files: ["src/**/*.ts"],
+    rules: {
+      "no-restricted-globals": ["error", ...TIMER_GLOBALS],
+    },
+  },
+  { files: ["**/*.cjs"], languageOptions: { globals: { ...globals.node, ...globals.jest } } },
+  { files: ["test/**/*.{mts,cts}"], extends: [tseslint.configs.recommended] },
 );

@@ -1,6 +1,8 @@
 import { closedError, hasCode } from "./errors.js";
 import { pause, withLinkedController } from "./signals.js";
+import { monotonicNow } from "./timers.js";
 import type { Call, Transport } from "./transport/call.js";
+import { RequestQueue } from "./transport/request-queue.js";
 
 /** Keeps a client with a very short timeout from spinning during an outage. */
 const RESUME_DELAY_MS = 100;
@@ -9,20 +11,20 @@ const RESUME_DELAY_MS = 100;
 export class Api {
   readonly #pending = new Set<Promise<unknown>>();
   readonly #closing = new AbortController();
+  readonly #queue: RequestQueue;
 
   constructor(
     readonly transport: Transport,
     readonly timeoutMs: number,
-  ) {}
+  ) {
+    this.#queue = new RequestQueue(transport, timeoutMs);
+  }
 
   async send<Response>(call: Call, signal?: AbortSignal): Promise<Response> {
-    const deadline = performance.now() + this.timeoutMs;
     const response = await this.track(() =>
       call.isWrite
-        ? this.transport.send(call, deadline, signal)
-        : withLinkedController([signal, this.#closing.signal], (linked) =>
-            this.transport.send(call, deadline, linked.signal),
-          ),
+        ? this.dispatch(call, signal)
+        : withLinkedController([signal, this.#closing.signal], (linked) => this.dispatch(call, linked.signal)),
     );
     return response as Response;
   }
@@ -38,6 +40,12 @@ export class Api {
       await pause(RESUME_DELAY_MS, signal);
       signal?.throwIfAborted();
     }
+  }
+
+  /** Sends a call that the caller tracks. A long poll bypasses the queue, because it would block other calls. */
+  dispatch(call: Call, signal: AbortSignal | undefined): Promise<unknown> {
+    if (call.settings.waitMs) return this.transport.send(call, monotonicNow() + this.timeoutMs, signal);
+    return this.#queue.send(call, signal);
   }
 
   async track<T>(action: () => Promise<T>): Promise<T> {

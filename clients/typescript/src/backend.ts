@@ -6,6 +6,7 @@ import { resolveConfig } from "./transport/config.js";
 import { Connection } from "./transport/connection.js";
 import type { ClientOptions } from "./transport/options.js";
 import type { KeeperSettings, ThreadData } from "./worker/protocol.js";
+import { THREAD_SOURCE } from "./worker/thread-source.js";
 
 export interface Backend {
   transport: Transport;
@@ -13,16 +14,16 @@ export interface Backend {
   runKeeper(settings: KeeperSettings, port: MessagePort): Promise<void>;
 }
 
-export function createClusterBackend(options: ClientOptions): Backend {
-  const config = resolveConfig(options);
+/** @internal */
+export function createClusterBackend(options: ClientOptions, env?: NodeJS.ProcessEnv): Backend {
+  const config = resolveConfig(options, env);
   return {
     transport: new Connection(config),
     runKeeper: (settings, port) =>
       new Promise((resolve, reject) => {
         const workerData: ThreadData = { config, settings, port };
         // The thread needs none of the application's loaders, and flags such as `--input-type` would break it.
-        const options = { workerData, transferList: [port], execArgv: [] };
-        const thread = new Thread(new URL("./worker/thread.js", import.meta.url), options);
+        const thread = new Thread(THREAD_SOURCE, { eval: true, workerData, transferList: [port], execArgv: [] });
         thread.on("error", reject);
         thread.on("exit", () => resolve());
       }),

@@ -1,11 +1,15 @@
 import { Api } from "./api.js";
 import { type Backend, createClusterBackend } from "./backend.js";
+import { brand } from "./brand.js";
 import type { JobDefinition, JobOptions, JobRequest } from "./definition.js";
 import { Group } from "./group.js";
-import { Job } from "./job.js";
+import { Job, type JobInfo } from "./job.js";
+import { countJobs, type JobSelection, listJobs, type ListOptions } from "./listing.js";
+import { type RequestOptions, sendRequest } from "./request.js";
 import { Schedules } from "./schedules.js";
 import type { SubmitMiddleware } from "./submit/draft.js";
 import { Submitter } from "./submit/submitter.js";
+import type { Method } from "./transport/call.js";
 import type { CallOptions, ClientOptions } from "./transport/options.js";
 import { checkOptionNames, checkRange, invalid } from "./validate.js";
 import { Worker, type WorkerOptions } from "./worker/worker.js";
@@ -29,6 +33,10 @@ type JobOf<Request> = Request extends JobRequest<infer Result> ? Job<Result> : n
 
 /** A client for one cluster. Share one client within a process, so that concurrent submissions share requests. */
 export class Raftq {
+  static {
+    brand(this, "Raftq");
+  }
+
   readonly schedules: Schedules;
   readonly #backend: Backend;
   readonly #api: Api;
@@ -92,6 +100,21 @@ export class Raftq {
   group(name: string): Group {
     if (typeof name !== "string" || name === "") throw invalid("name", "expected the name of a group");
     return new Group(this.#api, name);
+  }
+
+  /** Yields the matching jobs, and reads further pages as the loop needs them. */
+  listJobs(options: ListOptions = {}): AsyncGenerator<JobInfo, void> {
+    return listJobs(this.#api, options);
+  }
+
+  /** Counts the matching jobs. A large count takes several requests, during which jobs can change. */
+  countJobs(selection: JobSelection = {}): Promise<number> {
+    return countJobs(this.#api, selection);
+  }
+
+  /** Calls any JSON route of the HTTP API with the client's failover, retries and credentials, and returns the response. */
+  async request<Response = unknown>(method: Method, path: string, options: RequestOptions = {}): Promise<Response> {
+    return (await sendRequest(this.#api, method, path, options)) as Response;
   }
 
   /** Creates a worker. Add handlers with `handle`, and then call `run`. */

@@ -1,5 +1,6 @@
 /** Typed job definitions, which submitters and workers share. */
 
+import { brand } from "./brand.js";
 import type { Job } from "./job.js";
 import { checkOptionNames, invalid } from "./validate.js";
 
@@ -9,6 +10,7 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
   "priority",
   "retries",
   "backoff",
+  "onFailure",
   "delayMs",
   "runAt",
   "unique",
@@ -31,8 +33,11 @@ export type FinalStatus = "success" | "error" | "canceled";
 /** What a submission does if another job has its unique key. */
 export type ConflictPolicy = "keep" | "retry_failed" | "skip_succeeded" | "add_if_failed" | "replace";
 
+/** The public members of a `Job`, which a job from another copy of this package also has. */
+type SubmittedJob = Pick<Job, keyof Job>;
+
 /** A submitted job, its ID, or an earlier request in the same batch. */
-export type JobReference = Job | JobRequest | number;
+export type JobReference = SubmittedJob | JobRequest | number;
 
 /** A job that must succeed first, a job with other accepted statuses, or a group with its accepted outcomes. */
 export type Dependency =
@@ -51,6 +56,11 @@ export interface JobOptions {
   retries?: number | undefined;
   /** The delay before a retry, which doubles from `baseMs` up to `capMs`. Defaults to 30 seconds and 30 minutes. */
   backoff?: { baseMs?: number; capMs?: number } | undefined;
+  /**
+   * The status of the job when no retry is left. With `bury`, the default, the job stays unfinished until you retry or
+   * cancel it, so it blocks its dependents and keeps its unique key. With `error`, the job finishes.
+   */
+  onFailure?: "bury" | "error" | undefined;
   delayMs?: number | undefined;
   runAt?: Date | undefined;
   /** While an unfinished job has this key, a submission returns that job instead of creating a job. */
@@ -101,6 +111,10 @@ export interface JobRequest<Result = unknown> {
 
 /** A kind of job. Submitters pass `Input`, and handlers receive `Payload`. The two differ only if a schema converts values. */
 export class JobDefinition<Payload = unknown, Result = unknown, Input = Payload> {
+  static {
+    brand(this, "JobDefinition");
+  }
+
   /** Exists only for type inference. */
   declare readonly types?: { payload: Payload; result: Result; input: Input };
 

@@ -1,5 +1,8 @@
 /** The errors that the client throws. The errors that handlers throw are in `worker/outcomes.ts`. */
 
+import { types } from "node:util";
+import { brand } from "./brand.js";
+
 /** A code from the HTTP API, or a code that the client adds. Later servers can add codes. */
 export type ErrorCode =
   | "aborted"
@@ -24,6 +27,7 @@ export type ErrorCode =
   | "unauthorized"
   | "unexpected_response"
   | "unreachable"
+  | "unsupported"
   | "wait_timeout"
   | (string & {});
 
@@ -34,6 +38,10 @@ export interface RaftqErrorOptions {
 
 /** The base class of all client errors. Branch on `code`, because messages can change. */
 export class RaftqError extends Error {
+  static {
+    brand(this, "RaftqError");
+  }
+
   override name = "RaftqError";
   readonly code: ErrorCode;
   /** Machine-readable context, such as the `field` that was invalid. */
@@ -48,6 +56,10 @@ export class RaftqError extends Error {
 
 /** A write might or might not have been applied. After any other `RaftqError`, the write was not applied. */
 export class OutcomeUnknownError extends RaftqError {
+  static {
+    brand(this, "OutcomeUnknownError");
+  }
+
   override name = "OutcomeUnknownError";
 
   constructor(
@@ -73,6 +85,10 @@ export interface JobFailure {
 
 /** The awaited job failed, was canceled or was put on hold. */
 export class JobFailedError extends RaftqError implements JobFailure {
+  static {
+    brand(this, "JobFailedError");
+  }
+
   override name = "JobFailedError";
   readonly jobId: number;
   readonly status: JobFailure["status"];
@@ -95,8 +111,13 @@ export function hasCode(error: unknown, ...codes: ErrorCode[]): error is RaftqEr
   return error instanceof RaftqError && codes.includes(error.code);
 }
 
+/** Also recognizes the errors of Node.js under Jest, whose sandbox has its own `Error` class. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
+}
+
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  return isError(error) ? error.message : String(error);
 }
 
 export function closedError(): RaftqError {

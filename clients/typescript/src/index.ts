@@ -13,6 +13,8 @@ export {
 export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from "./errors.js";
 export type { Group, GroupInfo } from "./group.js";
 export type { CancelOptions, Job, JobInfo, LogLine, ResultOptions } from "./job.js";
+export type { JobSelection, ListOptions } from "./listing.js";
+export type { RequestOptions } from "./request.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";
 export type { JobDraft, Submission, SubmitMiddleware } from "./submit/draft.js";
 export type { CallOptions, ClientOptions } from "./transport/options.js";

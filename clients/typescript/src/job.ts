@@ -2,15 +2,18 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { Api } from "./api.js";
+import { brand } from "./brand.js";
 import { JobFailedError, RaftqError } from "./errors.js";
 import { encodeJson } from "./json.js";
 import { withLinkedController } from "./signals.js";
+import { clearTimeout, setTimeout } from "./timers.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, checkRange, MAX_TIMER_MS } from "./validate.js";
 import type { JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine } from "./wire.js";
 
-const FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
+/** @internal */
+export const JOB_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 /** Bounds how long a frozen node can delay a result. */
 const POLL_MS = 10_000;
 const PROGRESS_POLL_MS = 500;
@@ -50,6 +53,10 @@ export interface CancelOptions extends CallOptions {
 }
 
 export class Job<Result = unknown> {
+  static {
+    brand(this, "Job");
+  }
+
   readonly id: number;
   /** Whether the submission found this job by its unique key instead of creating the job. */
   readonly existed: boolean;
@@ -138,12 +145,12 @@ export class Job<Result = unknown> {
   }
 
   #readCall(): Call {
-    return new Call("GET", `/v1/jobs/${this.id}?fields=${FIELDS}`);
+    return new Call("GET", `/v1/jobs/${this.id}?fields=${JOB_FIELDS}`);
   }
 
   /** Waits for a version after `version`, and returns `undefined` if the job does not change within `waitMs`. */
   async #poll(version: number, waitMs: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
-    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${FIELDS}`;
+    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${JOB_FIELDS}`;
     return (await this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal)).job;
   }
 }

@@ -38,6 +38,11 @@ export function decodeJson(text: string): unknown {
   );
 }
 
+/** Unlike `structuredClone`, creates the objects in the caller's realm, where Jest's strict comparisons expect them. */
+export function copyJson<Value>(value: Value): Value {
+  return decodeJson(encodeJson(value, "value")) as Value;
+}
+
 export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }

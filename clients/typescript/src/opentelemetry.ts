@@ -1,7 +1,7 @@
 /** Tracing middleware. Only this entry point needs the application to have `@opentelemetry/api` installed. */
 
 import { context, propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
-import { messageOf } from "./errors.js";
+import { isError, messageOf } from "./errors.js";
 import type { SubmitMiddleware } from "./submit/draft.js";
 import type { WorkerMiddleware } from "./worker/handler.js";
 import { Snooze } from "./worker/outcomes.js";
@@ -54,7 +54,7 @@ async function endAfter<T>(span: Span, action: () => Promise<T>): Promise<T> {
     return await action();
   } catch (error) {
     if (!(error instanceof Snooze)) {
-      span.recordException(error instanceof Error ? error : messageOf(error));
+      span.recordException(isError(error) ? error : messageOf(error));
       span.setStatus({ code: SpanStatusCode.ERROR, message: messageOf(error) });
     }
     throw error;

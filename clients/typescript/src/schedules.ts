@@ -50,7 +50,7 @@ export class Schedules {
     const timing = encodeJson({ cron, time_zone: timeZone, every_ms: everyMs, overlap, missed }, "schedule");
     await this.#submitter.prepareSchedule(job, async (spec) => {
       const call = new Call("PUT", pathOf(name), { body: `${timing.slice(0, -1)},"spec":${spec}}` });
-      await this.#api.transport.send(call, performance.now() + this.#api.timeoutMs, signal);
+      await this.#api.dispatch(call, signal);
     });
   }
 

@@ -1,5 +1,7 @@
 /** Helpers for `AbortSignal`. */
 
+import { clearTimeout, setTimeout } from "./timers.js";
+
 const listenersBySignal = new WeakMap<AbortSignal, Set<() => void>>();
 
 /**

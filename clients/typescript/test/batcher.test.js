@@ -20,17 +20,30 @@ function setUp(t) {
   return { clock, transport, submit };
 }
 
-/** Submits job 1 at 0 s and job 2 at 5 s in one batch, and lets the deadline of job 1 pass. */
+/** Queues job 1 at 1 s and job 2 at 5 s behind requests that time out, and lets the deadline of job 1 pass. */
 async function expireFirstOfTwo(t, { uncertain, code }) {
   const { clock, transport, submit } = setUp(t);
-  const first = submit(1);
-  clock.now = 5_000;
-  const second = submit(2);
-  await transport.batches();
+  const expire = ({ call, reject }) => {
+    Object.assign(call, { expired: true, uncertain });
+    reject(new RaftqError(code, "expired"));
+  };
+  const outcomes = [];
+  for (const [id, at] of [
+    [8, 0],
+    [9, 0],
+    [1, 1_000],
+    [2, 5_000],
+  ]) {
+    clock.now = at;
+    outcomes.push(submit(id));
+    await transport.batches();
+  }
   clock.now = TIMEOUT_MS;
-  Object.assign(transport.sends[0].call, { expired: true, uncertain });
-  transport.sends[0].reject(new RaftqError(code, "expired"));
-  return { transport, first, second };
+  transport.sends.splice(0).forEach(expire);
+  await transport.batches();
+  clock.now = 1_000 + TIMEOUT_MS;
+  expire(transport.sends[0]);
+  return { transport, first: outcomes[2], second: outcomes[3] };
 }
 
 test("submit_at_the_request_limit_merges_the_waiting_calls", async (t) => {

@@ -28,7 +28,7 @@ for (const [name, createClient] of Object.entries(clients)) {
       t.after(() => raftq.close());
       const task = defineJob("task", { queue: randomUUID(), ...defaults });
       const work = (handler, options = {}) => {
-        const worker = raftq.worker({ heartbeatMs: 20, ...options }).handle(task, handler);
+        const worker = raftq.worker({ heartbeatMs: 20, onFailed: () => undefined, ...options }).handle(task, handler);
         void worker.run();
         return worker;
       };
@@ -115,6 +115,62 @@ for (const [name, createClient] of Object.entries(clients)) {
       );
       await job.retry();
       assert.equal(await job.result(), null);
+    });
+
+    test("fail_without_a_hook_logs_each_failed_attempt_but_no_snooze", async (t) => {
+      const { raftq, task, work } = setUp(t, { retries: 1 });
+      const log = t.mock.method(console, "error", () => undefined);
+      const errors = [
+        new Snooze(0),
+        new RetryError("busy", { delayMs: 0 }),
+        Object.assign(new Error("down"), { token: "secret" }),
+      ];
+      work((_, { attempt }) => Promise.reject(errors[attempt - 1]), { onFailed: undefined });
+      const job = await raftq.submit(task);
+      await assert.rejects(job.result(), JobFailedError);
+      const lines = log.mock.calls.map((call) => call.arguments.join(" "));
+      assert.equal(lines.length, 2);
+      assert.match(lines[0], new RegExp(`^raftq: job ${job.id} \\(task\\) failed on attempt 2: .*busy`));
+      assert.match(lines[1], /attempt 3: Error: down\n +at /);
+      assert.doesNotMatch(lines[1], /secret/);
+    });
+
+    test("fail_with_a_broken_hook_still_reports_the_outcome", async (t) => {
+      const { raftq, task, work } = setUp(t);
+      const warnings = [];
+      work(() => new Map(), {
+        onFailed: (error, job) => Promise.reject(new Error(`${error.code} ${job.kind}`)),
+        onError: (error) => warnings.push(error.message),
+      });
+      await assert.rejects((await raftq.submit(task)).result(), { reason: "invalid_result" });
+      assert.match(warnings.join(), /cannot run onFailed for job \d+: invalid task/);
+    });
+
+    test("list_and_count_jobs_follow_the_selection_across_pages", async (t) => {
+      const { raftq, task, work } = setUp(t);
+      const { queue } = task.defaults;
+      const numbers = Array.from({ length: 450 }, (_, n) => n);
+      await raftq.submitAll(numbers.map((n) => task.with(n, { delayMs: HOUR_MS })));
+      const failed = await raftq.submit(task, "bad", { name: "a&b", groups: [queue], unique: queue });
+      work(() => Promise.reject(new Error("no such user")));
+      await assert.rejects(failed.result(), JobFailedError);
+      const list = async (options) => {
+        const jobs = [];
+        for await (const job of raftq.listJobs({ queue, ...options })) jobs.push(job);
+        return jobs;
+      };
+      const payloads = async (options) => (await list(options)).map((job) => job.payload);
+
+      assert.deepEqual(await payloads({ status: "delayed", order: "oldest" }), numbers);
+      assert.deepEqual(await payloads({ order: "newest" }), ["bad", ...numbers.toReversed()]);
+      for (const selection of [{ status: "failed" }, { name: "a&b" }, { group: queue }, { unique: queue }]) {
+        assert.deepEqual(await list(selection), [await failed.info()]);
+      }
+      const counts = [{}, { status: ["buried", "delayed"] }, { status: "failed" }, { status: "success" }];
+      assert.deepEqual(await Promise.all(counts.map((more) => raftq.countJobs({ queue, ...more }))), [451, 451, 1, 0]);
+      await assert.rejects(raftq.countJobs({ state: "failed" }), { code: "invalid" });
+      await assert.rejects(list({ order: "random" }), { code: "invalid" });
+      await assert.rejects(list({ status: [] }), { code: "invalid" });
     });
 
     test("throw_snooze_uses_no_retry", async (t) => {

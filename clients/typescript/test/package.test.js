@@ -1,10 +1,10 @@
-/** Installs the packed client outside the checkout, and runs the README's examples against a real node. */
+/** Installs the packed client outside the checkout, and runs the README's examples and common project setups. */
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { copyFileSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
@@ -16,13 +16,19 @@ const TSC = "tsc --noEmit --strict --target es2022 --module nodenext";
 
 let cluster;
 let project;
+let installed;
 
 before(async () => {
   project = mkdtempSync(join(tmpdir(), "raftq-application-"));
   cluster = await startCluster();
   writeFileSync(join(project, "package.json"), "{}");
-  // Other test files are reading dist/, so `prepack` must not rebuild that directory.
-  await run(`npm pack --silent --ignore-scripts "${PACKAGE}" && npm install --offline --no-audit ./raftq-*.tgz`);
+  cpSync(join(PACKAGE, "test/consumer"), project, { recursive: true });
+  await run(`npm install --offline --no-audit --ignore-scripts ./${await pack()}`);
+  installed = readdirSync(join(project, "node_modules"));
+  // TypeScript merges the copies that have the same version.
+  await run(
+    "cp -r node_modules/raftq node_modules/raftq-copy && cd node_modules/raftq-copy && npm pkg set version=0.0.1",
+  );
 });
 after(async () => {
   rmSync(project, { recursive: true });
@@ -43,13 +49,25 @@ async function run(command) {
   return stdout;
 }
 
-function codeBlock(heading, language) {
-  return README.slice(README.indexOf(`\n## ${heading}\n`)).match(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``))[1];
+/** Packs a copy without `prepare`, which npm always runs, because other test files are reading dist/. */
+async function pack() {
+  const source = join(project, "source");
+  const filter = (path) => !/^(node_modules|build|benchmark)$/.test(relative(PACKAGE, path));
+  cpSync(PACKAGE, source, { recursive: true, filter });
+  const tarball = await run("(cd source && npm pkg delete scripts.prepare) && npm pack --silent ./source");
+  rmSync(source, { recursive: true });
+  return tarball.trim();
+}
+
+function codeBlock(heading, language, level = "##") {
+  return README.slice(README.indexOf(`\n${level} ${heading}\n`)).match(
+    new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``),
+  )[1];
 }
 
 test("install_package_adds_no_dependencies", () => {
   assert.deepEqual(
-    readdirSync(join(project, "node_modules")).filter((name) => !name.startsWith(".") && !name.startsWith("@")),
+    installed.filter((name) => !name.startsWith(".") && !name.startsWith("@")),
     ["raftq"],
   );
   assert.equal(Object.keys(JSON.parse(readFileSync(join(project, "package-lock.json"))).packages).length, 2);
@@ -68,9 +86,50 @@ test("run_testing_example_passes", async () => {
 });
 
 test("compile_application_checks_payloads_and_results", async () => {
-  copyFileSync(join(PACKAGE, "test/consumer/types.mts"), join(project, "types.mts"));
   writeFileSync(join(project, "readme.mts"), codeBlock("Quick start", "ts"));
   assert.equal(await run(`${TSC} types.mts readme.mts`), "");
+});
+
+test("compile_with_the_old_module_resolution_finds_every_entry_point", async () => {
+  writeFileSync(join(project, "old.ts"), 'export { Raftq } from "raftq"; export { TestRaftq } from "raftq/testing";');
+  assert.equal(await run("tsc --noEmit --strict --target es2022 --module commonjs --skipLibCheck old.ts"), "");
+});
+
+test("run_real_node_example_passes", async () => {
+  writeFileSync(join(project, "real-node.mts"), codeBlock("Testing with a real node", "ts", "###"));
+  assert.equal(await run("tsx real-node.mts"), "1\n");
+});
+
+test("require_without_es_module_support_runs_jobs", async () => {
+  const flag = process.features.require_module ? "--no-experimental-require-module" : "";
+  assert.equal(await run(`node ${flag} application.cjs`), "done\n");
+});
+
+for (const [format, extension] of Object.entries({ esm: "mjs", cjs: "cjs" })) {
+  test(`bundle_as_one_${format}_file_runs_jobs_without_node_modules`, async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), "raftq-bundle-"));
+    t.after(() => rmSync(directory, { recursive: true }));
+    const bundle = join(directory, `bundle.${extension}`);
+    const options = `--bundle --minify --platform=node --format=${format} --log-level=error`;
+    await run(`esbuild application.${extension} ${options} --outfile="${bundle}"`);
+    assert.equal(await run(`cd "${directory}" && node "${bundle}"`), "done\n");
+  });
+}
+
+test("mix_two_copies_shares_definitions_errors_and_jobs", async () => {
+  assert.equal(await run("node copies.mjs"), "done\n");
+});
+
+test("run_under_jest_passes_with_real_and_fake_timers", async () => {
+  const report = await run("jest --json --testTimeout 120000 --cacheDirectory jest-cache /jest.test.cjs");
+  assert.equal(JSON.parse(report).numPassedTests, 6);
+});
+
+test("run_under_vitest_passes_with_fake_timers", async () => {
+  await run(
+    "vitest run --globals --testTimeout 120000 --reporter default --reporter json --outputFile report.json vitest.test.mjs",
+  );
+  assert.equal(JSON.parse(readFileSync(join(project, "report.json"))).numPassedTests, 3);
 });
 
 test("generate_types_with_the_documented_command_accepts_the_simplest_calls", async () => {

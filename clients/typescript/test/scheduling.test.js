@@ -30,7 +30,7 @@ async function setUp(t, createClient) {
   const task = defineJob("task", { queue: name });
   const work = (handler) =>
     void raftq
-      .worker({ onError: (error) => t.diagnostic(error.message) })
+      .worker({ onError: (error) => t.diagnostic(error.message), onFailed: () => undefined })
       .handle(task, handler)
       .run();
   return { raftq, name, task, work };
@@ -66,6 +66,32 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const { counts, outcome } = await raftq.group(group).wait();
       assert.deepEqual([counts.failed, counts.onHold, outcome], [1, 1, "error"]);
       assert.equal(await callback.result(), "alert");
+    });
+
+    test("fail_in_a_group_blocks_its_dependents_only_if_the_job_is_buried", async (t) => {
+      const { raftq, name, task, work } = await setUp(t, createClient);
+      const submitFamily = (onFailure) =>
+        raftq.submitAll([
+          task.with(null, { groups: [name + onFailure], unique: name + onFailure, onFailure }),
+          task.with("parent", { dependsOn: [{ group: name + onFailure }] }),
+        ]);
+      const [buried, blocked] = await submitFamily("bury");
+      const [failed, parent] = await submitFamily("error");
+      work(failOnNull);
+      await assert.rejects(buried.result(), { status: "buried" });
+      await assert.rejects(failed.result(), { status: "error" });
+      assert.equal(await parent.result(), "parent");
+      assert.equal((await blocked.info()).status, "blocked");
+      assert.equal((await raftq.submit(task, 1, { unique: `${name}bury` })).existed, true);
+      assert.equal((await raftq.submit(task, 1, { unique: `${name}error` })).existed, false);
+    });
+
+    test("snooze_without_rerun_on_loss_fails_the_job", async (t) => {
+      const { raftq, name: unique, task, work } = await setUp(t, createClient);
+      const job = await raftq.submit(task, 1, { rerunOnLoss: false, retries: 3, unique });
+      work(() => Promise.reject(new Snooze(HOUR_MS)));
+      await assert.rejects(job.result(), { status: "buried", reason: "lost_contact" });
+      assert.equal((await raftq.submit(task, 1, { unique, onConflict: "retry_failed" })).outcome, "existing");
     });
 
     test("succeed_in_a_group_cancels_the_error_callback", async (t) => {

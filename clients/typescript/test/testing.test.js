@@ -36,7 +36,7 @@ test("drain_two_workers_runs_the_jobs_that_handlers_submit", async () => {
 
 test("advance_past_the_backoff_runs_the_retry", async () => {
   const raftq = new TestRaftq();
-  const worker = raftq.worker().handle(ping, () => assert.fail("always"));
+  const worker = raftq.worker({ onFailed: () => undefined }).handle(ping, () => assert.fail("always"));
   await raftq.submit(ping, null, { retries: 1, backoff: { baseMs: 1_000 } });
   const states = [];
   for (const ms of [0, 999, 1]) {
@@ -59,6 +59,25 @@ test("drain_with_a_limit_group_respects_the_limit", async () => {
   await raftq.submitAll(Array.from({ length: 6 }, () => ping.with(null, { limits: ["smtp:2"] })));
   await raftq.drain(worker);
   assert.equal(Math.max(...raftq.jobs().map((job) => job.result)), 2);
+});
+
+test("use_ignored_options_warns_once_about_each", async (t) => {
+  const emitWarning = t.mock.method(process, "emitWarning", () => undefined);
+  const raftq = new TestRaftq();
+  await raftq.submit(ping, 1, { retries: 1, onFailure: "error", spec: { priority: 1, needs: null } });
+  await raftq.drain(raftq.worker({ leaseMs: 1_000 }).handle(ping, () => null));
+  for (const n of [1, 2]) await raftq.submit(ping, n, { leaseMs: 1_000, spec: { lost_limit: 1 } });
+  await raftq.schedules.set("poll", ping.with(1), { everyMs: 1_000, overlap: "skip" });
+  assert.deepEqual(
+    emitWarning.mock.calls.map((call) => /ignores the option '(\w+)'/.exec(call.arguments[0])[1]),
+    ["leaseMs", "lost_limit", "everyMs", "overlap"],
+  );
+});
+
+test("send_request_or_filter_is_unsupported", async () => {
+  const raftq = new TestRaftq();
+  await assert.rejects(raftq.request("GET", "/v1/queues"), { code: "unsupported" });
+  await assert.rejects(raftq.countJobs({ filter: "priority < 0" }), { code: "unsupported" });
 });
 
 test("drain_with_a_worker_that_cannot_run_rejects", async () => {

@@ -3,6 +3,13 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { closeSync, mkdtempSync, openSync, rmSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { connect, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { after, before, test } from "node:test";
 import { defineJob, Raftq } from "raftq";
 import { Connection } from "../dist/transport/connection.js";
@@ -47,6 +54,40 @@ test("block_event_loop_still_reports_progress_and_detects_cancellation", async (
   await until(() => cause);
   assert.equal(cause, "canceled");
   await assert.rejects(job.result(), { status: "canceled" });
+});
+
+test("block_thread_pool_still_reconnects_to_a_hostname", async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "raftq-fifo-"));
+  const fifo = join(directory, "fifo");
+  execFileSync("mkfifo", [fifo]);
+  const sockets = [];
+  const proxy = createServer((socket) => {
+    sockets.push(socket);
+    pipeline(socket, connect(cluster.servers[0].split(":")[1], HOST), socket, () => undefined);
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const { raftq, task } = setUp(t);
+  const job = await raftq.submit(task);
+
+  const { raftq: proxied } = setUp(t, { servers: `localhost:${proxy.address().port}` });
+  t.after(() => proxy.close());
+  t.after(() => rmSync(directory, { recursive: true }));
+  const worker = proxied.worker().handle(task, async (_, { progress }) => {
+    // Each open occupies a thread until the FIFO has a writer.
+    const readers = Array.from({ length: Number(process.env.UV_THREADPOOL_SIZE ?? 4) }, () => open(fifo));
+    try {
+      for (const socket of sockets) socket.destroy();
+      progress("reconnected");
+      return await until(async () => (await job.info()).progress);
+    } finally {
+      const writer = openSync(fifo, "r+");
+      for (const reader of readers) await (await reader).close();
+      closeSync(writer);
+    }
+  });
+  void worker.run();
+  assert.equal(await job.result(), "reconnected");
+  assert.equal((await job.info()).attempts, 1);
 });
 
 test("run_with_an_invalid_queue_rejects", async (t) => {

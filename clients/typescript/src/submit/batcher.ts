@@ -6,10 +6,12 @@
  * call never waits for a request that has a later deadline.
  */
 
-import { hasCode, RaftqError } from "../errors.js";
+import { hasCode } from "../errors.js";
 import { onAbort } from "../signals.js";
+import { afterCurrentTurn, monotonicNow } from "../timers.js";
 import { Call, resultsOf, type Transport } from "../transport/call.js";
 import { MIN_TRY_MS } from "../transport/connection.js";
+import { type Arrival, neverSentError, QueueClock } from "../transport/queue-clock.js";
 import type { SubmitResult } from "../wire.js";
 
 export const MAX_BATCH_ITEMS = 1_000;
@@ -20,6 +22,8 @@ const MAX_IN_FLIGHT = 2;
 
 interface Entry {
   spec: string;
+  arrival: Arrival;
+  /** Fixed while the entry is in a request. */
   deadline: number;
   /** The most entries that can share this entry's request. Reduced when a merged request is rejected as a whole. */
   maxBatchItems: number;
@@ -29,20 +33,23 @@ interface Entry {
 }
 
 export class SubmitBatcher {
+  readonly #clock: QueueClock;
   #queue: Entry[] = [];
   #inFlight = 0;
   #flushScheduled = false;
 
   constructor(
     private readonly transport: Transport,
-    private readonly timeoutMs: number,
-  ) {}
+    timeoutMs: number,
+  ) {
+    this.#clock = new QueueClock(timeoutMs);
+  }
 
   async submit(spec: string, signal: AbortSignal | undefined): Promise<SubmitResult> {
     let entry!: Entry;
     const result = new Promise<SubmitResult>((resolve, reject) => {
-      const deadline = performance.now() + this.timeoutMs;
-      entry = { spec, deadline, maxBatchItems: MAX_BATCH_ITEMS, settled: false, resolve, reject };
+      const arrival = this.#clock.arrive();
+      entry = { spec, arrival, deadline: Infinity, maxBatchItems: MAX_BATCH_ITEMS, settled: false, resolve, reject };
     });
     const unsubscribe = onAbort(signal, () => reject(entry, signal?.reason));
     this.#queue.push(entry);
@@ -57,8 +64,7 @@ export class SubmitBatcher {
   #scheduleFlush(): void {
     if (this.#flushScheduled) return;
     this.#flushScheduled = true;
-    // Unlike a microtask, this callback runs after all callers that one response has woken up.
-    process.nextTick(() => {
+    afterCurrentTurn(() => {
       this.#flushScheduled = false;
       while (this.#inFlight < MAX_IN_FLIGHT && this.#queue.length > 0) {
         const batch = this.#takeBatch();
@@ -77,6 +83,7 @@ export class SubmitBatcher {
         bytes += Buffer.byteLength(entry.spec);
         maxItems = Math.min(maxItems, entry.maxBatchItems);
         if (batch.length >= maxItems || (batch.length > 0 && bytes > MAX_BATCH_BYTES)) break;
+        entry.deadline = this.#clock.deadlineOf(entry.arrival);
         batch.push(entry);
       }
       taken += 1;
@@ -90,6 +97,7 @@ export class SubmitBatcher {
     try {
       await this.#deliver(batch);
     } catch (error) {
+      this.#clock.recordResponse();
       if (batch.length > 1 && hasCode(error, "invalid", "too_large")) {
         // Halving finds a size that a proxy accepts. Only separate requests find an invalid job.
         const maxBatchItems = error.code === "too_large" ? Math.ceil(batch.length / 2) : 1;
@@ -110,11 +118,13 @@ export class SubmitBatcher {
       const deadline = Math.min(...waiting.map((entry) => entry.deadline));
       try {
         const results = resultsOf<SubmitResult>(await this.transport.send(call, deadline), batch.length);
+        this.#clock.recordResponse();
         results.forEach((result, index) => batch[index]?.resolve(result));
         return;
       } catch (error) {
         if (!call.expired) throw error;
         rejectExpired(waiting, error);
+        for (const entry of this.#queue) entry.deadline = this.#clock.deadlineOf(entry.arrival);
         rejectExpired(this.#queue, call.uncertain ? neverSentError() : error);
         // An uncertain batch must be retried unchanged. Any other batch must not be sent again, because it contains
         // jobs whose callers were just told that nothing was submitted.
@@ -133,10 +143,6 @@ function reject(entry: Entry, error: unknown): void {
 }
 
 function rejectExpired(entries: Entry[], error: unknown): void {
-  const cutoff = performance.now() + MIN_TRY_MS;
+  const cutoff = monotonicNow() + MIN_TRY_MS;
   for (const entry of entries) if (entry.deadline <= cutoff) reject(entry, error);
-}
-
-function neverSentError(): RaftqError {
-  return new RaftqError("timeout", "cannot submit the job: earlier requests got no response in time; try again later");
 }

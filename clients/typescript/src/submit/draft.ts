@@ -1,5 +1,6 @@
 /** Turns job requests into drafts that middleware can change, and drafts into job specs. */
 
+import { types } from "node:util";
 import {
   type Dependency,
   JOB_OPTION_NAMES,
@@ -57,6 +58,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     priority: draft.priority,
     retries: draft.retries,
     backoff: draft.backoff === undefined ? undefined : encodeBackoff(draft.backoff),
+    on_failure: draft.onFailure,
     delay_ms: typeof draft.delayMs === "number" ? Math.ceil(draft.delayMs) : draft.delayMs,
     run_at_ms: draft.runAt === undefined ? undefined : encodeDate(draft.runAt),
     unique: draft.unique,
@@ -91,7 +93,7 @@ function encodeBackoff(backoff: NonNullable<JobOptions["backoff"]>): object {
 }
 
 function encodeDate(date: Date): number {
-  if (date instanceof Date && !Number.isNaN(date.getTime())) return date.getTime();
+  if (types.isDate(date) && !Number.isNaN(date.getTime())) return date.getTime();
   throw invalid("runAt", "expected a valid Date");
 }
 
@@ -105,7 +107,7 @@ function encodeDependency(dependency: Dependency, offsetOf: OffsetLookup | undef
 function encodeReference(reference: JobReference, offsetOf: OffsetLookup | undefined): number {
   if (reference instanceof Job) return reference.id;
   if (typeof reference === "number" && reference > 0) return reference;
-  const offset = typeof reference === "number" ? undefined : offsetOf?.(reference);
+  const offset = typeof reference === "number" ? undefined : offsetOf?.(reference as JobRequest);
   if (offset !== undefined) return offset;
   throw invalid("dependsOn", "expected a submitted job, a job ID, or an earlier request of the same batch");
 }

@@ -128,7 +128,7 @@ export class Submitter {
 
   async #post(body: string, count: number, { idempotencyKey, signal }: WriteSettings): Promise<SubmitResult[]> {
     const call = new Call("POST", "/v1/jobs", { body, key: idempotencyKey });
-    return resultsOf(await this.api.transport.send(call, performance.now() + this.api.timeoutMs, signal), count);
+    return resultsOf(await this.api.dispatch(call, signal), count);
   }
 
   #toJob<Result>(submitted: Submitted): Job<Result> {

@@ -1,12 +1,14 @@
 /** Serves the client's requests from a `JobStore`, so that tests run the real client and worker code. */
 
 import { RaftqError } from "../errors.js";
-import { decodeJson, encodeJson } from "../json.js";
+import { copyJson, decodeJson } from "../json.js";
 import { onAbort } from "../signals.js";
 import type { Call, Transport } from "../transport/call.js";
 import type { ItemResult, SubmitResult, WireGroup, WireSchedule } from "../wire.js";
 import { toWireGroup } from "./groups.js";
+import { warnAboutFields, warnAboutSpec } from "./ignored-options.js";
 import { isActive, type Spec, type StoredJob, toWireJob } from "./job.js";
+import { listStoredJobs } from "./listing.js";
 import { type Claim, JobStore, type LeaseItem } from "./store.js";
 
 interface Batch {
@@ -38,7 +40,7 @@ export class MemoryCluster implements Transport {
     if (call.key !== undefined) this.#responsesByKey.set(call.key, { request, response: pending });
     this.notify();
     // The copy keeps callers from sharing objects with the store.
-    return decodeJson(encodeJson(await pending, "response"));
+    return copyJson(await pending);
   }
 
   close(): void {
@@ -74,9 +76,11 @@ export class MemoryCluster implements Transport {
         ? { schedules: [...this.#schedules.values()] }
         : this.#routeSchedule(decodeURIComponent(name), verb, body);
     }
-    // A worker lists jobs only to find those that an aborted poll claimed, which cannot happen in memory.
-    if (name === undefined) return call.isWrite ? { results: this.#submit(body as Batch) } : { jobs: [] };
-    return this.#routeJob(this.store.get(Number(name)), verb, { body, query: new URLSearchParams(queryText), signal });
+    const query = new URLSearchParams(queryText);
+    if (name === undefined) {
+      return call.isWrite ? { results: this.#submit(body as Batch) } : listStoredJobs(this.store.jobs.values(), query);
+    }
+    return this.#routeJob(this.store.get(Number(name)), verb, { body, query, signal });
   }
 
   #routeJob(
@@ -108,8 +112,11 @@ export class MemoryCluster implements Transport {
 
   #routeSchedule(name: string, verb: string, body: unknown): unknown {
     if (verb === "PUT") {
+      const { spec, ...timing } = body as { spec: Spec };
+      warnAboutSpec(spec);
+      warnAboutFields(timing);
       const { paused = false, last_job = null } = this.#schedules.get(name) ?? {};
-      this.#schedules.set(name, { ...(body as { spec: Spec }), name, paused, next_at: null, last_job });
+      this.#schedules.set(name, { ...timing, spec, name, paused, next_at: null, last_job });
     }
     const schedule = this.#schedules.get(name);
     if (!schedule) throw new RaftqError("not_found", `cannot find the schedule "${name}"`, { details: { name } });

@@ -1,13 +1,18 @@
-/** A client for an application's tests, which needs no cluster. */
+/** For an application's tests: a client that needs no cluster, and a real node. */
 
 import { Raftq } from "../client.js";
 import type { JobDefinition } from "../definition.js";
 import { type JobInfo, toJobInfo } from "../job.js";
+import { copyJson } from "../json.js";
 import { checkRange } from "../validate.js";
 import { LeaseKeeper } from "../worker/keeper.js";
 import type { Worker } from "../worker/worker.js";
 import { MemoryCluster } from "./cluster.js";
+import { warnAboutFields } from "./ignored-options.js";
 import { toWireJob } from "./job.js";
+import { unsupportedError } from "./listing.js";
+
+export { type NodeOptions, startNode, type TestNode } from "./node.js";
 
 /** Lets a handler see a cancellation almost immediately. */
 const HEARTBEAT_MS = 10;
@@ -22,17 +27,25 @@ export class TestRaftq extends Raftq {
       {},
       {
         transport: cluster,
-        runKeeper: (settings, port) => new LeaseKeeper(cluster, { ...settings, heartbeatMs: HEARTBEAT_MS }, port).run(),
+        runKeeper: (settings, port) => {
+          warnAboutFields({ lease_ms: settings.leaseMs });
+          return new LeaseKeeper(cluster, { ...settings, heartbeatMs: HEARTBEAT_MS }, port).run();
+        },
       },
     );
     this.#cluster = cluster;
+  }
+
+  /** Always rejects, because only a real node implements the HTTP API. */
+  override request<Response = unknown>(...[method, path]: Parameters<Raftq["request"]>): Promise<Response> {
+    return Promise.reject(unsupportedError(`send ${method} ${path}`));
   }
 
   /** Returns all jobs, or the jobs of one definition, in the order of submission. */
   jobs(): JobInfo[];
   jobs<Result, Input>(definition: JobDefinition<unknown, Result, Input>): (JobInfo<Result> & { payload: Input })[];
   jobs(definition?: JobDefinition): JobInfo[] {
-    const jobs = [...this.#cluster.store.jobs.values()].map((job) => toJobInfo(structuredClone(toWireJob(job))));
+    const jobs = [...this.#cluster.store.jobs.values()].map((job) => toJobInfo(copyJson(toWireJob(job))));
     return jobs.filter((job) => definition === undefined || job.kind === definition.kind);
   }
 

@@ -15,6 +15,8 @@ export interface Spec {
   priority?: number | string;
   retries?: number;
   backoff?: { base_ms?: number; cap_ms?: number };
+  on_failure?: "bury" | "error";
+  rerun_on_loss?: boolean;
   delay_ms?: number;
   run_at_ms?: number;
   unique?: string;

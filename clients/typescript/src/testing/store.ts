@@ -5,6 +5,7 @@ import { RaftqError } from "../errors.js";
 import { invalid } from "../validate.js";
 import type { Grant, JobStatus, SubmitOutcome, Submitted } from "../wire.js";
 import { countMembers, isGroupDependencyMet } from "./groups.js";
+import { warnAboutSpec } from "./ignored-options.js";
 import { awaitsRetry, isActive, isFinal, isWaiting, type Spec, type StoredJob } from "./job.js";
 import { LimitGroups } from "./limits.js";
 
@@ -56,6 +57,7 @@ export class JobStore {
   submit(spec: Spec, earlier: (StoredJob | undefined)[], defaultPolicy: ConflictPolicy): Submitted {
     const queue = spec.queue ?? "default";
     if (!QUEUE_NAME.test(queue)) throw invalid("queue", "expected A-Z a-z 0-9 - + / ; . $ _ ( ), with no leading -");
+    warnAboutSpec(spec);
     if (needsResources(spec)) {
       const message = `a job of kind '${spec.kind}' will not run, because a TypeScript worker offers no resources`;
       process.emitWarning(message, { type: "RaftqWarning", code: "no_resources" });
@@ -172,7 +174,7 @@ export class JobStore {
   }
 
   #resolveConflict(holder: StoredJob, spec: Spec, policy: ConflictPolicy): SubmitOutcome {
-    if (policy !== "replace" && (policy === "keep" || !awaitsRetry(holder))) return "existing";
+    if (policy !== "replace" && !wouldRetry(holder, policy)) return "existing";
     holder.failures = 0;
     this.#setSpec(holder, spec);
     return policy === "replace" ? "replaced" : "retried";
@@ -209,7 +211,7 @@ export class JobStore {
     if (job.status === "canceling") {
       this.#setStatus(job, "canceled");
     } else if (item.do === "release") {
-      this.#requeue(job, item.delay_ms ?? 0);
+      this.#release(job, item.delay_ms ?? 0);
       if (item.delay_limit) this.#limits.delay(job, item.delay_limit.name, this.#clock + item.delay_limit.delay_ms);
     } else {
       job.result = item.result;
@@ -225,9 +227,21 @@ export class JobStore {
   #fail(job: StoredJob, item: LeaseItem): void {
     const { retries = 0, backoff: { base_ms = 30_000, cap_ms = 1_800_000 } = {} } = job.spec;
     job.failures += 1;
-    if (item.retryable === false || job.failures > retries) this.#setStatus(job, "buried");
+    if (item.retryable === false || job.failures > retries) this.#giveUp(job);
     else this.#requeue(job, item.delay_ms ?? Math.min(base_ms * 2 ** (job.failures - 1), cap_ms));
-    if (awaitsRetry(job)) for (const group of job.spec.groups ?? []) this.#applyMaxFails(group);
+  }
+
+  /** A started job that must not run twice is treated as lost. */
+  #release(job: StoredJob, delayMs: number): void {
+    if (job.status === "reserved" || job.spec.rerun_on_loss !== false) return this.#requeue(job, delayMs);
+    job.failReason = "lost_contact";
+    job.error = undefined;
+    this.#giveUp(job);
+  }
+
+  #giveUp(job: StoredJob): void {
+    this.#setStatus(job, job.spec.on_failure === "error" ? "error" : "buried");
+    for (const group of job.spec.groups ?? []) this.#applyMaxFails(group);
   }
 
   #requeue(job: StoredJob, delayMs: number): void {
@@ -259,6 +273,11 @@ function isMet({ job, statuses }: StoredJob["dependencies"][number]): boolean {
     statuses.includes(job.status) ||
     (job.status === "buried" && statuses.includes("error") && !statuses.includes("success"))
   );
+}
+
+function wouldRetry(job: StoredJob, policy: ConflictPolicy): boolean {
+  if (policy === "keep" || !awaitsRetry(job)) return false;
+  return job.spec.rerun_on_loss !== false || (policy === "skip_succeeded" && job.failReason !== "lost_contact");
 }
 
 function holdsKey(job: StoredJob, key: string | undefined, policy: ConflictPolicy): boolean {

@@ -6,7 +6,7 @@ import { invalid } from "../validate.js";
 const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
 const VALID_KEY = /^(?! )[\x20-\x7e]{1,200}(?<! )$/;
 
-export type Method = "GET" | "POST" | "PUT" | "DELETE";
+export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 
 export interface CallSettings {
   /** JSON text. */
@@ -54,7 +54,7 @@ export class Call {
 export interface Transport {
   /** Whether any server has accepted a connection yet, which tells an outage from a wrong address. */
   readonly hasConnected: boolean;
-  /** Retries `call` until `deadline`, a `performance.now()` time, and returns the decoded response body. */
+  /** Retries `call` until `deadline`, a `monotonicNow()` time, and returns the decoded response body. */
   send(call: Call, deadline: number, signal?: AbortSignal): Promise<unknown>;
   close(): void;
 }

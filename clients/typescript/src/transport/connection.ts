@@ -3,6 +3,7 @@
 import type { OutgoingHttpHeaders } from "node:http";
 import { OutcomeUnknownError, RaftqError } from "../errors.js";
 import { pause } from "../signals.js";
+import { monotonicNow } from "../timers.js";
 import type { Call, Transport } from "./call.js";
 import { classify, isStoredError, type Verdict } from "./classify.js";
 import type { ConnectionConfig } from "./config.js";
@@ -50,7 +51,7 @@ export class Connection implements Transport {
     for (;;) {
       signal?.throwIfAborted();
       const route = this.#router.current();
-      const startedAt = performance.now();
+      const startedAt = monotonicNow();
       const limitMs = Math.ceil(Math.max(MIN_TRY_MS, Math.min(tryMs, deadline - startedAt)));
       const outcome = await this.#try(call, route, limitMs, signal);
       const verdict = classify(call, route.node, outcome);
@@ -75,18 +76,18 @@ export class Connection implements Transport {
       if (!reported || rank(verdict.error) >= rank(reported)) reported = verdict.error;
 
       // Time spent in a long poll does not count toward the deadline.
-      const elapsedMs = performance.now() - startedAt;
+      const elapsedMs = monotonicNow() - startedAt;
       deadline += Math.min(elapsedMs, call.settings.waitMs ?? 0);
       // Only a slow try raises the limit. After a few quick failures, a frozen node would otherwise get the whole deadline.
       if (elapsedMs >= limitMs * 0.9) tryMs = Math.min(tryMs * 2, MAX_TRY_MS);
 
       redirects = verdict.type === "redirect" ? redirects + 1 : 0;
       if (redirects === 0 || redirects > MAX_IMMEDIATE_REDIRECTS) {
-        await pause(Math.max(0, Math.min(backoffMs * (0.5 + Math.random() / 2), deadline - performance.now())), signal);
+        await pause(Math.max(0, Math.min(backoffMs * (0.5 + Math.random() / 2), deadline - monotonicNow())), signal);
         backoffMs = Math.min(backoffMs * 2, MAX_BACKOFF_MS);
       }
       signal?.throwIfAborted();
-      if (deadline - performance.now() < MIN_TRY_MS) {
+      if (deadline - monotonicNow() < MIN_TRY_MS) {
         call.expired = true;
         throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", reported) : reported;
       }

@@ -9,6 +9,7 @@ import http from "node:http";
 import https from "node:https";
 import type { Socket } from "node:net";
 import { onAbort } from "../signals.js";
+import { clearTimeout, setImmediate, setTimeout } from "../timers.js";
 import type { ConnectionConfig } from "./config.js";
 import { type Resolver, splitNode } from "./resolver.js";
 

@@ -1,5 +1,7 @@
 /** Tracks which node should receive the next request. */
 
+import { monotonicNow } from "../timers.js";
+
 /** How long to rely on forwarding before trying to reach the leader directly again. */
 const FORWARDING_MS = 30_000;
 /** How long a node can go without a successful try while callers keep aborting their calls. */
@@ -27,7 +29,7 @@ export class Router {
   }
 
   current(): Route {
-    if (this.#route.forward && performance.now() > this.#forwardUntil) {
+    if (this.#route.forward && monotonicNow() > this.#forwardUntil) {
       this.#route = { node: this.#route.node, forward: false };
     }
     return this.#route;
@@ -40,7 +42,7 @@ export class Router {
   /** Records an aborted try whose response was expected from `expectedAt`, and returns whether the node seems frozen. */
   reportAbort(route: Route, expectedAt: number): boolean {
     route.silentSince = Math.min(route.silentSince ?? Infinity, expectedAt);
-    return performance.now() - route.silentSince >= MAX_SILENCE_MS;
+    return monotonicNow() - route.silentSince >= MAX_SILENCE_MS;
   }
 
   reportRedirect(from: Route, leader: string): void {
@@ -51,7 +53,7 @@ export class Router {
   reportUnreachable(route: Route): void {
     if (route !== this.#route || route.referrer === undefined) return this.reportFailure(route);
     this.#route = { node: route.referrer, forward: true };
-    this.#forwardUntil = performance.now() + FORWARDING_MS;
+    this.#forwardUntil = monotonicNow() + FORWARDING_MS;
   }
 
   /** Moves to the next node. Concurrent failures on the same route count once, so that no node is skipped. */

@@ -37,6 +37,8 @@ export class Attempt implements ActiveJob {
   readonly tenant: string | null;
   readonly lease: number;
   readonly checkpoint: unknown;
+  /** The value that caused a `failure` outcome. */
+  failureCause: unknown;
   readonly #slot: number;
   readonly #link: KeeperLink;
   /** Created on first use, because a signal costs more than the rest of a short job. */
@@ -92,8 +94,9 @@ export class Attempt implements ActiveJob {
   async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
     if (this.#abortReason || !registration) return { type: "release" };
     try {
-      return toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
+      return this.#toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
     } catch (error) {
+      this.failureCause = error;
       return this.#toFailure(error);
     } finally {
       this.#finished = true;
@@ -114,6 +117,16 @@ export class Attempt implements ActiveJob {
     }
   }
 
+  /** A result that cannot be encoded is a permanent failure, because a retry would repeat the work and fail again. */
+  #toSuccess(result: unknown): Outcome {
+    try {
+      return { type: "success", resultJson: encodeJson(result, "result") };
+    } catch (error) {
+      this.failureCause = error;
+      return { type: "failure", reason: "invalid_result", error: describeError(error), retryable: false };
+    }
+  }
+
   #toFailure(error: unknown): Outcome {
     if (error instanceof Snooze) return { type: "release", delayMs: error.delayMs, limit: error.limit };
     const failure = { type: "failure", reason: "error", error: describeError(error), retryable: true } as const;
@@ -130,14 +143,5 @@ export class Attempt implements ActiveJob {
       throw new RaftqError("too_large", message, { details: { field: type } });
     }
     if (!this.#finished) this.#link.send({ type, slot: this.#slot, json });
-  }
-}
-
-/** A result that cannot be encoded is a permanent failure, because a retry would repeat the work and fail again. */
-function toSuccess(result: unknown): Outcome {
-  try {
-    return { type: "success", resultJson: encodeJson(result, "result") };
-  } catch (error) {
-    return { type: "failure", reason: "invalid_result", error: describeError(error), retryable: false };
   }
 }

@@ -37,5 +37,8 @@ export interface ActiveJob<Payload = unknown> {
 
 export type Handler<Payload, Result> = (payload: Payload, job: ActiveJob<Payload>) => Result | Promise<Result>;
 
+/** Receives what a handler or its middleware threw, or why the result could not be encoded. */
+export type FailureListener = (error: unknown, job: ActiveJob) => unknown;
+
 /** Wraps each handler. The value that the middleware returns becomes the job's result. */
 export type WorkerMiddleware = (job: ActiveJob, next: () => Promise<unknown>) => Promise<unknown>;

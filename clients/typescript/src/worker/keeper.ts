@@ -10,6 +10,7 @@ import type { MessagePort } from "node:worker_threads";
 import { hasCode, messageOf, RaftqError } from "../errors.js";
 import { pause } from "../signals.js";
 import { MAX_BATCH_BYTES, MAX_BATCH_ITEMS } from "../submit/batcher.js";
+import { clearTimeout, monotonicNow, setImmediate, setTimeout } from "../timers.js";
 import type { Transport } from "../transport/call.js";
 import { FIRST_TRY_MS } from "../transport/connection.js";
 import { MAX_TIMER_MS } from "../validate.js";
@@ -82,7 +83,7 @@ export class LeaseKeeper {
   }
 
   #close(abandoned: number[]): void {
-    this.#closeDeadline = performance.now() + this.settings.timeoutMs;
+    this.#closeDeadline = monotonicNow() + this.settings.timeoutMs;
     // A job whose handler is still running must not be released, so its lease is left to expire.
     for (const slot of abandoned) this.#leases.delete(slot);
     // Any other running job was still on its way to the session.
@@ -100,7 +101,7 @@ export class LeaseKeeper {
   }
 
   #step(): void {
-    const now = performance.now();
+    const now = monotonicNow();
     for (const lease of this.#leases.values()) if (now >= expiryOf(lease)) this.#lose(lease);
     while (this.#sendDueCalls(now));
     if (!this.#polling && this.#claimableSlots() > 0) void this.#poll();
@@ -257,7 +258,7 @@ export class LeaseKeeper {
   #dispatch(lease: Lease): void {
     const { slot, grant, attempt } = lease;
     if (this.#stopping.signal.aborted || lease.canceled) lease.outcome ??= { type: "release" };
-    else if (lease.tryRun(performance.now())) this.#outbox.push({ type: "run", slot, grant, attempt });
+    else if (lease.tryRun(monotonicNow())) this.#outbox.push({ type: "run", slot, grant, attempt });
   }
 
   /** A lost job keeps its slot until its handler returns. */

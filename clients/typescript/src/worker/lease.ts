@@ -1,5 +1,6 @@
 /** The state of one claimed job: which lease call is due next, and what each result means. This module does no I/O. */
 
+import { monotonicNow } from "../timers.js";
 import type { Grant, LeaseResult, WireError } from "../wire.js";
 import type { KeeperSettings, Outcome } from "./protocol.js";
 import { truncate } from "./text.js";
@@ -55,7 +56,7 @@ export class Lease {
     this.#started = startedAt !== undefined;
     this.attempt = grant.op.attempts + (this.#started ? 0 : 1);
     this.#leaseMs = grant.lease_ms;
-    this.#renewedAt = startedAt ?? performance.now();
+    this.#renewedAt = startedAt ?? monotonicNow();
     this.expiresAt = this.#renewedAt + this.#leaseMs;
   }
 
@@ -146,7 +147,7 @@ export class Lease {
   retryLater(): void {
     this.#dropLimitDelay(this.inFlight);
     this.inFlight = undefined;
-    this.#notBefore = performance.now() + Math.min(RETRY_DELAY_MS, this.#leaseMs / 10);
+    this.#notBefore = monotonicNow() + Math.min(RETRY_DELAY_MS, this.#leaseMs / 10);
   }
 
   #applyError(error: WireError, verb: Verb | undefined): LeaseEvent {

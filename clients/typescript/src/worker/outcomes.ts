@@ -1,5 +1,6 @@
 /** The errors with which a handler chooses its job's outcome, and the error with which the worker aborts a handler. */
 
+import { brand } from "../brand.js";
 import { checkOptionNames, checkRange } from "../validate.js";
 
 /** Ten years, which is the server's limit. */
@@ -15,11 +16,19 @@ export type AbortCause = keyof typeof ABORT_MESSAGES;
 
 /** Fails the job without using its remaining retries. */
 export class PermanentError extends Error {
+  static {
+    brand(this, "PermanentError");
+  }
+
   override name = "PermanentError";
 }
 
 /** Fails the attempt, and replaces the job's backoff with `delayMs` for the next retry. */
 export class RetryError extends Error {
+  static {
+    brand(this, "RetryError");
+  }
+
   override name = "RetryError";
   readonly delayMs: number;
 
@@ -39,6 +48,10 @@ export interface SnoozeOptions {
 
 /** Runs the job again after `delayMs`. A snooze is not a failure and uses no retry. */
 export class Snooze extends Error {
+  static {
+    brand(this, "Snooze");
+  }
+
   override name = "Snooze";
   readonly delayMs: number;
   readonly limit: string | boolean;
@@ -53,6 +66,10 @@ export class Snooze extends Error {
 
 /** The `reason` of an aborted `job.signal`. */
 export class JobAbortedError extends Error {
+  static {
+    brand(this, "JobAbortedError");
+  }
+
   /** Libraries recognize an abort by this name. */
   override name = "AbortError";
 

@@ -3,10 +3,12 @@
 import { MessageChannel, type MessagePort, receiveMessageOnPort } from "node:worker_threads";
 import type { Backend } from "../backend.js";
 import { messageOf, RaftqError } from "../errors.js";
+import { copyJson } from "../json.js";
 import { pause } from "../signals.js";
+import { afterCurrentTurn, setImmediate } from "../timers.js";
 import { errorFromWire } from "../wire.js";
 import { Attempt, type KeeperLink, type Registration } from "./attempt.js";
-import type { WorkerMiddleware } from "./handler.js";
+import type { FailureListener, WorkerMiddleware } from "./handler.js";
 import type { KeeperMessage, KeeperSettings, SessionMessage } from "./protocol.js";
 
 export interface SessionSettings {
@@ -16,6 +18,7 @@ export interface SessionSettings {
   graceMs: number;
   abortTimeoutMs: number;
   onError: (error: RaftqError) => void;
+  onFailed: FailureListener;
 }
 
 export class Session implements KeeperLink {
@@ -39,7 +42,7 @@ export class Session implements KeeperLink {
       await backend.runKeeper(this.settings.keeper, this.#channel.port2);
       this.receivePending();
     } catch (cause) {
-      const message = `cannot run the worker's lease thread: ${messageOf(cause)}; if you use a bundler, mark raftq as external`;
+      const message = `cannot run the worker's lease thread: ${messageOf(cause)}; check the process's limits on threads, memory and open files`;
       this.#fatalError = new RaftqError("internal", message, { cause });
     } finally {
       for (const attempt of this.#attempts.values()) attempt.abort("lost");
@@ -80,7 +83,9 @@ export class Session implements KeeperLink {
   #receive(messages: KeeperMessage[]): void {
     for (const message of messages) {
       if (message.type === "run") {
-        const attempt = new Attempt(message.slot, message.grant, message.attempt, this);
+        // Under Jest, messages consist of objects from outside the test's sandbox.
+        const grant = Object.getPrototypeOf(message) === Object.prototype ? message.grant : copyJson(message.grant);
+        const attempt = new Attempt(message.slot, grant, message.attempt, this);
         this.#attempts.set(message.slot, attempt);
         this.#unstarted.set(message.slot, attempt);
       } else if (message.type === "abort") {
@@ -116,8 +121,19 @@ export class Session implements KeeperLink {
     const outcome = await attempt.execute(this.settings.registrations.get(attempt.kind), this.settings.middleware);
     this.#attempts.delete(slot);
     // Outcomes from the same turn of the event loop share a message, and therefore a request.
-    if (this.#outbox.push({ type: "outcome", slot, outcome }) === 1) process.nextTick(() => this.#flush());
+    if (this.#outbox.push({ type: "outcome", slot, outcome }) === 1) afterCurrentTurn(() => this.#flush());
     this.#checkDrained();
+    if (outcome.type === "failure") await this.#announceFailure(attempt);
+  }
+
+  async #announceFailure(attempt: Attempt): Promise<void> {
+    try {
+      await this.settings.onFailed(attempt.failureCause, attempt);
+    } catch (cause) {
+      this.#warn(
+        new RaftqError("internal", `cannot run onFailed for job ${attempt.id}: ${messageOf(cause)}`, { cause }),
+      );
+    }
   }
 
   #flush(): void {
@@ -131,6 +147,6 @@ export class Session implements KeeperLink {
 
   /** The callback runs separately, so that an exception in the callback cannot drop the remaining messages. */
   #warn(error: RaftqError): void {
-    queueMicrotask(() => this.settings.onError(error));
+    void Promise.resolve().then(() => this.settings.onError(error));
   }
 }

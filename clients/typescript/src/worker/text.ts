@@ -1,6 +1,7 @@
 /** Prepares error texts and log lines for the server's limits. */
 
 import { inspect } from "node:util";
+import { isError } from "../errors.js";
 
 const MAX_TEXT_BYTES = 4_096;
 const ELLIPSIS = "...";
@@ -21,7 +22,7 @@ export function truncate(text: string): string {
 export function describeError(thrown: unknown): string {
   const chain = new Set([thrown]);
   try {
-    for (const error of chain) if (error instanceof Error && error.cause !== undefined) chain.add(error.cause);
+    for (const error of chain) if (isError(error) && error.cause !== undefined) chain.add(error.cause);
     return truncate([...chain].map(describeOne).join("\nCaused by: "));
   } catch {
     return "the handler threw a value that cannot be printed";
@@ -29,7 +30,7 @@ export function describeError(thrown: unknown): string {
 }
 
 function describeOne(thrown: unknown): string {
-  if (!(thrown instanceof Error)) return typeof thrown === "string" ? thrown : inspect(thrown);
+  if (!isError(thrown)) return typeof thrown === "string" ? thrown : inspect(thrown);
   const stack = thrown.stack ?? "";
   return stack !== "" && stack.includes(thrown.message) ? stack : `${thrown.name}: ${thrown.message}\n${stack}`;
 }

@@ -8,8 +8,5 @@ import type { ThreadData } from "./protocol.js";
 const { config, settings, port } = workerData as ThreadData;
 const connection = new Connection(config);
 connection.prefetchAddresses();
-try {
-  await new LeaseKeeper(connection, settings, port).run();
-} finally {
-  connection.close();
-}
+// A rejection reaches the session as the thread's `error` event.
+void new LeaseKeeper(connection, settings, port).run().finally(() => connection.close());

@@ -2,6 +2,7 @@
 
 import { hostname } from "node:os";
 import { pause } from "../signals.js";
+import { monotonicNow } from "../timers.js";
 import { Call, resultsOf, type Transport } from "../transport/call.js";
 import type { Grant, LeaseResult, WireJob } from "../wire.js";
 import type { KeeperSettings } from "./protocol.js";
@@ -38,7 +39,7 @@ export class WorkerApi {
     const call = new Call("POST", "/v1/claim", { body, waitMs: POLL_MS, retryCodes: RETRY_CODES });
     for (let reported = false; ; reported = true) {
       try {
-        return grantsOf(await this.transport.send(call, performance.now() + this.settings.timeoutMs, signal));
+        return grantsOf(await this.transport.send(call, monotonicNow() + this.settings.timeoutMs, signal));
       } catch (error) {
         if (!call.expired) throw error;
         if (!reported) onOutage(error);
@@ -88,7 +89,7 @@ export class WorkerApi {
   }
 
   #sendOptional(call: Call): Promise<unknown> {
-    return this.transport.send(call, performance.now() + CLEANUP_TIMEOUT_MS).catch(() => undefined);
+    return this.transport.send(call, monotonicNow() + CLEANUP_TIMEOUT_MS).catch(() => undefined);
   }
 }
 

@@ -9,8 +9,9 @@ import type { RaftqError } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
 import type { Registration } from "./attempt.js";
-import type { Handler, WorkerMiddleware } from "./handler.js";
+import type { ActiveJob, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
 import { Session, type SessionSettings } from "./session.js";
+import { describeError } from "./text.js";
 
 const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
   "concurrency",
@@ -22,6 +23,7 @@ const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
   "heartbeatMs",
   "removeOnSuccess",
   "onError",
+  "onFailed",
 ];
 const MAX_CONCURRENCY = 100_000;
 const DEFAULT_GRACE_MS = 5_000;
@@ -45,6 +47,8 @@ export interface WorkerOptions {
   removeOnSuccess?: boolean | undefined;
   /** Receives the problems that the worker recovers from, such as an outage. Defaults to `process.emitWarning`. */
   onError?: ((error: RaftqError) => void) | undefined;
+  /** Called for each failed attempt, including one that will be retried. Defaults to a message on `console.error`. */
+  onFailed?: FailureListener | undefined;
 }
 
 interface WorkerOwner {
@@ -154,8 +158,13 @@ export class Worker {
       graceMs: Math.min(options.graceMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
       abortTimeoutMs: Math.min(options.abortTimeoutMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
       onError: options.onError ?? ((error) => process.emitWarning(error)),
+      onFailed: options.onFailed ?? logFailure,
     };
   }
+}
+
+function logFailure(error: unknown, { id, kind, attempt }: ActiveJob): void {
+  console.error(`raftq: job ${id} (${kind}) failed on attempt ${attempt}: ${describeError(error)}`);
 }
 
 function checkOptions(options: WorkerOptions): void {

@@ -1,7 +1,8 @@
 /** `package.test.js` compiles this file against the installed package. Each marked line must be rejected. */
 
 import { defineJob, type PayloadSchema, Raftq } from "raftq";
-import { TestRaftq } from "raftq/testing";
+import { startNode, TestRaftq } from "raftq/testing";
+import { greet, welcome } from "./shared.cjs";
 
 declare const dateSchema: PayloadSchema<string, Date>;
 
@@ -17,6 +18,12 @@ raftq
   .handle(square, ({ n }) => n * n)
   .handle(remind, async (date) => date.toISOString());
 
+export const greeting: string = await welcome((await startNode()).raftq);
+raftq.worker().handle(greet, ({ name }) => name);
+export const { paused } = await raftq.request<{ paused: boolean }>("GET", "/v1/queues");
+
+// @ts-expect-error The status does not exist.
+raftq.listJobs({ status: "done" });
 // @ts-expect-error The payload has the wrong type.
 await raftq.submit(square, { n: "2" });
 // @ts-expect-error A submitter passes the schema's input type.

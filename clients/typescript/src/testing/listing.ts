@@ -1,0 +1,26 @@
+/** Job listings of the in-memory cluster. */
+
+import { RaftqError } from "../errors.js";
+import { type StoredJob, toWireJob } from "./job.js";
+
+/** Returns all matches in one page. */
+export function listStoredJobs(all: Iterable<StoredJob>, query: URLSearchParams): unknown {
+  if (query.has("filter")) throw unsupportedError("evaluate a filter");
+  // A worker lists its jobs only to find those that an aborted poll claimed, which cannot happen in memory.
+  const jobs = query.has("worker") ? [] : [...all].filter((job) => matches(job, query));
+  if (query.get("order") === "newest") jobs.reverse();
+  return { jobs: query.has("similar") ? [{ similar: jobs.length }] : jobs.map(toWireJob), next: null };
+}
+
+export function unsupportedError(action: string): RaftqError {
+  return new RaftqError("unsupported", `cannot ${action} in TestRaftq: use startNode() from raftq/testing`);
+}
+
+function matches({ status, queue, spec }: StoredJob, query: URLSearchParams): boolean {
+  const statuses = query.get("status")?.replace("failed", "buried,error").split(",") ?? [status];
+  const values = { queue: [queue], group: spec.groups ?? [], name: [spec.name], unique: [spec.unique] };
+  return (
+    statuses.includes(status) &&
+    Object.entries(values).every(([field, own]) => !query.has(field) || own.some((value) => value === query.get(field)))
+  );
+}

@@ -1,0 +1,30 @@
+/**
+ * The real clock and timers, which keep working while an application's tests use fake timers.
+ *
+ * Test frameworks replace the globals, possibly before this module loads, and some also patch the exports of
+ * `node:timers`. The functions are therefore copied from that module once. ESLint forbids the globals.
+ */
+
+import { performance } from "node:perf_hooks";
+import * as timers from "node:timers";
+
+export const { setTimeout, clearTimeout, setImmediate } = timers;
+const nextTick = process.nextTick.bind(process);
+
+/** Milliseconds on a monotonic clock. */
+export function monotonicNow(): number {
+  return performance.now();
+}
+
+/** Calls `callback` when the current code has finished, and so have all callers that the same event has woken up. */
+export function afterCurrentTurn(callback: () => void): void {
+  let called = false;
+  const callOnce = (): void => {
+    if (called) return;
+    called = true;
+    callback();
+  };
+  nextTick(callOnce);
+  // Jest can fake `nextTick` before any module loads, and no module exports the original.
+  setImmediate(callOnce);
+}

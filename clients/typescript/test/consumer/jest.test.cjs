@@ -1,0 +1,29 @@
+const assert = require("node:assert/strict");
+const runScenario = require("./scenario.cjs");
+
+describe.each([
+  ["real timers", () => undefined, () => undefined],
+  ["fake timers after the import", () => undefined, () => jest.useFakeTimers()],
+  ["fake timers before the import", () => jest.useFakeTimers(), () => undefined],
+])("%s", (_, beforeImport, afterImport) => {
+  let library, testing;
+  beforeEach(() => {
+    jest.resetModules();
+    beforeImport();
+    library = require("raftq");
+    testing = require("raftq/testing");
+    afterImport();
+  });
+  afterEach(() => jest.useRealTimers());
+
+  test("drain_in_the_test_mode_runs_the_jobs", async () => {
+    const raftq = new testing.TestRaftq();
+    await runScenario(assert, raftq, library, (worker) => raftq.drain(worker));
+    expect(raftq.jobs()[0].result).toStrictEqual({ isArray: true, failures: 1 });
+  });
+
+  test("run_on_a_real_node_runs_the_jobs", async () => {
+    const node = await testing.startNode();
+    await runScenario(assert, node.raftq, library).finally(node.stop);
+  });
+});

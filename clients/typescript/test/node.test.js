@@ -1,0 +1,75 @@
+/** The fixture that starts a real node. */
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { test } from "node:test";
+import { defineJob } from "raftq";
+import { startNode } from "raftq/testing";
+import { until } from "./support/until.js";
+
+const task = defineJob("task");
+
+function setVariables(t, variables) {
+  const original = process.env;
+  process.env = { ...original, ...variables };
+  t.after(() => (process.env = original));
+}
+
+function createDirectory(t) {
+  const directory = mkdtempSync(join(tmpdir(), "raftq-fixture-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  return directory;
+}
+
+function isDown(server) {
+  return fetch(`${server}/healthz`).then(
+    () => false,
+    () => true,
+  );
+}
+
+test("start_two_nodes_isolates_them_from_each_other_and_from_the_environment", async (t) => {
+  setVariables(t, { RAFTQ_CONFIG: "missing.toml", RAFTQ_CA: "missing.pem", RAFTQ_TOKEN_FILE: "missing" });
+  const nodes = await Promise.all([startNode(), startNode()]);
+  t.after(() => Promise.all(nodes.map((node) => node.stop())));
+  await nodes[0].raftq.submit(task);
+  assert.deepEqual(await Promise.all(nodes.map(({ raftq }) => raftq.countJobs())), [1, 0]);
+
+  const running = nodes[0].raftq
+    .worker()
+    .handle(task, () => null)
+    .run();
+  await nodes[0].stop();
+  await running;
+  assert.equal(await isDown(nodes[0].server), true);
+});
+
+test("start_with_a_missing_or_failing_binary_explains_the_cause", async (t) => {
+  const directory = createDirectory(t);
+  const binary = join(directory, "raftq");
+  await assert.rejects(startNode({ binary }), { code: "invalid", message: /set RAFTQ_BIN/ });
+  writeFileSync(binary, "#!/bin/sh\necho the disk is full >&2\nexit 3\n", { mode: 0o755 });
+  await assert.rejects(startNode({ binary }), { code: "unreachable", message: /status 3\nthe disk is full/ });
+});
+
+for (const [ending, code] of Object.entries({
+  stop: "await node.stop()",
+  exit_without_stop: "",
+  kill: 'process.kill(process.pid, "SIGKILL")',
+})) {
+  test(`end_tests_by_${ending}_leaves_no_node_and_no_data`, async (t) => {
+    const directory = createDirectory(t);
+    const program = `import { startNode } from "raftq/testing"; const node = await startNode(); console.log(node.server); ${code}`;
+    const child = spawn(process.execPath, ["--input-type=module", "--eval", program], {
+      env: { ...process.env, TMPDIR: directory },
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    const [[server]] = await Promise.all([once(createInterface(child.stdout), "line"), once(child, "exit")]);
+    assert.equal(await until(async () => readdirSync(directory).length === 0 && (await isDown(server))), true);
+  });
+}
