@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -46,6 +47,8 @@ type call struct {
 	tryLimit  time.Duration
 	// failure is the most informative retryable failure so far.
 	failure *Error
+	// foreignResponses counts how often something else has responded in place of each node.
+	foreignResponses map[string]int
 
 	// connections counts the connections that the current try has used.
 	connections atomic.Int32
@@ -109,6 +112,14 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 			if redirects++; redirects <= maxImmediateRedirects {
 				continue
 			}
+		case result.foreign:
+			c.recordFailure(route, result)
+			if c.foreignResponses == nil {
+				c.foreignResponses = map[string]int{}
+			}
+			if c.foreignResponses[route.address]++; c.isEveryAddressForeign() {
+				return nil, c.finalError(result.failure)
+			}
 		case !result.transient && !c.isRetryable(result.failure):
 			return nil, c.finalError(result.failure)
 		case ctx.Err() != nil:
@@ -135,7 +146,18 @@ func (c *call) isRetryable(failure *Error) bool {
 		c.persistent && hasCode(failure, ErrNoSpace, ErrUnavailable)
 }
 
+// isEveryAddressForeign only needs to count, because the tries at a node rotate through the addresses of its name.
+func (c *call) isEveryAddressForeign() bool {
+	return !slices.ContainsFunc(c.transport.router.configured, func(node string) bool {
+		return c.foreignResponses[node] < c.transport.addressCount(node)
+	})
+}
+
 func (c *call) reroute(used route, result tryResult) {
+	// New connections would only add to a busy node's load.
+	if result.failure.Code != ErrBusy {
+		c.transport.avoidPeer(used.address, result.peer)
+	}
 	if result.failure.Code == ErrUnreachable {
 		c.transport.router.unreachable(used)
 	} else {

@@ -33,11 +33,7 @@ func NewClient(config Config) (*Client, error) {
 }
 
 // Close closes idle connections. Pending calls are not affected.
-func (c *Client) Close() {
-	if closer, ok := c.transport.http.(interface{ CloseIdleConnections() }); ok {
-		closer.CloseIdleConnections()
-	}
-}
+func (c *Client) Close() { c.transport.closeIdleConnections() }
 
 // Do calls any JSON route of the HTTP API, with the same leader discovery, retries and idempotency keys as the typed
 // methods. The path includes the query string. Both body and result can be nil. Do doesn't support long polls or streams.

@@ -107,10 +107,7 @@ func parseServer(server string) (scheme, address string, ok bool) {
 
 // roundTripper uses HTTP/1.1, which gives each pending request its own connection. A lease renewal therefore never waits
 // behind a long poll.
-func (c Config) roundTripper() (http.RoundTripper, error) {
-	if c.Transport != nil {
-		return c.Transport, nil
-	}
+func (c Config) roundTripper(dialer *dialer) (http.RoundTripper, error) {
 	tlsConfig := cmp.Or(c.TLS.Clone(), &tls.Config{})
 	if c.CAFile != "" && tlsConfig.RootCAs == nil {
 		pem, err := os.ReadFile(c.CAFile)
@@ -124,8 +121,8 @@ func (c Config) roundTripper() (http.RoundTripper, error) {
 	}
 	return &http.Transport{
 		// A long poll has a long deadline, so connecting needs separate limits.
-		DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
-		TLSHandshakeTimeout: 5 * time.Second,
+		DialContext:         dialer.dial,
+		TLSHandshakeTimeout: connectTimeout,
 		TLSClientConfig:     tlsConfig,
 		MaxIdleConnsPerHost: 64,
 		IdleConnTimeout:     30 * time.Second,

@@ -41,7 +41,7 @@ type environment struct {
 	queue  string
 }
 
-// onEachCluster runs a test in memory and on the node in RAFTQ_TEST_SERVER, which also keeps raftqtest faithful.
+// onEachCluster runs a test in memory and on a real node, which also keeps the in-memory cluster faithful.
 func onEachCluster(t *testing.T, test func(e environment)) {
 	t.Parallel()
 	t.Run("memory", func(t *testing.T) { test(newEnvironment(t, raftqtest.New(t).Config())) })
@@ -50,13 +50,7 @@ func onEachCluster(t *testing.T, test func(e environment)) {
 
 func onNode(t *testing.T) environment { return newEnvironment(t, nodeConfig(t)) }
 
-func nodeConfig(t *testing.T) raftq.Config {
-	server := os.Getenv("RAFTQ_TEST_SERVER")
-	if server == "" {
-		t.Skip("RAFTQ_TEST_SERVER is not set; ./check starts a node")
-	}
-	return raftq.Config{Servers: []string{server}, Timeout: patience}
-}
+func nodeConfig(t *testing.T) raftq.Config { return raftqtest.StartNode(t).Config() }
 
 func newEnvironment(t *testing.T, config raftq.Config) environment {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)

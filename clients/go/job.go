@@ -160,6 +160,14 @@ func (c *Client) Retry(ctx context.Context, id int64) error {
 	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/kick", id), nil)
 }
 
+// Delete deletes a job, unless a worker holds it.
+func (c *Client) Delete(ctx context.Context, id int64) error {
+	return c.Do(ctx, http.MethodDelete, fmt.Sprintf("/v1/jobs/%d", id), nil, nil)
+}
+
+// jobRecordFields names the fields of a jobRecord, because a list contains only the fields that the request names.
+const jobRecordFields = "id,version,kind,queue,name,status,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
+
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
 	ID, Version       int64

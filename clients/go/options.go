@@ -37,14 +37,19 @@ func Backoff(base, limit time.Duration) Option {
 	return func(s *Spec) { s.BackoffBase, s.BackoffMax = base, limit }
 }
 
+// OnFailure sets what happens when no retries are left. The default is [FailureBury].
+func OnFailure(policy FailurePolicy) Option { return func(s *Spec) { s.OnFailure = policy } }
+
 // Lease sets how long a worker can be unresponsive before raftq requeues the job. The default is one minute. The lease
 // doesn't limit the run time, because the worker renews the lease.
 func Lease(duration time.Duration) Option { return func(s *Spec) { s.Lease = duration } }
 
 // AtMostOnce buries the job if its worker is lost, instead of running the job again. [Retries] still apply to failures.
+// A [Snooze] counts as a loss, and so does a shutdown that interrupts the job or begins while the job is being claimed.
 func AtMostOnce() Option { return func(s *Spec) { s.AtMostOnce = true } }
 
-// Unique allows only one unfinished job with this key. A duplicate submission returns the existing job.
+// Unique allows only one unfinished job with this key. A duplicate submission returns the existing job, even if that
+// job is buried. See [OnConflict] and [OnFailure].
 func Unique(key string) Option { return func(s *Spec) { s.Unique = key } }
 
 // OnConflict sets what happens if another job has the [Unique] key. The default is [ConflictKeep].
@@ -84,7 +89,8 @@ func AfterLabel(label string, statuses ...Status) Option {
 }
 
 // AfterGroup makes the job wait until the earlier jobs of a [Group] have finished. With statuses, the job is canceled
-// unless the group has one of these outcomes. See [GroupInfo.Outcome].
+// unless the group has one of these outcomes. See [GroupInfo.Outcome]. A buried job has not finished, so consider
+// [FailureError] for the members.
 func AfterGroup(group string, statuses ...Status) Option {
 	return dependOn(Dependency{Group: group, Statuses: slices.Clone(statuses)})
 }

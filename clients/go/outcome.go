@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// maxDelay is the longest delay that the cluster accepts.
+const maxDelay = 3660 * 24 * time.Hour
+
 // The causes with which a handler's context is canceled. Use [context.Cause] to tell them apart.
 var (
 	// ErrJobCanceled means that a user canceled the job.
@@ -22,6 +25,12 @@ var (
 
 // A PermanentError fails a job without using its remaining retries. See [Permanent].
 type PermanentError struct{ Err error }
+
+// A RetryError fails an attempt and sets the delay before the retry. See [RetryAfter].
+type RetryError struct {
+	Delay time.Duration
+	Err   error
+}
 
 // A SnoozeError postpones a job. See [Snooze].
 type SnoozeError struct {
@@ -43,6 +52,15 @@ func Permanent(err error) error {
 	return &PermanentError{Err: err}
 }
 
+// RetryAfter marks an error whose retry should follow this delay instead of the job's [Backoff]. Unlike [Snooze], the failure
+// uses a retry. RetryAfter returns nil if err is nil.
+func RetryAfter(delay time.Duration, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &RetryError{Delay: delay, Err: err}
+}
+
 // Snooze returns an error that makes the job run again after the delay, without using a retry.
 func Snooze(delay time.Duration) error { return &SnoozeError{Delay: delay} }
 
@@ -50,11 +68,13 @@ func Snooze(delay time.Duration) error { return &SnoozeError{Delay: delay} }
 // delay, for example after an HTTP 429. An empty name selects all of the job's limit groups. If the cluster cannot delay the
 // group, only this job is snoozed.
 func SnoozeLimit(group string, delay time.Duration) error {
-	return &SnoozeError{Delay: delay, limit: &delayLimit{Name: group, DelayMs: toMillis(max(delay, 0))}}
+	return &SnoozeError{Delay: delay, limit: &delayLimit{Name: group, DelayMs: *delayMillis(delay)}}
 }
 
 func (e *PermanentError) Error() string { return e.Err.Error() }
 func (e *PermanentError) Unwrap() error { return e.Err }
+func (e *RetryError) Error() string     { return e.Err.Error() }
+func (e *RetryError) Unwrap() error     { return e.Err }
 func (e *SnoozeError) Error() string    { return fmt.Sprintf("raftq: the job is snoozed for %s", e.Delay) }
 func (e *PanicError) Error() string     { return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack) }
 
@@ -72,7 +92,7 @@ type leaseCall struct {
 	FailReason string          `json:"fail_reason,omitempty"`
 	Error      string          `json:"error,omitempty"`
 	Retryable  *bool           `json:"retryable,omitempty"`
-	DelayMs    int64           `json:"delay_ms,omitempty"`
+	DelayMs    *int64          `json:"delay_ms,omitempty"`
 	DelayLimit *delayLimit     `json:"delay_limit,omitempty"`
 }
 
@@ -111,6 +131,7 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	var snooze *SnoozeError
 	var permanent *PermanentError
 	var panicked *PanicError
+	var retry *RetryError
 	switch {
 	case err == nil:
 		encoded, err := encodeJSON(result)
@@ -121,15 +142,25 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	case errors.As(err, &permanent) && !errors.Is(err, ctx.Err()):
 		return permanentFailureCall(err)
 	case errors.As(err, &snooze):
-		return leaseCall{Action: "release", DelayMs: toMillis(max(snooze.Delay, 0)), DelayLimit: snooze.limit}
+		return leaseCall{Action: "release", DelayMs: delayMillis(snooze.Delay), DelayLimit: snooze.limit}
 	case errors.As(err, &panicked):
 		return failureCall("panic", err)
 	case ctx.Err() != nil:
 		// Many libraries don't wrap the context's error, so any error after the signal counts as an interruption.
 		return leaseCall{Action: "release"}
+	case errors.As(err, &retry):
+		call := failureCall("error", err)
+		call.DelayMs = delayMillis(retry.Delay)
+		return call
 	default:
 		return failureCall("error", err)
 	}
+}
+
+// delayMillis returns a pointer, because a delay of zero overrides the backoff and an absent delay doesn't.
+func delayMillis(delay time.Duration) *int64 {
+	millis := toMillis(min(max(delay, 0), maxDelay))
+	return &millis
 }
 
 func failureCall(reason string, err error) leaseCall {

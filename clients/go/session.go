@@ -44,6 +44,7 @@ func newSession(client *Client, config WorkerConfig, handlers map[string]Handler
 }
 
 func (s *session) run(ctx context.Context) error {
+	s.client.transport.resolveNodes()
 	detached := context.WithoutCancel(ctx)
 	claiming, stopClaiming := context.WithCancel(ctx)
 	handling, signalHandlers := context.WithCancelCause(detached)

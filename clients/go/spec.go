@@ -22,6 +22,7 @@ type Spec struct {
 	Retries      int
 	BackoffBase  time.Duration
 	BackoffMax   time.Duration
+	OnFailure    FailurePolicy
 	Lease        time.Duration
 	AtMostOnce   bool
 	Unique       string
@@ -38,6 +39,18 @@ type Spec struct {
 
 	IdempotencyKey string
 }
+
+// A FailurePolicy decides what happens to a job that has failed and has no retries left.
+type FailurePolicy string
+
+// The failure policies.
+const (
+	// FailureBury keeps the job for [Client.Retry]. A buried job is unfinished, so it keeps its [Unique] key and blocks the
+	// jobs that wait for it.
+	FailureBury FailurePolicy = "bury"
+	// FailureError finishes the job with [StatusError].
+	FailureError FailurePolicy = "error"
+)
 
 // A ConflictPolicy decides what a submission does if another job has its [Unique] key.
 type ConflictPolicy string
@@ -88,6 +101,7 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	setNonzero(fields, "priority", s.Priority)
 	setNonzero(fields, "delay_ms", toMillis(max(s.Delay, 0)))
 	setNonzero(fields, "retries", s.Retries)
+	setNonzero(fields, "on_failure", s.OnFailure)
 	setNonzero(fields, "lease_ms", toMillis(s.Lease))
 	setNonzero(fields, "unique", s.Unique)
 	setNonzero(fields, "on_conflict", s.OnConflict)

@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -22,9 +24,11 @@ type transport struct {
 	scheme  string
 	timeout time.Duration
 	router  *router
-	token   *tokenSource
-	logger  *slog.Logger
-	keys    keyPool
+	// dialer is nil if the application has its own RoundTripper.
+	dialer *dialer
+	token  *tokenSource
+	logger *slog.Logger
+	keys   keyPool
 	// latestFailure explains the timeout of a call that never got a try of its own.
 	latestFailure atomic.Pointer[Error]
 }
@@ -37,9 +41,13 @@ type tryResult struct {
 	leader string
 	// transient marks a failure of the network or a gateway, which is always worth a retry.
 	transient bool
+	// foreign marks any other response that didn't come from a node. Another address might still lead to one.
+	foreign bool
 	// uncertain means that a node might have applied the request without confirming that.
 	uncertain bool
 	timedOut  bool
+	// peer is the IP address that accepted the connection, if that is known.
+	peer string
 }
 
 func newTransport(config Config) (*transport, error) {
@@ -47,17 +55,50 @@ func newTransport(config Config) (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	roundTripper, err := config.roundTripper()
-	if err != nil {
-		return nil, err
-	}
 	token, err := newTokenSource(config)
 	if err != nil {
 		return nil, err
 	}
-	return &transport{
-		http: roundTripper, scheme: scheme, timeout: config.Timeout, router: newRouter(addresses), token: token, logger: config.Logger,
-	}, nil
+	t := &transport{
+		http: config.Transport, scheme: scheme, timeout: config.Timeout, router: newRouter(addresses), token: token, logger: config.Logger,
+	}
+	if t.http == nil {
+		t.dialer = newDialer()
+		if t.http, err = config.roundTripper(t.dialer); err != nil {
+			return nil, err
+		}
+	}
+	return t, nil
+}
+
+// resolveNodes looks up all configured nodes in the background, so that a later failover doesn't depend on the name server.
+func (t *transport) resolveNodes() {
+	if t.dialer != nil {
+		for _, address := range t.router.configured {
+			t.dialer.resolveInBackground(address)
+		}
+	}
+}
+
+func (t *transport) addressCount(node string) int {
+	if t.dialer == nil {
+		return 1
+	}
+	return t.dialer.addressCount(node)
+}
+
+// avoidPeer sends the next request for a node to another IP address, if the node's name has several.
+func (t *transport) avoidPeer(node, peer string) {
+	if peer != "" && t.addressCount(node) > 1 {
+		t.dialer.demote(node, peer)
+		t.closeIdleConnections()
+	}
+}
+
+func (t *transport) closeIdleConnections() {
+	if closer, ok := t.http.(interface{ CloseIdleConnections() }); ok {
+		closer.CloseIdleConnections()
+	}
 }
 
 // try sends the request once. It uses the RoundTripper directly, because http.Client drops the token on a redirect.
@@ -67,9 +108,13 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 	defer cancel()
 	// A custom RoundTripper might not report its connections. Any of its errors can then hide an applied write.
 	var traced atomic.Bool
+	var connection atomic.Pointer[net.Conn]
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { traced.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { c.connections.Add(1) },
+		GotConn: func(info httptrace.GotConnInfo) {
+			c.connections.Add(1)
+			connection.Store(&info.Conn)
+		},
 	})
 
 	request, err := http.NewRequestWithContext(ctx, c.method, c.transport.scheme+"://"+to.address+c.path, bytes.NewReader(c.body))
@@ -82,11 +127,16 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 		failure := newError(ErrUnreachable, "cannot connect to %s: %w; check RAFTQ_SERVER and RAFTQ_CA", to.address, err)
 		return tryResult{failure: failure, transient: true, timedOut: ctx.Err() != nil}
 	}
+	var peer string
+	if used := connection.Load(); used != nil && c.transport.dialer != nil {
+		peer = hostOf((*used).RemoteAddr().String())
+	}
 	if err != nil {
 		failure := newError(ErrTimeout, "cannot get a response from %s: %w", to.address, err)
-		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil}
+		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil, peer: peer}
 	}
 	result := classifyResponse(response, body, to.address)
+	result.peer = peer
 	// If a reused connection breaks, net/http silently resends a request that has an idempotency key.
 	result.uncertain = result.uncertain || c.connections.Load() > 1
 	return result
@@ -122,6 +172,9 @@ func (t *transport) exchange(request *http.Request) (*http.Response, []byte, err
 
 func classifyResponse(response *http.Response, body []byte, address string) tryResult {
 	if response.StatusCode/100 == 2 {
+		if isForeignPage(response.Header) {
+			return classifyForeignResponse(response.StatusCode, address)
+		}
 		return tryResult{body: body}
 	}
 	if location, err := response.Location(); err == nil && response.StatusCode == http.StatusTemporaryRedirect {
@@ -147,7 +200,12 @@ func classifyResponse(response *http.Response, body []byte, address string) tryR
 	return classifyForeignResponse(response.StatusCode, address)
 }
 
-// classifyForeignResponse handles an error that doesn't come from raftq, but from a proxy or an unrelated server.
+// isForeignPage recognizes another server's web page, such as a maintenance notice. A node always sends its index.
+func isForeignPage(header http.Header) bool {
+	return strings.HasPrefix(header.Get("Content-Type"), "text/html") && header.Get("Raftq-Index") == ""
+}
+
+// classifyForeignResponse handles a response that doesn't come from raftq, but from a proxy or an unrelated server.
 func classifyForeignResponse(status int, address string) tryResult {
 	switch status {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
@@ -157,5 +215,6 @@ func classifyForeignResponse(status int, address string) tryResult {
 		return tryResult{failure: newError(ErrTooLarge, "cannot send the request through %s: raise the proxy's body limit", address)}
 	}
 	failure := newError(ErrUnexpectedResponse, "cannot use the response from %s: HTTP status %d; check RAFTQ_SERVER", address, status)
-	return tryResult{failure: failure, uncertain: status >= http.StatusInternalServerError}
+	// A proxy sends a success or a server error after it has forwarded the request.
+	return tryResult{failure: failure, foreign: true, uncertain: status/100 == 2 || status/100 == 5}
 }

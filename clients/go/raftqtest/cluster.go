@@ -1,15 +1,17 @@
-// Package raftqtest runs code that uses raftq in unit tests, without a server or a network.
+// Package raftqtest tests code that uses raftq, with its real client, worker, handlers and middleware.
 //
-// A [Cluster] replaces only the server. The real client and worker run on top, so tests cover JSON encoding, middleware and
-// error handling. The cluster supports queues, priorities, delays, retries, unique keys, conflict policies, concurrency and
-// rate limits, groups, dependencies, cancellation and schedules. As in a real cluster, a [raftq.Worker] never receives a job
-// that requests resources. Tenants do not take turns. The cluster ignores other job fields, enforces no size limits and never
-// expires a lease.
+// A [Node] is a real node, and behaves exactly like production.
+//
+// A [Cluster] is a simplified cluster in memory, which needs no binary and has a clock that the test controls. It supports
+// queues, priorities, delays, retries, unique keys, conflict policies, concurrency and rate limits, groups, dependencies and
+// cancellation. As in a real cluster, a [raftq.Worker] never receives a job that requests resources. The cluster enforces no
+// size limits and never expires a lease, and it logs a warning about each option that it ignores.
 package raftqtest
 
 import (
 	"context"
 	"encoding/json"
+	"log/slog"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -18,6 +20,9 @@ import (
 
 	"raftq.invalid/raftq"
 )
+
+// placeholderToken keeps a client from reading its token from the environment.
+const placeholderToken = "raftqtest"
 
 // TestingT is the part of [testing.TB] that a [Cluster] uses.
 type TestingT interface {
@@ -37,6 +42,7 @@ type Cluster struct {
 	limits    map[string]limitGroup
 	schedules map[string]*schedule
 	responses map[string]storedResponse
+	warnings  map[string]bool
 	// changed is closed and replaced after every write, which wakes the long polls.
 	changed chan struct{}
 }
@@ -64,6 +70,7 @@ func New(t TestingT) *Cluster {
 	c := &Cluster{
 		t: t, now: time.Now(), changed: make(chan struct{}),
 		limits: map[string]limitGroup{}, schedules: map[string]*schedule{}, responses: map[string]storedResponse{},
+		warnings: map[string]bool{},
 	}
 	c.routes = c.newRoutes()
 	return c
@@ -84,7 +91,7 @@ func (c *Cluster) Client(middleware ...raftq.SubmitMiddleware) *raftq.Client {
 // Config returns the configuration for a client of this cluster, for code that creates its own client.
 func (c *Cluster) Config() raftq.Config {
 	return raftq.Config{
-		Servers: []string{"http://raftqtest.invalid"}, Token: "raftqtest", Transport: inMemoryTransport{c},
+		Servers: []string{"http://raftqtest.invalid"}, Token: placeholderToken, Transport: inMemoryTransport{c},
 		// A breakpoint or an overloaded machine should not fail a call.
 		Timeout: time.Hour,
 	}
@@ -131,6 +138,14 @@ func Jobs[A, R any](c *Cluster, kind raftq.Kind[A, R]) []Job[A] {
 		jobs = append(jobs, snapshot)
 	}
 	return jobs
+}
+
+// warn logs each message once.
+func (c *Cluster) warn(message string) {
+	if !c.warnings[message] {
+		c.warnings[message] = true
+		slog.Warn("raftqtest: " + message)
+	}
 }
 
 func (c *Cluster) decode(data json.RawMessage, target any) {

@@ -36,7 +36,11 @@ type prerequisite struct {
 	statuses []raftq.Status
 }
 
-func (p prerequisite) isMet() bool { return slices.Contains(p.statuses, p.job.status) }
+func (p prerequisite) isMet() bool {
+	// A cleanup job doesn't wait for a retry.
+	isCleanup := slices.Contains(p.statuses, raftq.StatusError) && !slices.Contains(p.statuses, raftq.StatusSuccess)
+	return slices.Contains(p.statuses, p.job.status) || isCleanup && p.job.awaitsRetry()
+}
 
 func (j *job) hasStatus(statuses ...raftq.Status) bool { return slices.Contains(statuses, j.status) }
 
@@ -111,7 +115,7 @@ func readLog(r *http.Request, j *job) any {
 
 func cancel(_ *http.Request, j *job) any {
 	switch {
-	case j.hasStatus(raftq.StatusSuccess, raftq.StatusError):
+	case j.isFinished():
 		return fail(raftq.ErrFinished, "cannot cancel job %d: the job has finished", j.id)
 	case j.isClaimed():
 		j.status = raftq.StatusCanceling
@@ -122,10 +126,7 @@ func cancel(_ *http.Request, j *job) any {
 }
 
 func (c *Cluster) retry(_ *http.Request, j *job) any {
-	if j.status == raftq.StatusSuccess {
-		return fail(raftq.ErrFinished, "cannot retry job %d: the job has succeeded", j.id)
-	}
-	if !j.isClaimed() {
+	if j.status != raftq.StatusSuccess && !j.isClaimed() {
 		j.status, j.dueAt, j.failures, j.onHold = raftq.StatusQueued, c.now, 0, false
 	}
 	return object{}

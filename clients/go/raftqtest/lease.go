@@ -34,7 +34,7 @@ type leaseCall struct {
 	Log                          []struct{ Text string }
 	Retryable                    *bool
 	FailReason                   string `json:"fail_reason"`
-	DelayMs                      int64  `json:"delay_ms"`
+	DelayMs                      *int64 `json:"delay_ms"`
 	DelayLimit                   struct {
 		Name    string
 		DelayMs int64 `json:"delay_ms"`
@@ -112,19 +112,39 @@ func (c *Cluster) applyLeaseCall(j *job, call leaseCall) {
 	case j.status == raftq.StatusCanceling:
 		j.status = raftq.StatusCanceled
 	case call.Do == "release":
-		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(millis(call.DelayMs))
+		if j.status == raftq.StatusRunning && j.RerunOnLoss != nil && !*j.RerunOnLoss {
+			j.failReason = "lost_contact"
+			c.giveUp(j)
+		} else {
+			j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(0))
+		}
 		c.delayLimitGroups(j, call.DelayLimit.Name, millis(call.DelayLimit.DelayMs))
 	case call.Outcome == "success":
 		j.status, j.result, j.failReason = raftq.StatusSuccess, call.Result, ""
 	default:
 		j.failures++
-		j.status, j.failReason, j.error = raftq.StatusBuried, call.FailReason, call.Error
+		j.failReason, j.error = call.FailReason, call.Error
 		if j.failures <= j.Retries && (call.Retryable == nil || *call.Retryable) {
-			j.status, j.dueAt = raftq.StatusQueued, c.now.Add(j.backoff())
+			j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(j.backoff()))
 		} else {
-			c.applyMaxFails(j)
+			c.giveUp(j)
 		}
 	}
+}
+
+func (call leaseCall) delayOr(fallback time.Duration) time.Duration {
+	if call.DelayMs == nil {
+		return fallback
+	}
+	return millis(*call.DelayMs)
+}
+
+func (c *Cluster) giveUp(j *job) {
+	j.status = raftq.StatusBuried
+	if j.OnFailure == raftq.FailureError {
+		j.status = raftq.StatusError
+	}
+	c.applyMaxFails(j)
 }
 
 func (c *Cluster) touch(j *job, call leaseCall) {

@@ -54,7 +54,7 @@ func (c *Cluster) newRoutes() *http.ServeMux {
 		"POST /v1/schedules/{name}/pause":  c.withSchedule(pauseSchedule),
 		"POST /v1/schedules/{name}/resume": c.withSchedule(resumeSchedule),
 		"/": func(r *http.Request, _ []byte) any {
-			return fail(raftq.ErrNotFound, "cannot serve %s %s: raftqtest lacks this route; use a real node", r.Method, r.URL.Path)
+			return fail(raftq.ErrNotFound, "cannot serve %s %s: raftqtest lacks this route; use StartNode", r.Method, r.URL.Path)
 		},
 	}
 	mux := http.NewServeMux()

@@ -37,6 +37,10 @@ func (c *Cluster) setSchedule(r *http.Request, request scheduleRequest) any {
 		return fail(raftq.ErrInvalid, "cannot set the schedule: expected either cron or every_ms")
 	}
 	request.Name, request.spec = r.PathValue("name"), request.Spec
+	if replaced := c.schedules[request.Name]; replaced != nil {
+		request.Paused, request.LastJob = request.Paused || replaced.Paused, replaced.LastJob
+	}
+	c.warn("the in-memory cluster ignores a schedule's timing; call RunSchedule or use StartNode")
 	c.schedules[request.Name] = &request.schedule
 	return object{}
 }

@@ -3,7 +3,6 @@ package raftqtest
 import (
 	"cmp"
 	"encoding/json"
-	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,6 +12,13 @@ import (
 
 	"raftq.invalid/raftq"
 )
+
+// supportedFields are the job fields that have the same effect as in a real cluster. Any other field causes a warning.
+var supportedFields = []string{
+	"args", "as", "backoff", "comment", "delay_ms", "depends", "groups", "kind", "limits", "max_fails", "meta", "name",
+	"on_conflict", "on_failure", "priority", "queue", "reason", "rerun_on_loss", "resources", "retries", "run_at_ms", "tenant",
+	"unique",
+}
 
 type batch struct {
 	Jobs         []spec
@@ -29,6 +35,8 @@ type spec struct {
 	Resources                     map[string]float64
 	MaxFails                      int64                `json:"max_fails"`
 	OnConflict                    raftq.ConflictPolicy `json:"on_conflict"`
+	OnFailure                     raftq.FailurePolicy  `json:"on_failure"`
+	RerunOnLoss                   *bool                `json:"rerun_on_loss"`
 	Depends                       []dependency
 	DelayMs                       int64 `json:"delay_ms"`
 	RunAtMs                       int64 `json:"run_at_ms"`
@@ -37,6 +45,22 @@ type spec struct {
 		BaseMs int64 `json:"base_ms"`
 		CapMs  int64 `json:"cap_ms"`
 	}
+
+	ignoredFields []string
+}
+
+func (s *spec) UnmarshalJSON(data []byte) error {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(data, &fields); err != nil {
+		return err
+	}
+	for name := range fields {
+		if !slices.Contains(supportedFields, name) {
+			s.ignoredFields = append(s.ignoredFields, name)
+		}
+	}
+	type withoutMethods spec
+	return json.Unmarshal(data, (*withoutMethods)(s))
 }
 
 // A dependency has either an ID, which can be relative, or a name that starts with "@" or "group:".
@@ -100,7 +124,10 @@ func (c *Cluster) submit(s spec, defaultPolicy raftq.ConflictPolicy, earlier []*
 		return nil, "", fail(raftq.ErrInvalid, "cannot submit a job without a kind")
 	}
 	if len(s.Resources) > 0 {
-		slog.Warn("raftqtest: the job will not run, because a raftq.Worker offers no resources", "kind", s.Kind)
+		c.warn("a job that requests resources will not run, because a raftq.Worker offers none")
+	}
+	for _, name := range s.ignoredFields {
+		c.warn("the in-memory cluster ignores the job field " + name + "; use StartNode to test it")
 	}
 	s.OnConflict = cmp.Or(s.OnConflict, defaultPolicy)
 	if index := slices.IndexFunc(c.jobs, func(j *job) bool { return j.holdsKeyOf(s) }); index >= 0 {

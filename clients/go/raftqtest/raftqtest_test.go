@@ -1,0 +1,77 @@
+package raftqtest_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+var echo = raftq.NewKind[string, string]("echo")
+
+// A failureRecorder receives the failure of a helper without failing the test.
+type failureRecorder struct {
+	testing.TB
+	message chan string
+}
+
+func (r failureRecorder) Fatalf(format string, args ...any) {
+	r.message <- fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
+
+func TestStartNode_EnvironmentOfAnotherCluster_IsIgnoredAndTheDataIsDeleted(t *testing.T) {
+	directory, err := os.MkdirTemp("", "test-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(directory)
+	t.Setenv("TMPDIR", directory)
+	for _, name := range []string{"RAFTQ_CA", "RAFTQ_CONFIG", "RAFTQ_TOKEN_FILE"} {
+		t.Setenv(name, directory+"/missing")
+	}
+	t.Run("node", func(t *testing.T) {
+		if job, err := echo.Submit(context.Background(), raftqtest.StartNode(t).Client(), "a"); err != nil || job.ID != 1 {
+			t.Fatalf("got %+v, %v", job, err)
+		}
+	})
+	if files, err := os.ReadDir(directory); len(files) > 0 || err != nil {
+		t.Errorf("got %v, %v", files, err)
+	}
+}
+
+func TestStartNode_UnusableBinary_ExplainsTheFailure(t *testing.T) {
+	for binary, hint := range map[string]string{"/nonexistent/raftq": "set RAFTQ_BIN", "false": "the node exited"} {
+		t.Setenv("RAFTQ_BIN", binary)
+		recorder := failureRecorder{t, make(chan string)}
+		go raftqtest.StartNode(recorder)
+		if message := <-recorder.message; !strings.Contains(message, hint) {
+			t.Errorf("got %q, want %q", message, hint)
+		}
+	}
+}
+
+func TestSubmit_IgnoredOptions_WarnsOnceAboutEach(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	client := raftqtest.New(t).Client()
+	options := []raftq.Option{
+		raftq.Retries(1), raftq.AtMostOnce(), raftq.OnFailure(raftq.FailureError), raftq.Lease(time.Second), raftq.Field("lost_limit", 1),
+	}
+	for range 2 {
+		if _, err := echo.Submit(context.Background(), client, "a", options...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if text := log.String(); strings.Count(text, "\n") != 2 || !strings.Contains(text, "lease_ms") || !strings.Contains(text, "lost_limit") {
+		t.Errorf("got %q", text)
+	}
+}
