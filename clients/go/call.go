@@ -158,7 +158,7 @@ func (c *call) reroute(used route, result tryResult) {
 	if result.failure.Code != ErrBusy {
 		c.transport.avoidPeer(used.address, result.peer)
 	}
-	if result.failure.Code == ErrUnreachable {
+	if result.failure.Code == ErrUnreachable || result.foreign {
 		c.transport.router.unreachable(used)
 	} else {
 		c.transport.router.failed(used)
@@ -174,12 +174,16 @@ func (c *call) recordFailure(used route, result tryResult) {
 	c.remember(result.failure)
 }
 
-// remember prefers a node's response to a failed connection, because one stopped node doesn't explain an outage.
+// remember prefers a node's response to an address without a node, because one stopped node doesn't explain an outage.
 func (c *call) remember(failure *Error) {
-	if c.failure == nil || failure.Code != ErrUnreachable || c.failure.Code == ErrUnreachable {
+	if c.failure == nil || !isMissingNode(failure) || isMissingNode(c.failure) {
 		c.failure = failure
 		c.transport.latestFailure.Store(failure)
 	}
+}
+
+func isMissingNode(failure *Error) bool {
+	return hasCode(failure, ErrUnreachable, ErrUnexpectedResponse)
 }
 
 func (c *call) mayBeApplied() bool { return c.connections.Load() > 0 || c.uncertain.Load() }

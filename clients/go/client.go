@@ -36,7 +36,8 @@ func NewClient(config Config) (*Client, error) {
 func (c *Client) Close() { c.transport.closeIdleConnections() }
 
 // Do calls any JSON route of the HTTP API, with the same leader discovery, retries and idempotency keys as the typed
-// methods. The path includes the query string. Both body and result can be nil. Do doesn't support long polls or streams.
+// methods. The path includes the query string. Both body and result can be nil. A long poll's waiting time is added to
+// [Config.Timeout]. Do doesn't support streams.
 func (c *Client) Do(ctx context.Context, method, path string, body, result any) error {
 	if !strings.HasPrefix(path, "/") {
 		return newError(ErrInvalid, "cannot call %q: expected a path such as /v1/queues", path)
@@ -48,7 +49,8 @@ func (c *Client) Do(ctx context.Context, method, path string, body, result any) 
 			return newError(ErrInvalid, "cannot encode the request body: %w", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
+	r.longPoll = requestedWait(path, r.body)
+	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout+r.longPoll)
 	defer cancel()
 	return c.transport.do(ctx, r, result)
 }

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -172,7 +171,7 @@ func (t *transport) exchange(request *http.Request) (*http.Response, []byte, err
 
 func classifyResponse(response *http.Response, body []byte, address string) tryResult {
 	if response.StatusCode/100 == 2 {
-		if isForeignPage(response.Header) {
+		if isForeignPage(response.Header, body) {
 			return classifyForeignResponse(response.StatusCode, address)
 		}
 		return tryResult{body: body}
@@ -200,9 +199,9 @@ func classifyResponse(response *http.Response, body []byte, address string) tryR
 	return classifyForeignResponse(response.StatusCode, address)
 }
 
-// isForeignPage recognizes another server's web page, such as a maintenance notice. A node always sends its index.
-func isForeignPage(header http.Header) bool {
-	return strings.HasPrefix(header.Get("Content-Type"), "text/html") && header.Get("Raftq-Index") == ""
+// isForeignPage recognizes another server's page, such as a maintenance notice. A node always sends its index.
+func isForeignPage(header http.Header, body []byte) bool {
+	return header.Get("Raftq-Index") == "" && len(body) > 0 && !json.Valid(body)
 }
 
 // classifyForeignResponse handles a response that doesn't come from raftq, but from a proxy or an unrelated server.

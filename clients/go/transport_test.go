@@ -169,6 +169,42 @@ func TestCall_ResponseSequence_ReportsWhetherTheWriteMightBeApplied(t *testing.T
 	}
 }
 
+func TestCall_NoLeaderAndForeignAddress_ReportsNoLeader(t *testing.T) {
+	t.Parallel()
+	var tries atomic.Int32
+	config := raftqtest.New(t).Config()
+	config.Servers, config.Timeout = []string{"node.invalid:1", "proxy.invalid:1"}, time.Second
+	config.Transport = interceptingTransport{config.Transport, func(r sentRequest) *http.Response {
+		switch tries.Add(1) {
+		case 1:
+			return reject("no_leader")
+		case 2:
+			return respond(404, "not found")
+		}
+		<-r.Context().Done()
+		return nil
+	}}
+	assertIs(t, must(raftq.NewClient(config)).Do(context.Background(), "GET", "/v1/queues", nil, nil), raftq.ErrNoLeader)
+}
+
+func TestDo_LongPoll_ExtendsTheTry(t *testing.T) {
+	var deadline time.Time
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		deadline, _ = r.Context().Deadline()
+		return respond(200, "{}")
+	})
+	for path, body := range map[string]any{
+		"/v1/jobs/1/wait": nil, "/v1/jobs/1/wait?timeout_ms=30000": nil, "/v1/groups/a?wait_ms=30000": nil,
+		"/v1/claim": map[string]int{"wait_ms": 30_000},
+	} {
+		end := time.Now().Add(30 * time.Second)
+		assertIs(t, e.client.Do(context.Background(), "POST", path, body, nil), nil)
+		if deadline.Before(end) {
+			t.Errorf("the try of %s ends before the long poll", path)
+		}
+	}
+}
+
 func writeFile(t *testing.T, path, content string) string {
 	assertIs(t, os.WriteFile(path, []byte(content), 0o600), nil)
 	return path
