@@ -20,15 +20,16 @@ from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._submission import H, SubmitHooks
+from ._transport.async_connection import Streams, connect
 from ._transport.clock import now
-from ._transport.connection import CHUNK_SIZE, CONNECT_S, HANDSHAKE_S
+from ._transport.connection import CHUNK_SIZE
 from ._transport.credentials import Credentials
 from ._transport.http11 import Response, ResponseParser
-from ._transport.nodes import NodeSelector, address
+from ._transport.nodes import NodeSelector
 from ._transport.request import Request
-from ._transport.retry import IdempotencyKeys, RetryState, TransportFailure
-from ._transport.tls import Path, explain_tls_error
-from .errors import ApiError, NotFound
+from ._transport.retry import ConnectFailure, ForeignResponse, IdempotencyKeys, RetryState, TransportFailure
+from ._transport.tls import Path
+from .errors import ApiError, BadAnswer, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
 from .group import JobArray, with_index
@@ -41,21 +42,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
-
-
-async def _connect(nodes: NodeSelector, node: str, seconds: float) -> _Streams:
-    """Connects to `node`. Raises a descriptive `OSError` on failure."""
-    context = nodes.security.context
-    host, port = address(node)
-    longest = CONNECT_S if context is None else min(CONNECT_S + HANDSHAKE_S, seconds)
-    try:
-        return await asyncio.wait_for(asyncio.open_connection(host, port, ssl=context), longest)
-    except asyncio.TimeoutError:
-        raise ConnectionError("the connection timed out") from None
-    except OSError as error:
-        raise explain_tls_error(error, host) from None
-
 
 class _Session:
     """An asyncio connection that sends one request at a time and follows the leader."""
@@ -65,7 +51,8 @@ class _Session:
         self._user = user
         self._keys = IdempotencyKeys()
         self._node = ""
-        self._streams: _Streams | None = None
+        self._peer: tuple[Any, ...] | None = None
+        self._streams: Streams | None = None
 
     async def call(self, call: Request[T], timeout: float) -> T:
         retry = RetryState(call, self._nodes, self._keys, self._user, timeout)
@@ -75,9 +62,12 @@ class _Session:
                 response = await self._exchange(retry.node, data, seconds)
                 pause = retry.on_response(response)
             except TransportFailure as failure:
+                self.close()
+                if not failure.idle:
+                    self._nodes.addresses.demote(self._node, self._peer)
                 pause = retry.on_failure(failure)
             if pause is None:
-                return retry.result(response)
+                return retry.result()
             await asyncio.sleep(pause)
 
     async def _exchange(self, node: str, data: bytes, seconds: float) -> Response:
@@ -85,11 +75,12 @@ class _Session:
         idle = self._streams is not None and self._node == node
         if not idle:
             self.close()
+            self._peer = None
             try:
-                self._streams = await _connect(self._nodes, node, seconds)
+                self._streams = await connect(self._nodes, node, seconds)
             except OSError as error:
-                raise TransportFailure(f"{node}: {error}", sent=False) from None
-            self._node = node
+                raise ConnectFailure(node, error) from None
+            self._node, self._peer = node, self._streams[1].get_extra_info("peername")
         reader, response, cause = ResponseParser(), None, "the node closed the connection"
         try:
             response = await asyncio.wait_for(self._round_trip(reader, data), max(deadline - now(), 0.001))
@@ -97,6 +88,8 @@ class _Session:
             cause, idle = "the node is not responding", False
         except OSError as error:
             cause = str(error)
+        except BadAnswer as error:
+            raise ForeignResponse(f"{node}: {error}") from None
         finally:
             # An aborted request leaves an unread response on the connection, so the connection can't be reused.
             if response is None or response.closes:
@@ -342,17 +335,19 @@ class Client(PicklableClient):
         while True:
             writer = None
             try:
-                reader, writer = await _connect(self._nodes, failover.node, SILENCE_MAX_S)
+                reader, writer = await connect(self._nodes, failover.node, SILENCE_MAX_S)
+                failover.peer = writer.get_extra_info("peername")
                 writer.write(parser.request(failover.node))
                 while data := await asyncio.wait_for(reader.read(CHUNK_SIZE), SILENCE_MAX_S):
                     events = parser.feed(data)
-                    failover.on_data()
+                    if parser.is_streaming:
+                        failover.on_data()
                     for event in events:
                         yield event
                     if parser.has_ended:
                         break
                 failover.lost(ConnectionError("the node closed the stream"))
-            except (OSError, ApiError, asyncio.TimeoutError) as error:
+            except (OSError, ApiError, BadAnswer, asyncio.TimeoutError) as error:
                 failover.lost(error)
             finally:
                 if writer is not None:

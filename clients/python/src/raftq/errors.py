@@ -19,7 +19,7 @@ class Unreachable(Error):
 
 
 class BadAnswer(Error):
-    """The response did not come from a raftq node."""
+    """Every address returned a response that did not come from a raftq node."""
 
 
 class ApiError(Error):

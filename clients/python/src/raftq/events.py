@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import time
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from ._transport.clock import now
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
-from ._transport.http11 import ResponseHead, chunks, encode, read_head
+from ._transport.http11 import Response, ResponseHead, chunks, encode, read_head
 from ._transport.nodes import NodeSelector
+from ._transport.retry import GATEWAY
 from ._transport.tls import UntrustedCertificate
 from .errors import ApiError, BadAnswer, Gone, Unreachable
 
@@ -20,6 +22,7 @@ SILENCE_MAX_S = 45.0
 PAUSE_S = 0.2
 # How long a stream tries to reconnect before it fails.
 RECONNECT_WINDOW_S = 60.0
+MEDIA_TYPE = "text/event-stream"
 
 
 class Event(NamedTuple):
@@ -45,6 +48,12 @@ class EventParser:
         self._raw = bytearray()
         self._text = bytearray()
 
+    @property
+    def is_streaming(self) -> bool:
+        """Whether a node has accepted the request."""
+        head = self._head
+        return head is not None and head.status == 200 and head.headers.get("content-type", MEDIA_TYPE).startswith(MEDIA_TYPE)
+
     def request(self, node: str) -> bytes:
         """Resets the parser, and returns the request that starts or resumes the stream at `node`."""
         self._head, self._raw, self._text = None, bytearray(), bytearray()
@@ -58,14 +67,17 @@ class EventParser:
             self._head = read_head(self._raw)
             if self._head is None:
                 return []
-        if self._head.status != 200:
+        if not self.is_streaming:
             return self._raise_error(self._head)
-        for chunk in chunks(self._raw):
-            self._text += chunk
-            self.has_ended |= not chunk
+        self._read_chunks()
         *blocks, rest = bytes(self._text).split(b"\n\n")
         self._text = bytearray(rest)
         return [event for event in map(self._event, blocks) if event]
+
+    def _read_chunks(self) -> None:
+        for chunk in chunks(self._raw):
+            self._text += chunk
+            self.has_ended |= not chunk
 
     def _event(self, block: bytes) -> Event | None:
         fields = dict(line.split(": ", 1) for line in block.decode().split("\n") if ": " in line)
@@ -75,12 +87,16 @@ class EventParser:
         return Event(self.since or "", fields["event"], json.loads(fields["data"]))
 
     def _raise_error(self, head: ResponseHead) -> list[Event]:
-        if len(self._raw) < head.length:
+        if head.is_chunked:
+            self._read_chunks()
+        if not (self.has_ended if head.is_chunked else len(self._raw) >= head.length):
             return []
-        try:
-            raise ApiError.of(json.loads(bytes(self._raw))["error"])
-        except (ValueError, LookupError):
-            raise BadAnswer(f"status {head.status} without a raftq error body; check the server address") from None
+        error = Response(head.status, head.headers, bytes(self._text if head.is_chunked else self._raw)).error
+        if error is not None:
+            raise error
+        if head.status in GATEWAY:
+            raise ConnectionError(f"a proxy returned status {head.status}")
+        raise BadAnswer(f"status {head.status} without a raftq error body; check the server address")
 
 
 class StreamFailover:
@@ -91,14 +107,23 @@ class StreamFailover:
         self._silent_since = now()
         self._gone = 0
         self._untrusted = 0
+        self._foreign: Counter[str] = Counter()
         self.node = nodes.current
+        #: The IP address and port of the current connection.
+        self.peer: tuple[Any, ...] | None = None
 
     def on_data(self) -> None:
         self._silent_since, self._gone, self._untrusted = now(), 0, 0
+        self._foreign.clear()
 
     def lost(self, error: Exception) -> None:
         """Switches to the next node after `error` broke the stream, or raises an error if reconnecting can't help."""
-        self.node = self._nodes.after(self.node)
+        self._nodes.addresses.demote(self.node, self.peer)
+        if isinstance(error, BadAnswer):
+            self._foreign[self.node] += 1
+            if self._nodes.is_exhausted(self._foreign):
+                raise error
+        self.node, self.peer = self._nodes.after(self.node), None
         if isinstance(error, Gone):
             # A restarted node retains few events, but other nodes may retain more.
             self._gone += 1
@@ -111,7 +136,7 @@ class StreamFailover:
         elif isinstance(error, UntrustedCertificate):
             # Retrying this node won't help, but another node may have a valid certificate.
             self._untrusted += 1
-            if self._untrusted >= len(self._nodes):
+            if self._untrusted >= self._nodes.address_count:
                 raise self._final_error(error) from None
         else:
             self._untrusted = 0
@@ -158,7 +183,7 @@ class EventStream(Iterator[Event]):
     def _next_read(self) -> list[Event]:
         try:
             return self._read()
-        except (OSError, ApiError) as error:
+        except (OSError, ApiError, BadAnswer) as error:
             self._drop()
             if not self.closed:
                 self._failover.lost(error)
@@ -168,7 +193,8 @@ class EventStream(Iterator[Event]):
     def _read(self) -> list[Event]:
         connection = self._connection
         if connection is None:
-            connection = self._connection = Connection(self._failover.node, self._nodes.security, SILENCE_MAX_S)
+            connection = Connection(self._failover.node, self._nodes.security, SILENCE_MAX_S, self._nodes.addresses)
+            self._connection, self._failover.peer = connection, connection.peer
             if self.closed:
                 connection.close()
             connection.send(self._parser.request(self._failover.node), SILENCE_MAX_S)
@@ -176,7 +202,8 @@ class EventStream(Iterator[Event]):
         if not data:
             raise ConnectionError("the node closed the stream")
         events = self._parser.feed(data)
-        self._failover.on_data()
+        if self._parser.is_streaming:
+            self._failover.on_data()
         return events
 
     def _drop(self) -> None:

@@ -6,8 +6,10 @@ import contextlib
 import socket
 import threading
 from collections.abc import Iterator
+from typing import Any
 
-from .nodes import address
+from .addresses import AddressBook
+from .resolver import address
 from .tls import TlsConfig, explain_tls_error
 
 CONNECT_S = 1.0
@@ -23,9 +25,9 @@ class Connection:
     unrelated socket.
     """
 
-    def __init__(self, node: str, security: TlsConfig, seconds: float) -> None:
+    def __init__(self, node: str, security: TlsConfig, seconds: float, addresses: AddressBook | None = None) -> None:
         """Connects to `node`. Raises a descriptive `OSError` on failure."""
-        self._socket = _connect(node, security, seconds)
+        self._socket, self.peer = _connect(node, security, seconds, addresses or AddressBook())
         self._used = threading.Lock()
         self._closed = False
 
@@ -64,18 +66,17 @@ class Connection:
                 self._used.release()
 
 
-def _connect(node: str, security: TlsConfig, seconds: float) -> socket.socket:
-    host, port = address(node)
-    opened = socket.create_connection((host, port), CONNECT_S)
-    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+def _connect(node: str, security: TlsConfig, seconds: float, addresses: AddressBook) -> tuple[socket.socket, tuple[Any, ...]]:
+    host, _ = address(node)
+    opened, peer = addresses.connect(node, seconds, CONNECT_S)
     if security.context is None:
-        return opened
+        return opened, peer
     opened.settimeout(max(min(seconds, HANDSHAKE_S), 0.001))
     try:
-        return security.context.wrap_socket(opened, server_hostname=host)
-    except socket.timeout:
-        opened.close()
-        raise ConnectionError("the TLS connection timed out") from None
+        return security.context.wrap_socket(opened, server_hostname=host), peer
     except OSError as error:
         opened.close()
+        addresses.demote(node, peer)
+        if isinstance(error, socket.timeout):
+            raise ConnectionError("the TLS connection timed out") from None
         raise explain_tls_error(error, host) from None

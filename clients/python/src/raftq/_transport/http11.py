@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ..errors import BadAnswer
+from ..errors import ApiError, BadAnswer
 
 # Real responses have only a few hundred bytes of headers.
 HEAD_MAX = 64 << 10
@@ -20,8 +21,18 @@ class Response(NamedTuple):
 
     @property
     def closes(self) -> bool:
-        """Whether the server closes the connection after this response."""
-        return self.headers.get("connection", "").lower() == "close"
+        """Whether the connection is unusable after this response. After a 413, part of the request may still be unread."""
+        return self.status == 413 or self.headers.get("connection", "").lower() == "close"
+
+    @property
+    def error(self) -> ApiError | None:
+        """The node's error, or `None` if the body has another shape. Proxies also send JSON with an `error` field."""
+        try:
+            error = json.loads(self.body)["error"]
+            is_from_node = isinstance(error["code"], str) and isinstance(error.get("details") or {}, dict)
+        except (ValueError, LookupError, TypeError):
+            return None
+        return ApiError.of(error) if is_from_node else None
 
 
 def encode(method: str, path: str, node: str, headers: str, body: bytes | None) -> bytes:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import threading
+from collections import Counter
 from collections.abc import Iterable
 
+from .addresses import AddressBook
 from .clock import now
 from .credentials import Credentials
 from .tls import HTTP, HTTPS, Path, TlsConfig
@@ -30,12 +32,6 @@ def authority(text: str) -> str:
     return rest
 
 
-def address(node: str) -> tuple[str, int]:
-    """Returns the host and port for a socket, without the brackets around an IPv6 address."""
-    host, _, port = node.rpartition(":")
-    return host.strip("[]"), int(port)
-
-
 class NodeSelector:
     """The known nodes of one cluster, shared by all connections of a client."""
 
@@ -54,6 +50,7 @@ class NodeSelector:
         self.security = TlsConfig(listed, ca)
         self.credentials = credentials or Credentials()
         self.named = ",".join(self.security.scheme + node for node in self._known)
+        self.addresses = AddressBook()
         self._at = 0
         self._lock = threading.Lock()
         #: Whether any node has ever responded.
@@ -67,6 +64,19 @@ class NodeSelector:
     @property
     def current(self) -> str:
         return self._known[self._at]
+
+    @property
+    def address_count(self) -> int:
+        """The number of IP addresses of all nodes, as far as the client knows."""
+        return sum(self.addresses.count(node) for node in self._known)
+
+    def look_up_all(self) -> None:
+        for node in self._known:
+            self.addresses.resolver.look_up(node)
+
+    def is_exhausted(self, failures: Counter[str]) -> bool:
+        """Returns whether every node has failed once for each of its IP addresses."""
+        return all(failures[node] >= self.addresses.count(node) for node in self._known)
 
     def is_unreachable(self, leader: str) -> bool:
         """Returns whether a recent connection to `leader` failed."""

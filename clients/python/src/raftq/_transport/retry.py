@@ -4,6 +4,7 @@ request ──► select a node ──► send ──┬── response ──�
               ▲                      ├── 307 to the leader ───┐
               │                      ├── connection failure ──┤ not applied
               │                      ├── 503, 429 busy ───────┤ not applied
+              │                      ├── a proxy's 404 ───────┤ not applied, and final once every address has given one
               │                      ├── 504, no response ────┤ possibly applied, so the key is reused
               └──────── exponential backoff ◄─────────────────┘ until the deadline
 """
@@ -14,13 +15,15 @@ import itertools
 import json
 import random
 import uuid
-from typing import Any, Generic, TypeVar
+from collections import Counter
+from typing import Generic, TypeVar
 
 from .. import _legacy, errors
 from .clock import now
 from .http11 import Response, encode, header_value
 from .nodes import NodeSelector, authority
 from .request import Request
+from .resolver import SlowLookup
 
 T = TypeVar("T")
 
@@ -66,6 +69,22 @@ class TransportFailure(Exception):
         self.idle = idle
 
 
+class ConnectFailure(TransportFailure):
+    """An attempt that ended before the connection was established."""
+
+    def __init__(self, node: str, error: OSError) -> None:
+        super().__init__(f"{node}: {error}", sent=False)
+        self.is_slow_lookup = isinstance(error, SlowLookup)
+
+
+class ForeignResponse(TransportFailure):
+    """A response from something other than a node, such as a proxy that has no route to the node."""
+
+    def __init__(self, cause: str, status: int | None = None) -> None:
+        # Only a redirect or a rejection shows that a proxy didn't pass the request on.
+        super().__init__(cause, sent=status is not None and not 300 <= status < 500)
+
+
 class IdempotencyKeys:
     """Generates idempotency keys for a sequence of requests.
 
@@ -101,12 +120,16 @@ class RetryState(Generic[T]):
         self._maybe_applied = call.is_uncertain
         # How many nodes have returned an error that another node might not return.
         self._node_errors = 0
+        self._foreign: Counter[str] = Counter()
+        # A slow name server says nothing about the cluster, so the call then uses its whole timeout.
+        self._awaits_lookup = False
         self._last: Exception | None = None
         #: The last transient error response, which explains a failure better than a later connection error.
         self._last_rejection: errors.ApiError | None = None
         self._redirected_to: str | None = None
         # Whether the node should forward the request because the leader is unreachable, for example behind a load balancer.
         self._forwards = False
+        self._result: T
         self.node = nodes.current
 
     def request(self) -> tuple[bytes, float]:
@@ -122,17 +145,21 @@ class RetryState(Generic[T]):
         return data, seconds + self._call.wait + GRACE_S
 
     def on_response(self, response: Response) -> float | None:
-        """Returns `None` if the response is a success, or the delay before the next attempt. Raises permanent errors."""
-        self._nodes.reached = True
+        """Returns `None` if the response is a success, or the delay before the next attempt. Raises permanent errors.
+
+        Raises `TransportFailure` if the response is not from a node. Pass that error to `on_failure`.
+        """
         self._nodes.credentials.warn_of_expiry(response.headers)
         if 200 <= response.status < 300:
+            self._result = self._decode(response)
+            self._nodes.reached = True
             return None
         try:
             error = _parse_error(response)
         except errors.BadAnswer as bad:
-            if response.status in GATEWAY:
-                return self.on_failure(TransportFailure(str(bad), sent=True))
-            raise (self._unknown(bad) if self._maybe_applied else bad) from None
+            raise self._proxy_error(response.status, bad) from None
+        self._nodes.reached = True
+        self._foreign.pop(self.node, None)
         leader = _parse_leader(response, error)
         if leader and leader != self.node:
             self._redirected_to = leader
@@ -157,19 +184,48 @@ class RetryState(Generic[T]):
         return self._failed(error)
 
     def on_failure(self, failure: TransportFailure) -> float:
-        """Returns the delay before the next attempt, after an attempt that produced no response."""
+        """Returns the delay before the next attempt, after an attempt that produced no response from a node."""
         self._maybe_applied |= failure.sent and self._call.is_write
-        if not failure.sent and self.node == self._redirected_to:
+        self._awaits_lookup |= isinstance(failure, ConnectFailure) and failure.is_slow_lookup
+        if self.node == self._redirected_to and (not failure.sent or isinstance(failure, ForeignResponse)):
             self._nodes.unreachable_leader = (self.node, now())
+        if isinstance(failure, ForeignResponse):
+            return self._on_foreign_response(failure)
         return self._within_deadline(0) if failure.idle else self._failed(failure)
 
-    def result(self, response: Response) -> T:
-        """Decodes a successful response into the caller's result."""
+    def result(self) -> T:
+        """Returns the caller's result, after `on_response` has reported a success."""
+        return self._result
+
+    def _decode(self, response: Response) -> T:
+        if self._call.is_raw and response.headers.get("content-type", "").startswith("text/html"):
+            raise ForeignResponse(f"{self.node} returned a web page; check the server address", response.status)
         try:
             value: T = self._call.read(response if self._call.is_raw else json.loads(response.body))
         except (ValueError, LookupError, TypeError) as error:
-            raise errors.BadAnswer(f"cannot decode the response from {self.node}: {error!r}") from error
+            raise ForeignResponse(f"cannot decode the response from {self.node}: {error!r}", response.status) from error
         return value
+
+    def _proxy_error(self, status: int, cause: errors.BadAnswer) -> Exception:
+        """Classifies an error status that came without a node's error body."""
+        if status in GATEWAY:
+            # The proxy shows that the address is right, so the client waits for the node to return.
+            self._nodes.reached = True
+            return TransportFailure(f"{self.node}: a proxy returned status {status}", sent=True)
+        if status == 413:
+            error = errors.TooLarge(f"the request is too large for the proxy at {self.node}; raise the proxy's body size limit")
+            return self._unknown(error) if self._maybe_applied else error
+        return ForeignResponse(f"{self.node}: {cause}", status)
+
+    def _on_foreign_response(self, failure: ForeignResponse) -> float:
+        self._foreign[self.node] += 1
+        if self._nodes.is_exhausted(self._foreign):
+            error = errors.BadAnswer(str(failure))
+            raise (self._unknown(error) if self._maybe_applied else error) from failure.__cause__
+        self._last = failure
+        self._forwards = False
+        self._nodes.avoid(self.node)
+        return self._pause() if self._foreign[self.node] > 1 else self._within_deadline(0)
 
     def _is_transient(self, error: errors.ApiError) -> bool:
         if self._call.has_fallback and _legacy.requires_upgrade(error):
@@ -203,7 +259,8 @@ class RetryState(Generic[T]):
         hopeless = (
             not self._nodes.reached
             and not self._maybe_applied
-            and self._failures >= len(self._nodes)
+            and not self._awaits_lookup
+            and self._failures >= self._nodes.address_count
             and now() - self._started >= CONNECT_WINDOW_S
         )
         if hopeless:
@@ -232,11 +289,10 @@ class RetryState(Generic[T]):
 
 
 def _parse_error(response: Response) -> errors.ApiError:
-    try:
-        body: Any = json.loads(response.body)
-        return errors.ApiError.of(body["error"])
-    except (ValueError, LookupError, TypeError):
-        raise errors.BadAnswer(f"status {response.status} without a raftq error body; check the server address") from None
+    error = response.error
+    if error is None:
+        raise errors.BadAnswer(f"status {response.status} without a raftq error body; check the server address")
+    return error
 
 
 def _has_results(response: Response) -> bool:

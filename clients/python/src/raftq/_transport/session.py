@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import threading
-from typing import TypeVar
+from contextlib import suppress
+from typing import Any, TypeVar
 
+from ..errors import BadAnswer
 from .clock import now
 from .connection import Connection
 from .http11 import Response, ResponseParser
 from .nodes import NodeSelector
 from .request import Request
-from .retry import IdempotencyKeys, RetryState, TransportFailure
+from .retry import ConnectFailure, ForeignResponse, IdempotencyKeys, RetryState, TransportFailure
 
 T = TypeVar("T")
 
@@ -29,6 +32,7 @@ class Session:
         self._keys = IdempotencyKeys()
         self._connection: Connection | None = None
         self._node = ""
+        self._peer: tuple[Any, ...] | None = None
         self._closed = threading.Event()
 
     def call(self, call: Request[T], timeout: float) -> T:
@@ -42,11 +46,16 @@ class Session:
             except TransportFailure as failure:
                 if self._closed.is_set():
                     raise SessionClosed from None
+                self._abandon(failure)
                 pause = retry.on_failure(failure)
             if pause is None:
-                return retry.result(response)
+                return retry.result()
             if pause and self._closed.wait(pause):
                 raise SessionClosed
+
+    def look_up_nodes(self) -> None:
+        """Resolves the names of all nodes in the background, so that a failover has addresses to fall back to."""
+        self._nodes.look_up_all()
 
     def close(self) -> None:
         """Aborts the request in flight, and makes all later requests fail."""
@@ -69,12 +78,12 @@ class Session:
 
     def _connect(self, node: str, seconds: float) -> Connection:
         self._drop()
-        self._connection = None
+        self._connection = self._peer = None
         try:
-            opened = Connection(node, self._nodes.security, seconds)
+            opened = Connection(node, self._nodes.security, seconds, self._nodes.addresses)
         except OSError as error:
-            raise TransportFailure(f"{node}: {error}", sent=False) from None
-        self._connection, self._node = opened, node
+            raise ConnectFailure(node, error) from None
+        self._connection, self._node, self._peer = opened, node, opened.peer
         if self._closed.is_set():
             opened.close()
         return opened
@@ -82,7 +91,9 @@ class Session:
     def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
         reader, keep, cause = ResponseParser(), False, "the node closed the connection"
         try:
-            connection.send(data, deadline - now())
+            # A proxy can reject a large request and close the connection before it has read the body.
+            with suppress(ConnectionError, ssl.SSLEOFError):
+                connection.send(data, deadline - now())
             while part := connection.receive(deadline - now()):
                 response = reader.feed(part)
                 if response is not None:
@@ -92,12 +103,21 @@ class Session:
             cause, idle = "the node is not responding", False
         except OSError as error:
             cause = str(error)
+        except BadAnswer as error:
+            raise ForeignResponse(f"{self._node}: {error}") from None
         finally:
             # An aborted request leaves an unread response on the connection, so the connection can't be reused.
             if not keep:
                 connection.close()
                 self._connection = None
         raise TransportFailure(f"{self._node}: {cause}", sent=True, idle=idle and not reader.began)
+
+    def _abandon(self, failure: TransportFailure) -> None:
+        """Makes the next attempt use a new connection, to another address of the node if this address is at fault."""
+        self._drop()
+        self._connection = None
+        if not failure.idle:
+            self._nodes.addresses.demote(self._node, self._peer)
 
     def _drop(self) -> None:
         connection = self._connection

@@ -129,6 +129,7 @@ class Worker:
 
     def __enter__(self) -> Self:
         self._signals.install()
+        self._session.look_up_nodes()
         self._heartbeat.enter(
             self.name,
             kind="python",
