@@ -1,7 +1,7 @@
 /** Builds the package into dist/, or with the argument `driver`, the conformance driver into build/driver/. */
 
 import { execFileSync } from "node:child_process";
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { posix } from "node:path";
 import { buildSync } from "esbuild";
@@ -12,14 +12,17 @@ if (process.argv[2] === "driver") buildDriver();
 else buildPackage();
 
 function buildDriver() {
-  compile("--outDir build/driver");
+  for (const directory of ["src", "conformance"]) emitModules(directory, `build/driver/${directory}`);
   writeFileSync("build/driver/src/worker/thread-source.js", `export const THREAD_SOURCE = ${bundleThread()};\n`);
 }
 
 function buildPackage() {
   rmSync("dist", { recursive: true, force: true });
-  compile("--project tsconfig.build.json");
-  compile("--project tsconfig.commonjs.json");
+  emitModules("src", "dist");
+  // `npm run typecheck` checks the types.
+  execFileSync(process.execPath, [TSC, "--noCheck", "--project", "tsconfig.commonjs.json"], {
+    stdio: ["ignore", 2, 2],
+  });
   writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 
   const thread = bundleThread();
@@ -34,10 +37,16 @@ function buildPackage() {
   }
 }
 
-/** @param {string} options */
-function compile(options) {
-  // `npm run typecheck` checks the types.
-  execFileSync(process.execPath, [TSC, "--noCheck", ...options.split(" ")], { stdio: ["ignore", 2, 2] });
+/**
+ * Writes one ES module for each source file. The declarations come with the CommonJS build, so this needs no slow `tsc`.
+ *
+ * @param {string} directory
+ * @param {string} outdir
+ */
+function emitModules(directory, outdir) {
+  const files = readdirSync(directory, { recursive: true }).filter((file) => /(?<!\.d)\.ts$/.test(file));
+  const entryPoints = files.map((file) => `${directory}/${file}`);
+  buildSync({ entryPoints, outbase: directory, outdir, platform: "node", target: "node20" });
 }
 
 /** @returns {string} The script of the lease thread, as a string literal. */
