@@ -4,8 +4,9 @@
 //! |---|---|
 //! | Connect | [`Client::from_env`], [`Client::builder`] |
 //! | Submit jobs | [`Kind`], [`Client::submit`], [`Client::submit_batch`], [`Client::set_schedule`] |
+//! | Find jobs | [`Client::list_jobs`], [`Client::count_jobs`] |
 //! | Run jobs | [`Worker`], [`Task`], [`Failure`] |
-//! | Test an application | [`testing::TestCluster`] |
+//! | Test an application | [`testing::TestNode`], [`testing::TestCluster`] |
 //! | Call any other route | [`Client::get`], [`Client::request`], [`Client::call`], [`api`] |
 //!
 //! The crate's README is the manual.
@@ -21,6 +22,7 @@
 //!              │   or responder)      ├── connection refused ─┤ nothing happened
 //!              │                      ├── 503, 429 busy ──────┤ nothing happened
 //!              │                      ├── 504 or no response ─┤ a write may have happened: reuse the key
+//!              │                      ├── not from raftq ─────┤ final once every address has responded that way
 //!              └───── back off, with jitter ◄─────────────────┘   until the call's deadline
 //! ```
 //!
@@ -66,6 +68,7 @@ use std::{
     time::Duration,
 };
 
+use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::Instant;
 
 pub use builder::ClientBuilder;
@@ -74,11 +77,11 @@ pub use error::ClientError;
 pub use events::{Event, Events};
 pub use hyper::Method;
 pub use jobs::{
-    Batch, GroupInfo, GroupOutcome, JobFailure, JobHandle, JobInfo, JobStatus, Kind, NewJob, Schedule, ScheduleInfo,
-    Submit, WaitError,
+    Batch, GroupInfo, GroupOutcome, JobFailure, JobFilter, JobHandle, JobInfo, JobStatus, Kind, NewJob, Schedule,
+    ScheduleInfo, Submit, WaitError,
 };
 pub use raftq_api as api;
-pub use raftq_api::{OnConflict, SubmitOutcome};
+pub use raftq_api::{OnConflict, OnFailure, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;
@@ -96,7 +99,7 @@ pub use {
 };
 
 use raftq_common::{
-    net::{Authority, NodeConnection},
+    net::{self, Authority, NodeConnection},
     token::Secret,
 };
 
@@ -260,6 +263,7 @@ impl Client {
         let client = Self::with_transport(options.clone(), security.clone(), Arc::clone(files), transport)?;
         client.copy_nodes_from(self);
         client.shared.nodes.prefer(nodes.current());
+        client.resolve_nodes();
         Ok(client)
     }
 
@@ -292,6 +296,14 @@ impl Client {
     pub async fn learn_members(&self, end: Instant) {
         if let Some(members) = self.shared.members_seen_by(&self.shared.nodes.current(), end).await {
             self.shared.nodes.set_members(members);
+        }
+        self.resolve_nodes();
+    }
+
+    /// Looks up all known nodes in the background, so that a later failover does not depend on the name server.
+    fn resolve_nodes(&self) {
+        if matches!(self.shared.transport, Transport::Http(_)) {
+            self.shared.nodes.known().iter().for_each(net::resolve_in_background);
         }
     }
 
@@ -329,7 +341,8 @@ impl Client {
             self.shared.files.reload_if_changed(&self.shared.security);
             let node = self.shared.nodes.current();
             let headers = tries.headers();
-            let (request, shown) = (call.request(&node, &headers)?, headers.token);
+            let (mut request, shown) = (call.request(&node, &headers)?, headers.token);
+            let connection = capture_connection(&mut request);
             let verdict = tokio::select! {
                 outcome = self.shared.transport.send(request, tries.attempt_deadline()) => retry::decide(&call, outcome),
                 leader = self.find_new_leader(&node, &call), if !tries.forwards => tries.abandon_attempt(leader),
@@ -349,7 +362,6 @@ impl Client {
                     }
                     tries.record_redirect().await?;
                 }
-                RetryDecision::InvalidResponse(message) => return Err(tries.protocol_error(&node, message)),
                 RetryDecision::Redirect(leader) => {
                     self.shared.nodes.mark_reached(&node);
                     tries.forwards = self.shared.nodes.is_unreachable(&leader);
@@ -364,8 +376,7 @@ impl Client {
                         self.shared.nodes.mark_unreachable(&node);
                     }
                     tries.forwards = false;
-                    self.shared.nodes.avoid(&node, why.has_response());
-                    tries.record_failure(why).await?;
+                    tries.record_failure(&node, &connection, why).await?;
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Decides what the outcome of one attempt means for the call. These are pure functions, so that a test can list every
 //! case.
 
-use hyper::{StatusCode, header};
+use hyper::{HeaderMap, StatusCode, header};
 use raftq_api::ErrorBody;
 use raftq_common::net::Authority;
 use serde::Deserialize;
@@ -12,6 +12,9 @@ use super::{
     transport::{Answer, TransportError},
 };
 
+/// A node sends this header with every response.
+const INDEX_HEADER: &str = "raftq-index";
+
 #[derive(Debug)]
 pub(super) enum RetryDecision {
     Done(Answer),
@@ -20,8 +23,6 @@ pub(super) enum RetryDecision {
     /// Retry the request after a backoff.
     Retry(RetryReason),
     Rejected(ErrorBody),
-    /// The response does not come from a raftq node.
-    InvalidResponse(String),
 }
 
 /// The reason for a retry.
@@ -44,17 +45,24 @@ pub(super) enum RetryReason {
     /// The node had an internal error during a read.
     #[error("{}", .0.message)]
     Failed(ErrorBody),
+    /// The response does not come from a node, but from a proxy or an unrelated server.
+    #[error("status {}, which is not a response of a node", .0.as_u16())]
+    Foreign(StatusCode),
 }
 
 impl RetryReason {
     /// Returns whether a write may be in the log even though it was not acknowledged.
     pub fn may_have_happened(&self) -> bool {
-        matches!(self, RetryReason::Lost(_) | RetryReason::Unknown)
+        match self {
+            // A proxy sends these statuses after it has forwarded the request.
+            RetryReason::Foreign(status) => status.is_success() || status.is_server_error(),
+            _ => matches!(self, RetryReason::Lost(_) | RetryReason::Unknown),
+        }
     }
 
     /// Returns whether the node responded at all.
     pub fn has_response(&self) -> bool {
-        !matches!(self, RetryReason::NotSent(_) | RetryReason::Lost(_))
+        !matches!(self, RetryReason::NotSent(_) | RetryReason::Lost(_) | RetryReason::Foreign(_))
     }
 }
 
@@ -62,9 +70,32 @@ pub(super) fn decide(call: &Call, outcome: Result<Answer, TransportError>) -> Re
     match outcome {
         Err(TransportError::NotSent(cause)) => RetryDecision::Retry(RetryReason::NotSent(cause)),
         Err(TransportError::Lost(cause)) => RetryDecision::Retry(RetryReason::Lost(cause)),
-        Ok(answer) if answer.status.is_success() => RetryDecision::Done(answer),
+        Ok(answer) if answer.status.is_success() => match is_foreign_page(&answer.headers) {
+            true => decide_foreign(answer.status),
+            false => RetryDecision::Done(answer),
+        },
         Ok(answer) if answer.status == StatusCode::TEMPORARY_REDIRECT => decide_redirect(&answer),
         Ok(answer) => decide_rejection(call, &answer),
+    }
+}
+
+/// Returns whether the response is another server's web page, such as a maintenance notice with status 200.
+pub(super) fn is_foreign_page(headers: &HeaderMap) -> bool {
+    let is_html = headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
+    is_html && !headers.contains_key(INDEX_HEADER)
+}
+
+pub(super) fn decide_foreign(status: StatusCode) -> RetryDecision {
+    match status {
+        // The proxy has lost its connection to the node, perhaps after it forwarded the request.
+        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
+            RetryDecision::Retry(RetryReason::Lost(format!("a proxy responded with status {}", status.as_u16())))
+        }
+        StatusCode::PAYLOAD_TOO_LARGE => RetryDecision::Rejected(ErrorBody::new(
+            "too_large",
+            "cannot send the request: it is too large for a proxy; raise the proxy's body limit",
+        )),
+        _ => RetryDecision::Retry(RetryReason::Foreign(status)),
     }
 }
 
@@ -72,7 +103,7 @@ fn decide_redirect(answer: &Answer) -> RetryDecision {
     let location = answer.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
     match location.and_then(Authority::parse).or_else(|| leader_address(answer)) {
         Some(leader) => RetryDecision::Redirect(leader),
-        None => RetryDecision::InvalidResponse("a redirect that names no node".into()),
+        None => decide_foreign(answer.status),
     }
 }
 
@@ -124,15 +155,7 @@ pub(super) fn is_unknown_route(refused: &ErrorBody) -> bool {
 }
 
 fn decide_rejection(call: &Call, answer: &Answer) -> RetryDecision {
-    let Some(error) = decode_error(answer) else {
-        let message = format!("status {} without an error body", answer.status.as_u16());
-        let is_gateway = matches!(answer.status.as_u16(), 502..=504);
-        // A load balancer may have forwarded the write and lost the node's response.
-        return match is_gateway && (call.is_write() || call.is_persistent()) {
-            true => RetryDecision::Retry(RetryReason::Lost(message)),
-            false => RetryDecision::InvalidResponse(message),
-        };
-    };
+    let Some(error) = decode_error(answer) else { return decide_foreign(answer.status) };
     match &*error.code {
         "no_leader" | "not_leader" => match leader_address(answer) {
             Some(leader) => RetryDecision::Redirect(leader),

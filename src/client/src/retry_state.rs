@@ -1,9 +1,14 @@
 //! Tracks the attempts of one call: their timeouts, the backoff between attempts, and the final error.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
+use hyper_util::client::legacy::connect::CaptureConnection;
 use raftq_api::ErrorBody;
-use raftq_common::net::Authority;
+use raftq_common::net::{Authority, address_count};
 use tokio::time::Instant;
 
 use super::{
@@ -28,6 +33,10 @@ pub(super) struct RetryState<'a> {
     doubted: usize,
     /// The error of a node that failed to serve this read.
     node_failure: Option<ErrorBody>,
+    /// The nodes at which an attempt has failed.
+    failed: BTreeSet<Authority>,
+    /// How often something else has responded in place of each node.
+    foreign: BTreeMap<Authority, usize>,
     /// Consecutive attempts that could not connect.
     unconnected: usize,
     /// A node reported that there is no leader.
@@ -59,6 +68,8 @@ impl<'a> RetryState<'a> {
             maybe_done: false,
             doubted: 0,
             node_failure: None,
+            failed: BTreeSet::new(),
+            foreign: BTreeMap::new(),
             unconnected: 0,
             leaderless: false,
             problem: None,
@@ -123,7 +134,7 @@ impl<'a> RetryState<'a> {
         }
     }
 
-    pub fn protocol_error(&self, node: &Authority, message: String) -> ClientError {
+    fn protocol_error(&self, node: &Authority, message: String) -> ClientError {
         match &self.key {
             Some(key) if self.maybe_done => ClientError::OutcomeUnknown { key: key.to_string(), cause: message },
             _ => ClientError::Protocol { server: node.to_string(), message },
@@ -135,8 +146,26 @@ impl<'a> RetryState<'a> {
         if self.follows > REDIRECTS_MAX { self.back_off().await } else { self.check_deadline(Instant::now()) }
     }
 
-    pub async fn record_failure(&mut self, why: retry::RetryReason) -> Result<(), ClientError> {
+    /// Moves the client to the next node and backs off, or ends the call.
+    pub async fn record_failure(
+        &mut self,
+        node: &Authority,
+        connection: &CaptureConnection,
+        why: retry::RetryReason,
+    ) -> Result<(), ClientError> {
+        self.shared.nodes.avoid(node, why.has_response());
+        // New connections would only add to a busy node's load.
+        if !matches!(why, retry::RetryReason::Busy(_)) {
+            self.shared.transport.avoid_address(node, connection);
+        }
         self.maybe_done |= self.call.is_write() && why.may_have_happened();
+        self.failed.insert(node.clone());
+        if matches!(why, retry::RetryReason::Foreign(_)) {
+            *self.foreign.entry(node.clone()).or_default() += 1;
+            if self.is_every_address_foreign() {
+                return Err(self.protocol_error(node, why.to_string()));
+            }
+        }
         if let retry::RetryReason::NoLeader(problem) = &why {
             self.leaderless = true;
             self.problem = problem.clone().or(self.problem.take());
@@ -161,12 +190,20 @@ impl<'a> RetryState<'a> {
         self.back_off().await
     }
 
+    /// The attempts at a node rotate through the addresses of its name, so counting them is enough.
+    /// A member that the client has only learned about gets one attempt, because a proxy often hides the members.
+    fn is_every_address_foreign(&self) -> bool {
+        let nodes = &self.shared.nodes;
+        nodes.configured().iter().all(|node| self.foreign.get(node).is_some_and(|count| *count >= address_count(node)))
+            && nodes.known().iter().all(|node| self.failed.contains(node))
+    }
+
     /// No node has ever been reached. A person at a terminal should learn that soon, not at the deadline.
     fn should_fail_fast(&self) -> bool {
         !self.maybe_done
             && !self.shared.nodes.ever_reached()
             && self.started.elapsed() >= self.shared.options.patience
-            && self.failures as usize >= self.shared.nodes.count()
+            && self.failures as usize >= self.shared.nodes.known().iter().map(address_count).sum::<usize>()
     }
 
     async fn back_off(&mut self) -> Result<(), ClientError> {

@@ -10,6 +10,7 @@ use hyper::{
     body::{Frame, Incoming},
     header,
 };
+use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::Instant;
 
 use super::{
@@ -71,10 +72,11 @@ impl Client {
         let mut tries = RetryState::new(shared, &call, None);
         loop {
             let node = shared.nodes.current();
-            let request = call.request(&node, &tries.headers())?;
+            let mut request = call.request(&node, &tries.headers())?;
+            let connection = capture_connection(&mut request);
             let head = tokio::time::timeout_at(tries.attempt_deadline(), shared.transport.open(request)).await;
             let outcome = match head.unwrap_or_else(|_| Err(TransportError::Lost("no answer in time".into()))) {
-                Ok(response) if response.status().is_success() => {
+                Ok(response) if response.status().is_success() && !retry::is_foreign_page(response.headers()) => {
                     shared.nodes.mark_served(&node);
                     return Ok(response);
                 }
@@ -86,18 +88,12 @@ impl Client {
                     shared.nodes.prefer(leader);
                     tries.record_redirect().await?;
                 }
-                RetryDecision::Retry(why) => {
-                    shared.nodes.avoid(&node, why.has_response());
-                    tries.record_failure(why).await?;
-                }
+                RetryDecision::Retry(why) => tries.record_failure(&node, &connection, why).await?,
                 RetryDecision::Rejected(error) if tries.should_try_another_node(&error) => {
                     shared.nodes.avoid(&node, true);
                     tries.record_redirect().await?;
                 }
                 RetryDecision::Rejected(error) => return Err(ClientError::Refused(error)),
-                RetryDecision::InvalidResponse(message) => {
-                    return Err(ClientError::Protocol { server: node.to_string(), message });
-                }
                 RetryDecision::Done(_) => {
                     let message = "an answer in place of a stream".to_owned();
                     return Err(ClientError::Protocol { server: node.to_string(), message });
@@ -128,11 +124,15 @@ impl Client {
         let outcome = self.shared.transport.send(request, deadline).await;
         let unknown = |cause| ClientError::OutcomeUnknown { key: "none".to_owned(), cause };
         match outcome {
-            Ok(answer) if answer.status.is_success() => Ok(answer),
-            Ok(answer) => Err(retry::decode_error(&answer).map_or_else(
-                || ClientError::Protocol { server: node.to_string(), message: answer.status.to_string() },
-                ClientError::Refused,
-            )),
+            Ok(answer) if answer.status.is_success() && !retry::is_foreign_page(&answer.headers) => Ok(answer),
+            Ok(answer) => {
+                let rejection = retry::decode_error(&answer).map(RetryDecision::Rejected);
+                Err(match rejection.unwrap_or_else(|| retry::decide_foreign(answer.status)) {
+                    RetryDecision::Rejected(error) => ClientError::Refused(error),
+                    RetryDecision::Retry(why) if why.may_have_happened() => unknown(why.to_string()),
+                    _ => ClientError::Protocol { server: node.to_string(), message: answer.status.to_string() },
+                })
+            }
             Err(TransportError::NotSent(cause)) => Err(ClientError::Unreachable { servers: node.to_string(), cause }),
             Err(TransportError::Lost(cause)) => Err(unknown(cause)),
         }

@@ -471,6 +471,43 @@ async fn non_raftq_response_is_protocol_error() {
 }
 
 #[tokio::test]
+async fn read_and_download_after_gateway_errors_are_retried() {
+    let errors = || [502, 503, 504].map(|status| ScriptedReply::Respond(status, json!("gateway")));
+    let success = || [ScriptedReply::Respond(200, json!({}))];
+    let node = MockNode::start(errors().into_iter().chain(success()).chain(errors()).chain(success())).await;
+    let client = Client::new(Options { patience: LATER, ..patient_options(&[&node]) }).expect("valid addresses");
+    client.call(read(LATER)).await.expect("answered");
+    client.download(read(LATER)).await.expect("answered");
+    assert_eq!(node.heard().len(), 8);
+}
+
+#[tokio::test]
+async fn foreign_response_with_unreachable_learned_member_is_protocol_error() {
+    let proxy = MockNode::start((0..2).map(|_| ScriptedReply::Respond(404, json!("not found")))).await;
+    let client = Client::new(Options { patience: LATER, ..patient_options(&[&proxy]) }).expect("valid addresses");
+    client.copy_nodes_from(&client_of(vec![nobody().await]));
+    let error = client.call(write(LATER)).await.expect_err("no raftq");
+    assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
+    assert_eq!(proxy.heard().len(), 2);
+}
+
+#[tokio::test]
+async fn write_with_foreign_server_error_has_unknown_outcome() {
+    let proxy = MockNode::start([ScriptedReply::Respond(500, json!("error"))]).await;
+    let error = client(&[&proxy]).call(write(LATER)).await.expect_err("no raftq");
+    assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error:?}");
+}
+
+#[tokio::test]
+async fn upload_through_failing_proxy_reports_unknown_outcome_or_size() {
+    let proxy = MockNode::start([502, 413].map(|status| ScriptedReply::Respond(status, json!("proxy")))).await;
+    let client = client(&[&proxy]);
+    let upload = || client.upload("/v1/cluster/restore", 0, futures::stream::empty(), Instant::now() + LATER);
+    assert!(matches!(upload().await, Err(ClientError::OutcomeUnknown { .. })));
+    assert_eq!(upload().await.expect_err("rejected").code(), Some("too_large"));
+}
+
+#[tokio::test]
 async fn redirect_loop_backs_off() {
     let first = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = first.local_addr().expect("bound").to_string();

@@ -1,15 +1,23 @@
 //! Sends one request to one node, over pooled connections. This module knows HTTP, but neither leaders nor keys.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited, combinators::UnsyncBoxBody};
-use hyper::{HeaderMap, Request, Response, StatusCode, body::Incoming};
+use hyper::{HeaderMap, Request, Response, StatusCode, body::Incoming, http::Extensions};
 use hyper_util::{
-    client::legacy::Client as Pool,
+    client::legacy::{Client as Pool, connect::CaptureConnection},
     rt::{TokioExecutor, TokioTimer},
 };
-use raftq_common::tls::Connector;
+use raftq_common::{
+    net::{self, Authority},
+    tls::Connector,
+};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -57,20 +65,36 @@ pub(super) enum TransportError {
 pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 pub(super) enum Transport {
-    Http(Box<Pool<Connector, Body>>),
+    Http(Box<Connections>),
     /// The test mode, in which requests never leave the process.
     Memory(Arc<MemoryNode>),
+}
+
+pub(super) struct Connections {
+    connector: Connector,
+    pool: Mutex<Pool<Connector, Body>>,
 }
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 impl Transport {
     pub fn new(connector: Connector) -> Self {
-        let pool = Pool::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector);
-        Self::Http(Box::new(pool))
+        Self::Http(Box::new(Connections { pool: Mutex::new(new_pool(connector.clone())), connector }))
+    }
+
+    /// Sends the next request for `node` to another address than `failed` used, if the node's name has several.
+    pub fn avoid_address(&self, node: &Authority, failed: &CaptureConnection) {
+        let mut extras = Extensions::new();
+        if let Some(connected) = &*failed.connection_metadata() {
+            connected.get_extras(&mut extras);
+        }
+        if let (Self::Http(connections), Some(address)) = (self, extras.get::<SocketAddr>())
+            && net::address_count(node) > 1
+        {
+            net::demote_address(node, *address);
+            // A pool cannot close only the connections to one address. Requests in flight are not affected.
+            *connections.pool() = new_pool(connections.connector.clone());
+        }
     }
 
     /// Creates a transport to the same cluster that shares no connection with this transport.
@@ -94,14 +118,25 @@ impl Transport {
 
     /// Returns once the response headers have arrived. The body is read later.
     pub async fn open(&self, request: Request<Body>) -> Result<Response<Incoming>, TransportError> {
-        let Self::Http(pool) = self else {
+        let Self::Http(connections) = self else {
             return Err(TransportError::NotSent("the test cluster does not support streams".into()));
         };
-        pool.request(request).await.map_err(|error| {
+        let response = connections.pool().request(request);
+        response.await.map_err(|error| {
             let cause = root_cause(&error);
             if error.is_connect() { TransportError::NotSent(cause) } else { TransportError::Lost(cause) }
         })
     }
+}
+
+impl Connections {
+    fn pool(&self) -> MutexGuard<'_, Pool<Connector, Body>> {
+        self.pool.lock().expect("nothing panics under this lock")
+    }
+}
+
+fn new_pool(connector: Connector) -> Pool<Connector, Body> {
+    Pool::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).build(connector)
 }
 
 /// hyper wraps the operating system's error several times. The innermost message is the one that people know.

@@ -13,5 +13,6 @@ mod processing;
 mod queue_wide;
 mod registry;
 mod resubmit;
+mod rust_client;
 pub mod schedules;
 mod submission;

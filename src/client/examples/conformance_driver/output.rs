@@ -20,7 +20,7 @@ impl From<ClientError> for DriverError {
             ClientError::Unreachable { .. } => ErrorBody::new("unreachable", message),
             ClientError::NoLeader { .. } => ErrorBody::new("no_leader", message),
             ClientError::Timeout { .. } => ErrorBody::new("timeout", message),
-            ClientError::Protocol { .. } => ErrorBody::new("protocol", message),
+            ClientError::Protocol { .. } => ErrorBody::new("unexpected_response", message),
             ClientError::Usage(_) => ErrorBody::new("usage", message),
         })
     }

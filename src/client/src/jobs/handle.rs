@@ -141,6 +141,12 @@ impl<T> JobHandle<T> {
         self.client.request::<IgnoredAny>(Method::POST, &path, &json!({})).await.map(drop)
     }
 
+    /// Deletes the job, unless a worker holds it.
+    pub async fn delete(&self) -> Result<(), ClientError> {
+        let path = format!("/v1/jobs/{}", self.id);
+        self.client.request::<IgnoredAny>(Method::DELETE, &path, &json!({})).await.map(drop)
+    }
+
     async fn next_change(&self, since: u64) -> Result<Option<AwaitedJob>, ClientError> {
         let (id, wait_ms) = (self.id, millis(LONG_POLL));
         let path =

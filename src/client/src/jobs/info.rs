@@ -56,6 +56,11 @@ pub struct JobInfo {
     pub ended_at: Option<WallMs>,
 }
 
+impl JobInfo {
+    /// A list contains only the fields that the request names.
+    pub(super) const FIELDS: &str = "id,status,kind,queue,attempts,fail_reason,progress,meta,started_at,ended_at";
+}
+
 impl JobStatus {
     /// Returns whether the job will not succeed unless a user retries the job.
     pub fn is_unsuccessful(self) -> bool {

@@ -1,9 +1,10 @@
-//! The typed API for submitting jobs, reading their results and defining schedules.
+//! The typed API for submitting jobs, finding them, reading their results and defining schedules.
 
 mod group;
 mod handle;
 mod info;
 mod limit_warnings;
+mod list;
 mod new_job;
 mod schedule;
 mod submit;
@@ -12,6 +13,7 @@ pub use group::{GroupInfo, GroupOutcome};
 pub use handle::{JobFailure, JobHandle, WaitError};
 pub use info::{JobInfo, JobStatus};
 pub(crate) use limit_warnings::LimitWarnings;
+pub use list::JobFilter;
 pub use new_job::{Kind, NewJob};
 pub use schedule::{Schedule, ScheduleInfo};
 pub use submit::{Batch, Submit};

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, Priority, Rate, Spec};
+use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, OnFailure, Priority, Rate, Spec};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, value::to_raw_value};
 
@@ -115,7 +115,13 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.backoff = Some(Backoff { base_ms: Some(millis(base)), cap_ms: Some(millis(cap)) }))
     }
 
-    /// Returns the unfinished job with this key, if there is such a job, instead of creating a job.
+    /// Sets what happens when no retries are left. By default, the job is buried, and is then still unfinished: it keeps
+    /// its [unique](Self::unique) key and blocks the jobs that wait for it. [`OnFailure::Error`] finishes the job.
+    pub fn on_failure(self, policy: OnFailure) -> Self {
+        self.customize(|spec| spec.on_failure = Some(policy))
+    }
+
+    /// Returns the unfinished job with this key, even a buried job, instead of creating a job.
     pub fn unique(self, key: &str) -> Self {
         self.customize(|spec| spec.unique = Some(key.into()))
     }
@@ -165,7 +171,8 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.lease_ms = Some(millis(duration)))
     }
 
-    /// Buries the job if its worker is lost, instead of running the job again.
+    /// Buries the job if its worker is lost, instead of running the job again. A snooze counts as a loss, and so does a
+    /// shutdown that interrupts the job or begins while the job is being claimed.
     pub fn at_most_once(self) -> Self {
         self.customize(|spec| spec.rerun_on_loss = Some(false))
     }
@@ -180,7 +187,8 @@ impl<Target> NewJob<Target> {
         self.after_success(JobRef::Named(label.into()))
     }
 
-    /// Runs the job after the earlier jobs of a group have finished.
+    /// Runs the job after the earlier jobs of a group have finished. A buried job has not finished, so see
+    /// [`on_failure`](Self::on_failure).
     pub fn after_group(self, group: &str) -> Self {
         self.after_group_outcome(group, &[])
     }

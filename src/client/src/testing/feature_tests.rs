@@ -9,7 +9,9 @@ use super::{
     TestCluster,
     tests::{Double, HOUR, doubler, statuses},
 };
-use crate::{ClientError, Failure, GroupOutcome, JobStatus, NewJob, OnConflict, SubmitOutcome, Task, Worker};
+use crate::{
+    ClientError, Failure, GroupOutcome, JobStatus, NewJob, OnConflict, OnFailure, SubmitOutcome, Task, Worker,
+};
 
 /// Fails for zero, and runs one job at a time.
 fn picky_doubler(cluster: &TestCluster) -> Worker {
@@ -88,6 +90,19 @@ async fn snooze_limit_delays_the_job_even_if_the_group_is_rejected() {
     let worker = Worker::new(client).handle(async |_: Double, _task| Err(Failure::snooze_limit("smtp", HOUR)));
     cluster.drain(&worker).await.unwrap();
     assert_eq!(statuses(&cluster), [JobStatus::Delayed, JobStatus::Delayed]);
+}
+
+#[tokio::test]
+async fn submit_with_ignored_options_warns_once_about_each() {
+    let cluster = TestCluster::new();
+    let client = cluster.client();
+    client.submit(Double(1)).retries(1).delay(HOUR).at_most_once().on_failure(OnFailure::Error).await.unwrap();
+    assert!(cluster.node.inspect(|queue| queue.warnings.reported.is_empty()));
+    for _ in 0..2 {
+        client.submit(Double(1)).limit("smtp", 1).customize(|spec| spec.lost_limit = Some(1)).await.unwrap();
+    }
+    let warnings = cluster.node.inspect(|queue| Vec::from_iter(queue.warnings.reported.clone()));
+    assert!(matches!(&warnings[..], [first, second] if first.contains("`limits`") && second.contains("`lost_limit`")));
 }
 
 #[tokio::test]

@@ -1,18 +1,22 @@
-//! Tests an application without a cluster.
+//! Tests an application, with its real client, worker, handlers and middleware.
 //!
-//! A [`TestCluster`] replaces only the network, so a test runs the real client, worker, handlers and middleware.
+//! A [`TestNode`] is a real node, and behaves exactly like production. A [`TestCluster`] is a simplified cluster in
+//! memory, which needs no binary and has a clock that the test controls.
 
 #[cfg(test)]
 mod feature_tests;
 mod group;
 mod node;
+mod process;
 mod queue;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::{sync::Arc, time::Duration};
 
 pub(crate) use node::MemoryNode;
+pub use process::TestNode;
 
 use crate::{
     Client, ClientError, JobHandle, JobStatus, Kind, Options, Worker, credential_reload::CredentialFiles,
@@ -22,9 +26,9 @@ use crate::{
 /// An in-memory cluster with a clock that moves only when you [advance](TestCluster::advance) it.
 ///
 /// The cluster supports queues, priorities, delays, retries, unique keys, conflict policies, dependencies, groups,
-/// cancellation, progress, logs and checkpoints. The cluster does not enforce limit groups, and logs a warning for a
-/// job that has one. As in a real cluster, a [`Worker`] never receives a job that requests resources. Tenants do not take
-/// turns, leases do not expire, and a schedule runs only through [`Client::run_schedule`].
+/// cancellation, progress, logs and checkpoints. As in a real cluster, a [`Worker`] never receives a job that requests
+/// resources. Limit groups are not enforced, leases do not expire, and a schedule runs only through
+/// [`Client::run_schedule`]. The cluster warns about each option that it ignores. Use a [`TestNode`] to test those.
 #[derive(Clone, Default)]
 pub struct TestCluster {
     node: Arc<MemoryNode>,

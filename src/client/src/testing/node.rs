@@ -167,6 +167,7 @@ fn route_schedule(queue: &mut Queue, head: &Parts, name: String, action: &[&str]
     if head.method == "PUT" && action.is_empty() {
         let mut schedule: ScheduleRequest = decode(body)?;
         schedule.clone().into_queue()?;
+        queue.warnings.warn("the test cluster ignores a schedule's timing; call run_schedule or use a TestNode");
         schedule.paused = schedule.paused.or_else(|| queue.schedules.get(&name)?.paused);
         queue.schedules.insert(name, schedule);
         return Ok(json!({}));
@@ -221,6 +222,6 @@ fn decode_segment(segment: &str) -> String {
 
 fn unsupported(head: &Parts) -> ErrorBody {
     let message =
-        format!("cannot serve {} {}: the test cluster lacks this route; use a real node", head.method, head.uri.path());
+        format!("cannot serve {} {}: the test cluster lacks this route; use a TestNode", head.method, head.uri.path());
     ErrorBody::new("not_found", message)
 }

@@ -9,7 +9,7 @@ use raftq_api::{
 };
 use serde_json::value::RawValue;
 
-use super::group::Group;
+use super::{group::Group, warnings::Warnings};
 use crate::{JobStatus, request::millis};
 
 const BACKOFF_BASE_MS: u64 = 30_000;
@@ -20,6 +20,7 @@ pub(crate) struct Queue {
     pub jobs: Vec<Job>,
     pub schedules: BTreeMap<String, ScheduleRequest>,
     pub now_ms: u64,
+    pub warnings: Warnings,
     leases: u64,
 }
 
@@ -56,7 +57,7 @@ pub(super) type Submitted = Result<(JobId, SubmitOutcome), ErrorBody>;
 impl Default for Queue {
     fn default() -> Self {
         let now_ms = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-        Self { jobs: Vec::new(), schedules: BTreeMap::new(), now_ms, leases: 0 }
+        Self { jobs: Vec::new(), schedules: BTreeMap::new(), now_ms, warnings: Warnings::default(), leases: 0 }
     }
 }
 
@@ -166,7 +167,9 @@ impl Queue {
                 let is_accepted = match job(id).status {
                     JobStatus::Success => accept.success || accept.is_empty(),
                     JobStatus::Error => accept.error || accept.is_empty(),
-                    JobStatus::Canceled => accept.canceled,
+                    JobStatus::Canceled => return (!accept.canceled).then_some(JobStatus::Canceled),
+                    // A cleanup job does not wait for a retry.
+                    _ if job(id).awaits_retry() && accept.error && !accept.success => true,
                     _ => return Some(JobStatus::Blocked),
                 };
                 (!is_accepted).then_some(JobStatus::Error)
@@ -185,12 +188,7 @@ impl Queue {
 
     fn submit_one(&mut self, spec: &Spec, request: &SubmitRequest, earlier: &[Submitted]) -> Submitted {
         spec.clone().into_queue()?.check()?;
-        if !spec.limits.is_empty() {
-            tracing::warn!(limits = ?spec.limits, "the test cluster does not enforce limit groups");
-        }
-        if !spec.resources.is_empty() {
-            tracing::warn!("the job will not run, because no worker of the test cluster offers resources");
-        }
+        self.warnings.check(spec);
         let start_ms = spec.run_at_ms.unwrap_or(self.now_ms.saturating_add(spec.delay_ms.unwrap_or(0)));
         let policy =
             spec.on_conflict.unwrap_or(if request.once { OnConflict::SkipSucceeded } else { OnConflict::Keep });
@@ -327,6 +325,10 @@ impl Job {
         self.ready_at_ms = now_ms.saturating_add(call.delay_ms.unwrap_or(0));
         self.status = match (&*call.verb, call.outcome.as_deref()) {
             _ if self.status == JobStatus::Canceling => JobStatus::Canceled,
+            ("release", _) if self.status == JobStatus::Running && self.spec.rerun_on_loss == Some(false) => {
+                self.fail_reason = Some("lost_contact".into());
+                self.failed_status()
+            }
             ("release", _) => JobStatus::Queued,
             ("bury", _) => {
                 self.is_on_hold = true;
@@ -340,10 +342,14 @@ impl Job {
         };
     }
 
+    fn failed_status(&self) -> JobStatus {
+        if self.spec.on_failure == Some(OnFailure::Error) { JobStatus::Error } else { JobStatus::Buried }
+    }
+
     fn fail(&mut self, call: LeaseItem, now_ms: u64) -> JobStatus {
         (self.fail_reason, self.error) = (call.fail_reason, call.error);
         if call.retryable == Some(false) || self.failures >= self.spec.retries.unwrap_or(0) {
-            return if self.spec.on_failure == Some(OnFailure::Error) { JobStatus::Error } else { JobStatus::Buried };
+            return self.failed_status();
         }
         let backoff = self.spec.backoff.unwrap_or_default();
         let grown = backoff.base_ms.unwrap_or(BACKOFF_BASE_MS).saturating_mul(2_u64.saturating_pow(self.failures));

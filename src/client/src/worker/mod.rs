@@ -85,7 +85,8 @@ impl Worker {
         Self { id: Some(id.into()), ..self }
     }
 
-    /// Adds a queue to serve. Without this call, the worker serves the [`Kind::QUEUE`] of each handler.
+    /// Serves this queue instead of the default, which is the [`Kind::QUEUE`] of each handler. Call this method once for
+    /// each queue, including any default queue that the worker should still serve.
     pub fn queue(mut self, queue: &str) -> Self {
         self.queues.insert(queue.into());
         self

@@ -18,6 +18,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
+use super::Authority;
+
 /// How long to wait for a lookup if earlier addresses are cached.
 const CACHED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -35,6 +37,24 @@ pub async fn resolve(name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
+/// Starts a lookup, so that the node's addresses are cached before the first connection needs them.
+pub fn resolve_in_background(node: &Authority) {
+    if !node.is_socket() && node.as_str().parse::<SocketAddr>().is_err() {
+        // The first connection repeats a lookup that could not start.
+        let _ = RESOLVER.start_lookup(node.as_str());
+    }
+}
+
+/// Returns how many addresses the node's name had at the last lookup, and at least 1.
+pub fn address_count(node: &Authority) -> usize {
+    RESOLVER.lock().get(node.as_str()).and_then(|entry| entry.last.as_ref()).map_or(1, Vec::len).max(1)
+}
+
+/// Makes `address` the last choice for future connections to the node.
+pub fn demote_address(node: &Authority, address: SocketAddr) {
+    RESOLVER.demote(node.as_str(), address);
+}
+
 type LookupFn = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 struct Resolver {
@@ -46,6 +66,8 @@ struct Resolver {
 struct CacheEntry {
     last: Option<Vec<SocketAddr>>,
     asking: Option<PendingLookup>,
+    /// The addresses at which a request has failed, with the latest failure last.
+    demoted: Vec<SocketAddr>,
 }
 
 /// A lookup in progress.
@@ -71,10 +93,21 @@ impl Resolver {
                 Err(Arc::new(io::Error::new(io::ErrorKind::TimedOut, "no response from any name server")))
             }
         };
-        match (answer, last) {
-            (Ok(found), _) => Ok(found),
-            (Err(_), Some(last)) => Ok(last),
-            (Err(error), None) => Err(io::Error::new(error.kind(), error.to_string())),
+        let mut found = match (answer, last) {
+            (Ok(found), _) => found,
+            (Err(_), Some(last)) => last,
+            (Err(error), None) => return Err(io::Error::new(error.kind(), error.to_string())),
+        };
+        if let Some(entry) = self.lock().get(name) {
+            found.sort_by_key(|address| entry.demoted.iter().position(|demoted| demoted == address));
+        }
+        Ok(found)
+    }
+
+    fn demote(&self, name: &str, address: SocketAddr) {
+        if let Some(CacheEntry { last: Some(current), demoted, .. }) = self.lock().get_mut(name) {
+            demoted.retain(|other| *other != address && current.contains(other));
+            demoted.push(address);
         }
     }
 

@@ -4,7 +4,8 @@
 //! - It rejects self-connections. If a node is down and its port is in the ephemeral range, an outgoing connection to
 //!   the node can be assigned that same port, which would prevent the node from listening on it.
 //! - It does not wait long for an unresponsive name server (`dns`).
-//! - If a host has several addresses, each address gets a share of the timeout.
+//! - If a host has several addresses, each address gets a share of the timeout, and addresses at which a request has
+//!   failed come last.
 
 mod authority;
 pub mod connection;
@@ -22,6 +23,7 @@ use tokio::{
 pub use self::{
     authority::{Authority, socket_path},
     connection::NodeConnection,
+    dns::{address_count, demote_address, resolve_in_background},
     listener::{ConnectionPermit, Listener},
     unix::connect_to_socket,
 };

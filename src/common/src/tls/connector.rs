@@ -147,7 +147,9 @@ impl AsyncWrite for NodeStream {
 }
 
 impl Connection for NodeStream {
+    /// Attaches the peer's [`std::net::SocketAddr`], because a name can have several addresses.
     fn connected(&self) -> Connected {
-        Connected::new()
+        let Either::Left(stream) = &self.0 else { return Connected::new() };
+        stream.socket().peer_addr().map_or_else(|_| Connected::new(), |peer| Connected::new().extra(peer))
     }
 }

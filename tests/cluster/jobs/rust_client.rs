@@ -1,0 +1,126 @@
+//! The Rust client's typed API on a `TestNode`. Tests that also run on a `TestCluster` keep that model faithful.
+
+use std::{io::ErrorKind, net::TcpStream, time::Duration};
+
+use raftq_client::{
+    Batch, Client, Failure, JobFilter, JobHandle, JobStatus, Kind, NewJob, OnFailure, WaitError, Worker,
+    api::{Depends, FinalStatuses, JobRef},
+    testing::{TestCluster, TestNode},
+};
+use serde::{Deserialize, Serialize};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const PATIENCE: Duration = Duration::from_secs(120);
+
+#[derive(Serialize, Deserialize)]
+enum Step {
+    Succeed,
+    Fail,
+    Snooze,
+}
+
+impl Kind for Step {
+    const NAME: &'static str = "step";
+    const QUEUE: &'static str = "steps";
+    type Output = ();
+}
+
+async fn start_node() -> TestNode {
+    TestNode::start_binary(env!("CARGO_BIN_EXE_raftq")).await.expect("a node")
+}
+
+async fn final_status(job: &JobHandle<()>) -> JobStatus {
+    match job.wait_timeout(PATIENCE).await {
+        Ok(()) => JobStatus::Success,
+        Err(WaitError::Failed(failure)) => failure.status,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>> {
+    let finished = client.submit(Step::Fail).group("album").on_failure(OnFailure::Error).await?;
+    let after_group = client.submit(Step::Succeed).after_group("album").await?;
+    let buried = client.submit(Step::Fail).await?;
+    let accept = FinalStatuses { error: true, ..FinalStatuses::default() };
+    let on_error = Depends { on: JobRef::Id(buried.id()), accept };
+    let cleanup = client.submit(Step::Succeed).customize(|spec| spec.depends.push(on_error)).await?;
+    let canceled = client.submit(Step::Succeed).delay(HOUR).await?;
+    let after_canceled = client.submit(Step::Succeed).after(canceled.id()).await?;
+    canceled.cancel().await?;
+    let snoozed_once = client.submit(Step::Snooze).at_most_once().await?;
+
+    let worker = Worker::new(client).handle(async |step, _task| match step {
+        Step::Succeed => Ok(()),
+        Step::Fail => Err("broken".into()),
+        Step::Snooze => Err(Failure::snooze(HOUR)),
+    });
+    let mut statuses = Vec::new();
+    let collect = async {
+        for job in [finished, after_group, buried, cleanup, after_canceled, snoozed_once] {
+            statuses.push(final_status(&job).await);
+        }
+    };
+    worker.run_until(collect).await?;
+    Ok(statuses)
+}
+
+#[tokio::test]
+async fn fail_jobs_in_memory_and_on_node_gives_same_statuses() -> anyhow::Result<()> {
+    use JobStatus::{Buried, Canceled, Error, Success};
+    let node = start_node().await;
+    for client in [node.client(), TestCluster::new().client()] {
+        assert_eq!(run_failure_scenarios(client).await?, [Error, Success, Buried, Success, Canceled, Buried]);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn list_and_count_across_pages_apply_the_filter() -> anyhow::Result<()> {
+    let node = start_node().await;
+    let client = node.client();
+    let batch: Batch = (0..1001).map(|_| NewJob::new(&Step::Succeed).group("a&b")).collect();
+    client.submit_batch(batch).await?;
+    let last = client.submit(Step::Fail).delay(HOUR).meta("user", 7).await?;
+
+    let all = JobFilter::new().queue(Step::QUEUE);
+    let delayed = all.clone().status(JobStatus::Delayed).status(JobStatus::Buried);
+    for (filter, expected) in [
+        (all.clone(), 1002),
+        (all.clone().limit(1001), 1001),
+        (all.clone().limit(0), 0),
+        (all.clone().group("a&b"), 1001),
+        (all.clone().expression(r#"kind = "other""#), 0),
+        (delayed, 1),
+    ] {
+        let found = (client.list_jobs(filter.clone()).await?.len(), client.count_jobs(filter.clone()).await?);
+        assert_eq!(found, (expected, expected), "{filter:?}");
+    }
+    let newest = client.list_jobs(all.clone().newest_first().limit(1)).await?;
+    assert_eq!(format!("{newest:?}"), format!("{:?}", [last.info().await?]));
+
+    last.delete().await?;
+    assert_eq!(client.count_jobs(all.clone()).await?, 1001);
+    assert_eq!(client.list_jobs(all.expression("=")).await.expect_err("no expression").code(), Some("invalid"));
+    Ok(())
+}
+
+#[test]
+fn test_node_outlives_starting_thread_and_stops_on_drop() -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let node = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(start_node())).join().expect("a node"));
+    assert_eq!(runtime.block_on(node.client().count_jobs(JobFilter::new()))?, 0);
+    let mut connection = TcpStream::connect(node.address().trim_start_matches("http://"))?;
+    drop(node);
+    connection.set_read_timeout(Some(PATIENCE))?;
+    let end = std::io::Read::read(&mut connection, &mut [0]).map_err(|error| error.kind());
+    assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn start_test_node_with_unusable_binary_explains_the_failure() {
+    for (binary, hint) in [("/nonexistent/raftq", "set RAFTQ_BIN"), ("false", "it exited")] {
+        let error = TestNode::start_binary(binary).await.err().expect("no node");
+        assert!(error.to_string().contains(hint), "{error}");
+    }
+}
