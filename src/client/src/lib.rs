@@ -372,7 +372,8 @@ impl Client {
                     tries.record_redirect().await?;
                 }
                 RetryDecision::Retry(why) => {
-                    if matches!(why, retry::RetryReason::NotSent(_)) && tries.led_to.as_ref() == Some(&node) {
+                    let is_missing = matches!(why, retry::RetryReason::NotSent(_) | retry::RetryReason::Foreign(_));
+                    if is_missing && tries.led_to.as_ref() == Some(&node) {
                         self.shared.nodes.mark_unreachable(&node);
                     }
                     tries.forwards = false;

@@ -79,10 +79,11 @@ pub(super) fn decide(call: &Call, outcome: Result<Answer, TransportError>) -> Re
     }
 }
 
-/// Returns whether the response is another server's web page, such as a maintenance notice with status 200.
+/// Returns whether the response is another server's page, such as a maintenance notice with status 200.
 pub(super) fn is_foreign_page(headers: &HeaderMap) -> bool {
-    let is_html = headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
-    is_html && !headers.contains_key(INDEX_HEADER)
+    let media_type = headers.get(header::CONTENT_TYPE);
+    media_type.is_some_and(|value| !value.as_bytes().starts_with(b"application/json"))
+        && !headers.contains_key(INDEX_HEADER)
 }
 
 pub(super) fn decide_foreign(status: StatusCode) -> RetryDecision {
