@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from runner.clients import Client, driver_command, find_clients
+from runner.clients import PARTIAL_CLIENTS, Client, driver_command, find_clients
 from runner.cluster import Cluster
 from runner.scenario import Scenario
 
@@ -20,6 +20,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     for name in selected:
         if name not in clients:
             raise pytest.UsageError(f"cannot find the client {name}: expected one of {', '.join(clients)}")
+    included = [name for marker in metafunc.definition.iter_markers("also") for name in marker.args]
+    selected = [name for name in selected if name not in PARTIAL_CLIENTS or name in included]
     if "client" in metafunc.fixturenames:
         metafunc.parametrize("client", [clients[name] for name in selected], ids=selected, indirect=True)
     if "peer" in metafunc.fixturenames:

@@ -41,6 +41,8 @@ def describe_error(error: BaseException) -> Json:
             return {"code": "job_failed", "message": str(error), "details": details}
         case raftq.Unreachable():
             return {"code": "unreachable", "message": str(error)}
+        case raftq.BadAnswer():
+            return {"code": "unexpected_response", "message": str(error)}
         case TimeoutError():
             return {"code": "wait_timeout", "message": str(error)}
     return {"code": "unexpected", "message": repr(error)}

@@ -3,36 +3,43 @@
 import json
 import os
 import subprocess
+import sys
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from .cluster import REPOSITORY
+from .cluster import REPOSITORY, binary
 
 SCRIPT = "conformance-driver"
-PYTHON_SCRIPT = Path(__file__).resolve().parents[1] / "python" / SCRIPT
+SUITE = Path(__file__).resolve().parents[1]
+PYTHON_SCRIPT = SUITE / "python" / SCRIPT
+PYTHON_DRIVERS = {"python": "driver.py", "asyncio": "asyncio_driver.py"}
+#: These clients have their own transport but only part of the driver protocol, so a scenario has to opt in.
+PARTIAL_CLIENTS = ("cli", "asyncio")
 
 
 @dataclass(frozen=True)
 class Client:
+    name: str
     directory: Path
-
-    @property
-    def name(self) -> str:
-        return self.directory.name
 
 
 def find_clients() -> dict[str, Client]:
     """Returns the clients in the repository and in `RAFTQ_CONFORMANCE_CLIENTS`, by name."""
     directories = [REPOSITORY / "clients/python", *sorted(script.parent for script in REPOSITORY.glob(f"clients/*/{SCRIPT}"))]
     directories += [Path(path).resolve() for path in os.environ.get("RAFTQ_CONFORMANCE_CLIENTS", "").split(":") if path]
-    return {directory.name: Client(directory) for directory in directories}
+    clients = {directory.name: Client(directory.name, directory) for directory in directories}
+    return clients | {"cli": Client("cli", SUITE / "cli"), "asyncio": Client("asyncio", clients["python"].directory)}
 
 
 @cache
 def driver_command(client: Client) -> tuple[str, ...]:
     """Builds the client's driver, and returns the driver's command line."""
-    script = [PYTHON_SCRIPT, client.directory] if client.name == "python" else [client.directory / SCRIPT]
+    if client.name == "cli":
+        return (sys.executable, str(client.directory / "cli_driver.py"), str(binary()))
+    script: list[Path | str] = [client.directory / SCRIPT]
+    if client.name in PYTHON_DRIVERS:
+        script = [PYTHON_SCRIPT, client.directory, PYTHON_DRIVERS[client.name]]
     output = subprocess.run(script, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE).stdout
     try:
         return tuple(json.loads(output))

@@ -2,6 +2,8 @@
 
 import itertools
 import json
+import os
+import signal
 import subprocess
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -18,7 +20,9 @@ class Driver:
     """A running driver process."""
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, start_new_session=True
+        )
         self._ids = itertools.count(1)
         self._responses: dict[int, Json] = {}
         self._events: list[Json] = []
@@ -53,7 +57,9 @@ class Driver:
         return self._process.wait(PATIENCE_S)
 
     def close(self) -> None:
-        self._process.kill()
+        # The group includes the commands that the CLI's driver has started.
+        with suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
         assert self._process.stdin
         with suppress(BrokenPipeError):

@@ -24,6 +24,11 @@ class Response:
         return cls.of({"error": api_error(code, details)}, status)
 
     @classmethod
+    def foreign(cls, status: int) -> "Response":
+        """A response of a proxy or an unrelated server."""
+        return cls(status, f"<h1>Status {status}</h1>".encode(), {"content-type": "text/html"})
+
+    @classmethod
     def redirect(cls, address: str, target: str) -> "Response":
         response = cls.error(307, "not_leader", {"leader": {"id": 1, "api": address}})
         response.headers["location"] = f"http://{address}{target}"

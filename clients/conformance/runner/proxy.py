@@ -19,7 +19,7 @@ from .cluster import HOST
 from .messages import Request, Response
 from .polling import until
 
-HOP_HEADERS = ("connection", "content-length", "transfer-encoding", "expect")
+HOP_HEADERS = ("connection", "content-length", "transfer-encoding", "expect", "host")
 
 Match = Callable[[Request], object]
 #: Passes a request to the next rule or to the node. Returns `None` if there is no response.
@@ -61,7 +61,10 @@ class Gate:
 
 
 class Proxy:
-    def __init__(self, nodes: Iterable[str], host: str = HOST, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self, nodes: Iterable[str], host: str = HOST, tls: ssl.SSLContext | None = None, *, name: str | None = None, port: int = 0
+    ) -> None:
+        """Listens on `host`. With a `name`, the proxy's addresses and redirects use that hostname."""
         #: The address of each node's listener, by the node's own address.
         self.addresses: dict[str, str] = {}
         self._tls = tls
@@ -73,9 +76,9 @@ class Proxy:
         self._connections: list[socket.socket] = []
         self._closed = False
         for node in nodes:
-            listener = socket.create_server((host, 0), backlog=1024)
+            listener = socket.create_server((host, port), backlog=1024)
             self._listeners.append(listener)
-            self.addresses[node] = f"{host}:{listener.getsockname()[1]}"
+            self.addresses[node] = f"{name or host}:{listener.getsockname()[1]}"
             threading.Thread(target=self._accept, args=(listener, node), daemon=True).start()
 
     def requests(self, match: Match = bool) -> list[Request]:
@@ -120,6 +123,9 @@ class Proxy:
 
     def refuse_connections(self) -> None:
         _shut_down(self._listeners)
+
+    def break_connections(self) -> None:
+        _shut_down(list(self._connections))
 
     def close(self) -> None:
         with self._lock:
@@ -168,7 +174,8 @@ class Proxy:
             upstream.request(request.method, request.target, request.body or None, headers)
             # A disconnect must reach the node, because that is how a client cancels a long poll.
             readable, _, _ = select.select([upstream.sock, client], [], [])
-            if client in readable and not client.recv(1, socket.MSG_PEEK):
+            # A TLS socket can't peek, so this looks at the underlying socket.
+            if client in readable and not socket.socket.recv(client, 1, socket.MSG_PEEK):
                 return None
             response = upstream.getresponse()
             end_to_end = [(name.lower(), value) for name, value in response.getheaders() if name.lower() not in HOP_HEADERS]

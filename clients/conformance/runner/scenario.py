@@ -4,9 +4,9 @@ import functools
 import socket
 import uuid
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from .clients import Client, driver_command
 from .cluster import Cluster, clean_environment
@@ -14,6 +14,8 @@ from .driver import Driver
 from .messages import Json
 from .polling import PATIENCE_S, until
 from .proxy import Proxy
+
+T = TypeVar("T")
 
 #: Long enough that a lease neither expires nor needs a renewal during a scenario.
 LONG_LEASE_MS = 3_600_000
@@ -43,13 +45,17 @@ class Scenario:
     def close(self) -> None:
         self._resources.close()
 
+    def enter(self, resource: AbstractContextManager[T]) -> T:
+        """Keeps a resource open until the scenario ends or starts over."""
+        return self._resources.enter_context(resource)
+
     def address(self, node: int) -> str:
         """The proxy's address for a node."""
         return self.proxy.addresses[self.cluster.addresses[node]]
 
     def closed_address(self) -> str:
         """An address that refuses connections. The port stays reserved, so no other process can listen there."""
-        reservation = self._resources.enter_context(socket.socket())
+        reservation = self.enter(socket.socket())
         reservation.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{reservation.getsockname()[1]}"
 

@@ -119,9 +119,10 @@ def test_large_concurrent_submits_stay_within_request_limit(scenario: Scenario) 
     assert max(len(request.body) for request in scenario.proxy.requests()) <= 8 << 20
 
 
+@pytest.mark.parametrize("response", [Response.error(413, "too_large"), Response.foreign(413)], ids=["node", "proxy"])
 @timing_sensitive
-def test_merged_request_rejected_as_too_large_is_split(scenario: Scenario) -> None:
-    rejection = scenario.proxy.respond(is_merged, Response.error(413, "too_large"))
+def test_merged_request_rejected_as_too_large_is_split(scenario: Scenario, response: Response) -> None:
+    rejection = scenario.proxy.respond(is_merged, response)
     calls = submit_concurrently(scenario, scenario.driver(), numbered_submissions(scenario, range(16)))
     assert_each_caller_has_own_job(scenario, calls)
     assert rejection.hits

@@ -14,7 +14,6 @@ RETRYABLE = {
     "timeout": Response.error(504, "timeout"),
     "outcome_unknown": Response.error(504, "outcome_unknown"),
     "internal": Response.error(500, "internal"),
-    "bad_gateway": Response(502, b"<h1>Bad Gateway</h1>", {"content-type": "text/html"}),
 }
 FINAL_CODES_BY_STATUS = {
     400: ["invalid"],
