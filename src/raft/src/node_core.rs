@@ -105,6 +105,8 @@ pub struct NodeCore {
     pub snapshot_transfers: Arc<SnapshotTransfers>,
     /// Members that have requested permission to stop.
     pub stop_requests: StopRequests,
+    /// The last term in which this node led and found a successor that Raft has not seen, because the disk is stuck.
+    pub deposed_term: AtomicU64,
 
     // Follower state.
     pub acknowledged: LastAck,
@@ -144,7 +146,10 @@ impl NodeCore {
     pub fn leader(&self) -> Option<KnownLeader> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let id = metrics.current_leader.filter(|&id| id == self.options.id || self.has_recent_leader_contact())?;
+        let id = metrics.current_leader.filter(|&id| match id == self.options.id {
+            true => !self.is_deposed(metrics.vote.leader_id.term),
+            false => self.has_recent_leader_contact(),
+        })?;
         let member = metrics.membership_config.membership().get_node(&id)?.clone();
         Some(KnownLeader { id, member })
     }
@@ -170,7 +175,21 @@ impl NodeCore {
         if !metrics.state.is_leader() || metrics.running_state.is_err() || !metrics.vote.committed {
             return None;
         }
-        Some(metrics.vote.leader_id)
+        Some(metrics.vote.leader_id).filter(|leader| !self.is_deposed(leader.term))
+    }
+
+    pub(crate) fn is_deposed(&self, term: u64) -> bool {
+        term <= self.deposed_term.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node is the leader and has applied all entries of earlier leaders.
+    pub(crate) fn has_taken_over(&self) -> bool {
+        let Some(leader) = self.own_leadership() else { return false };
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        // A new leader first writes an entry in its new term.
+        let applied = metrics.last_applied.as_ref().map(|last| last.committed_leader_id().term);
+        applied == Some(leader.term)
     }
 
     /// Proposes a request. Every request enters the log through this method, regardless of its origin.
@@ -209,13 +228,13 @@ impl NodeCore {
         let level = self.replica.summary().feature_level;
         if level < self.replica.knows {
             request.command.downgrade(level.rules());
-            request.command.refuse_newer(level);
+            request.command.refuse_newer_with(level, &|refusal| self.explain_level_refusal(refusal));
             if !level.rules().bounded_job_texts && is_large_batch(&mut request.command) {
                 let reading = self.replica.read();
                 rewrite_large_batch(&mut request.command, reading.state(), &reading);
             }
             if let Err(refusal) = request.command.check_level(level) {
-                return Ok(Err(refusal));
+                return Ok(Err(self.explain_level_refusal(refusal)));
             }
         }
         Ok(Ok((proposals, request)))
@@ -233,7 +252,7 @@ impl NodeCore {
                 let level = self.replica.summary().feature_level;
                 if level < self.replica.knows {
                     request.command.downgrade(level.rules());
-                    request.command.refuse_newer(level);
+                    request.command.refuse_newer_with(level, &|refusal| self.explain_level_refusal(refusal));
                 }
                 // Check the size locally, because the leader could only report a generic failure.
                 let (request, _) = handle::encode(request).await?;

@@ -230,6 +230,10 @@ rules! {
     12 => {
         /// While tokens are required, a request that reached the API without a token is rejected.
         anonymous_requests_are_rejected,
+        /// A job's history records that the job may have run if its worker was lost after prefetching it.
+        lost_prefetch_is_recorded,
+        /// A token can have the role `backup`.
+        backup_role,
     }
 }
 

@@ -88,6 +88,8 @@ pub const WORKER_SILENCE_MS: u64 = 70_000;
 pub const POOL_SIZE_MAX: u32 = 10_000;
 pub const POOL_TIMEOUT_MS_MIN: u64 = 100;
 pub const POOL_TIMEOUT_MS_MAX: u64 = 3_600_000;
+/// Replaces an output that would exceed the job's size limit. The placeholder does not count toward that limit.
+pub const OUTPUT_OMITTED: &str = "... omitted: the job has kept all that it may ...";
 pub const LIVE_JOBS_MAX_MAX: u64 = 1_000_000_000;
 /// The number of jobs archived per call, and of deadlines handled per tick. An entry must not delay later entries.
 pub const AUTOARCHIVE_CHUNK: u32 = 10_000;

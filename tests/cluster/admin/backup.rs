@@ -18,6 +18,23 @@ use crate::harness::{Call, Cluster, Node, Process, World, eventually};
 const SOON: Duration = Duration::from_secs(20);
 
 #[test]
+fn restore_with_configuration_files_from_after_a_replacement_succeeds() {
+    let old = Cluster::of_one();
+    let file = old.directory().join("queue.raftq");
+    succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
+
+    let mut new = Cluster::builder().lay_out();
+    new.recruit(4, 3);
+    new.nodes.iter().for_each(|node| node.start_with(&[]));
+    new.nodes.iter().for_each(|node| drop(new.status(node)));
+    succeeds(&new, &["cluster", "restore", text(&file)]);
+    new.settle();
+    let members = new.status(new.node(4))["members"].clone();
+    let ids: Vec<&Value> = members.as_array().expect("a list").iter().map(|member| &member["id"]).collect();
+    assert_eq!(ids, [1, 2, 4]);
+}
+
+#[test]
 fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     let old = Cluster::start();
     let world = World::new(&old, "q");

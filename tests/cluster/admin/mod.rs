@@ -6,4 +6,5 @@ mod dns;
 mod machine;
 mod members;
 mod recovery;
+mod settings;
 mod systemd;

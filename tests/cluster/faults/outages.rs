@@ -82,11 +82,9 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     let later = answer.ok()["results"][0]["id"].as_u64().expect("accepted");
     assert_eq!(later, id + 1, "the write was taken twice");
     eventually("another node leads", SOON, || (cluster.leader().id != hung.id).then_some(()));
+    eventually("the old leader finds its successor", SOON, || (cluster.status(hung)["role"] != "leader").then_some(()));
     hung.mend(Fault::HungDisk);
-    if hung.exited().is_some() {
-        // The node is allowed to exit if it cannot transfer leadership in time.
-        hung.wait_exit(SOON);
-    }
+    assert_eq!(hung.exited(), None, "{}", hung.log());
     cluster.heal();
     agree(&cluster, SOON);
 }

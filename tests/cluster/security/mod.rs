@@ -1,6 +1,7 @@
 //! TLS and tokens.
 
 mod insecure;
+mod local_users;
 mod restarts;
 mod rotation;
 pub mod tls;

@@ -251,3 +251,20 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let (_, said) = Process::said(&cluster, &["--token-file", text(&ops), "token", "revoke", "--user", "gnoe"]);
     assert!(said.contains("gnoe has no tokens"), "{said}");
 }
+
+#[test]
+fn backup_role_permits_only_backups() {
+    let (cluster, ops) = guarded();
+    let create =
+        |name: &str, role: &str| make(&cluster, name, with(&cluster, &ops, &["token", "create", name, "--role", role]));
+    let (vault, operator) = (create("vault", "backup"), create("operator", "operate"));
+    let file = cluster.directory().join("queue.raftq");
+    assert_ne!(with(&cluster, &operator, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
+    assert_eq!(with(&cluster, &vault, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
+    assert_eq!(Process::output(&cluster, &["cluster", "verify", text(&file)]).0, Some(0));
+    for command in [&["list"][..], &["submit", "--", "true"], &["token", "list"], &["cluster", "restore", text(&file)]]
+    {
+        assert_ne!(with(&cluster, &vault, command).0, Some(0), "{command:?}");
+    }
+    assert_ne!(with(&cluster, &ops, &["token", "create", "part", "--role", "backup", "--queue", "a"]).0, Some(0));
+}

@@ -123,6 +123,10 @@ impl Model {
             if matches!(of.status, OpStatus::Running(_)) {
                 (of.attempts, of.exec_at) = (of.attempts - 1, None);
                 of.status = OpStatus::Reserved(lease.clone());
+                if self.level.rules().lost_prefetch_is_recorded {
+                    let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());
+                    self.remember(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
+                }
             }
         }
         self.remember_started(id, op, "lost_contact", &FinishReport::default());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::job_actions::PoolView;
+use super::{job_actions::PoolView, queue_admin::NoticeView};
 
 /// One node's view of the cluster and of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,11 @@ pub struct ClusterStatus {
     pub auth: Option<String>,
     /// An address that other machines can reach without a token.
     pub open: Option<String>,
+    /// The local users that the node admits without a token: `owner`, `group:NAME` or `everyone`. `None` if the node
+    /// has no such setting, and therefore admits everyone.
+    pub local_users: Option<String>,
+    /// Warnings about who can control the cluster through this node.
+    pub notes: Vec<NoticeView>,
     pub applied: u64,
     pub committed: u64,
     /// The state hash at the last applied entry.

@@ -3,7 +3,7 @@
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use super::cluster_status::MemberView;
+use super::{cluster_status::MemberView, queue_admin::NoticeView};
 
 /// The response of GET /v1/health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,8 @@ pub struct HealthResponse {
     pub text: String,
     /// The problems, most severe first.
     pub problems: Vec<HealthProblemView>,
+    /// Warnings about who can control the cluster. They do not affect `level` or `text`.
+    pub notes: Vec<NoticeView>,
     pub members: Vec<MemberView>,
 }
 

@@ -60,7 +60,7 @@ pub struct PolicyResponse {
     pub notice: Option<NoticeView>,
 }
 
-/// Reports an effect of a change that the client did not request.
+/// A message that accompanies a response, such as an effect of a change that the client did not request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NoticeView {

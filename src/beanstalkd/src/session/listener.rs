@@ -157,7 +157,12 @@ impl ClientStream {
     pub fn serve(self, door: &Arc<BridgeState>, sessions: &TaskTracker, stop: &CancellationToken) {
         let (door, stop) = (Arc::clone(door), stop.clone());
         match self {
-            ClientStream::Tcp(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
+            ClientStream::Tcp(stream) => drop(sessions.spawn(async move {
+                if stop.run_until_cancelled(door.admits(&stream)).await == Some(true) {
+                    connection::serve(door, stream, stop).await;
+                }
+            })),
+            // The permissions of the socket's file decide.
             ClientStream::Unix(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
         }
     }

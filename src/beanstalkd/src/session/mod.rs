@@ -5,6 +5,7 @@
 
 mod connection;
 pub mod listener;
+mod local_users;
 pub mod reservations;
 pub mod state;
 pub mod stats;

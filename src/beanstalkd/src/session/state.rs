@@ -14,6 +14,7 @@ use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    local_users::LocalUserCheck,
     reservations::{LEASE_MAX, Reservation, Reservations, SessionId},
     tubes::Tubes,
 };
@@ -55,6 +56,7 @@ pub struct BridgeState {
     pub id: u64,
     /// Whether new jobs are rejected.
     pub is_draining: AtomicBool,
+    pub local_users: LocalUserCheck,
     // Both locks are held only briefly, and never across an await.
     held: Arc<Mutex<Reservations>>,
     tubes: Mutex<Tubes>,
@@ -97,6 +99,7 @@ impl BridgeState {
             counters: Counters::default(),
             started: Instant::now(),
             id: rand::random(),
+            local_users: LocalUserCheck::default(),
             is_draining: AtomicBool::new(false),
             held,
             tubes: Mutex::default(),

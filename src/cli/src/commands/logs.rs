@@ -267,8 +267,8 @@ async fn print_stream(
                 return Ok(None);
             }
             StreamChunk::Bytes { begins, bytes, total, of, absent: members } => {
+                *absent = members.or(absent.take());
                 if begins > at && !(at == 0 && selection.tail.is_some()) {
-                    *absent = members.or(absent.take());
                     let line_end = if at == 0 { "" } else { "\n" };
                     sink.put(format!("{line_end}... omitting {} bytes ...\n", begins - at).as_bytes())?;
                     if selection.pattern.is_some() {

@@ -21,6 +21,10 @@ pub struct NodeArgs {
     /// Allow other machines to reach the cluster without TLS
     #[arg(help_heading = "Network", long)]
     insecure: bool,
+    /// Users of this machine that the node admits without a token: owner, group:NAME or everyone [default: owner for a
+    /// node that was created without a configuration file, otherwise everyone]
+    #[arg(help_heading = "Network", long, value_name = "WHO")]
+    local_users: Option<String>,
     /// Highest feature level that this node allows. Pin the level while you might still downgrade [default: no limit]
     #[arg(help_heading = "Upgrades and recovery", long, value_name = "N")]
     feature_level_max: Option<u32>,
@@ -239,6 +243,7 @@ impl NodeArgs {
             output: self.output.into(),
             log: config::RawLogging { level: self.log_level, format: self.log_format },
             insecure: self.insecure.then_some(true),
+            local_users: self.local_users,
             feature_level_max: self.feature_level_max,
             leave_out_of: self.leave_out_of,
             init_if_new: self.init_if_new.then_some(true),

@@ -168,6 +168,8 @@ pub async fn find_last_lines(
         let end = first + bytes.len() as u64;
         // Lines before a gap cannot be counted.
         if begins.is_some_and(|begins| begins != end) {
+            let (job, name) = (stream.job, stream.name.as_str());
+            context.output.note(&format!("earlier lines in the {name} of job {job} are not available"));
             return Ok((begins.unwrap_or(0), attempt));
         }
         attempt = attempt.or(of);

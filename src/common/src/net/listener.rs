@@ -25,6 +25,9 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+#[cfg(feature = "node")]
+use super::local_users::LocalUsers;
+
 /// The delay after a failed accept, which would otherwise fail again immediately, and between checks for free capacity.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a persistent failure is logged.
@@ -35,6 +38,8 @@ pub struct Listener {
     sockets: Vec<TcpListener>,
     places: Arc<ConnectionLimit>,
     told: Mutex<Option<Instant>>,
+    #[cfg(feature = "node")]
+    local_users: Option<LocalUsers>,
 }
 
 /// The open connections of a port, and their limit.
@@ -68,7 +73,24 @@ pub struct ConnectionPermit {
 
 impl Listener {
     pub fn new(sockets: Vec<TcpListener>, places: usize) -> Self {
-        Self { sockets, places: ConnectionLimit::new(places), told: Mutex::default() }
+        Self {
+            sockets,
+            places: ConnectionLimit::new(places),
+            told: Mutex::default(),
+            #[cfg(feature = "node")]
+            local_users: None,
+        }
+    }
+
+    /// Sets the local users that the port admits. The server enforces this, because it knows the other credentials.
+    #[cfg(feature = "node")]
+    pub fn with_local_users(self, local_users: Option<LocalUsers>) -> Self {
+        Self { local_users, ..self }
+    }
+
+    #[cfg(feature = "node")]
+    pub fn local_users(&self) -> Option<&LocalUsers> {
+        self.local_users.as_ref()
     }
 
     /// Registers the sockets with the current runtime, so that accepting does not depend on the runtime that created

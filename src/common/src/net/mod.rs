@@ -11,6 +11,10 @@ mod authority;
 pub mod connection;
 mod dns;
 mod listener;
+#[cfg(feature = "node")]
+pub mod local_users;
+#[cfg(feature = "node")]
+mod socket_owner;
 mod unix;
 
 use std::{io, net::SocketAddr, time::Duration};

@@ -4,7 +4,7 @@ use raftq_types::{
     command::FinishReport,
     ids::{ClusterMs, JobId, WallMs},
     job::{Attempt, Job, LogLine, NotBefore, OnFailure, PRECEDING_OP, Reason, Suspension, WaitState},
-    limits,
+    limits::{self, OUTPUT_OMITTED},
     refusal::Refusal,
 };
 
@@ -12,9 +12,6 @@ use crate::{
     rows::{Row, RowKey},
     step::writer::JobRowWriter,
 };
-
-/// Replaces an output that would exceed the job's size limit. The placeholder does not count toward that limit.
-const OMITTED: &str = "... omitted: the job has kept all that it may ...";
 
 /// Records the current op's attempt. Must be called while the op still has its lease.
 ///
@@ -71,14 +68,14 @@ fn put(job: &mut Job, writer: &mut JobRowWriter, op: usize, mut attempt: Attempt
     writer.buffer_attempt(key, Box::new(attempt));
 }
 
-/// Adds an attempt's outputs to the job's size. Outputs that do not fit are replaced with [`OMITTED`].
+/// Adds an attempt's outputs to the job's size. Outputs that do not fit are replaced with [`OUTPUT_OMITTED`].
 fn fit_outputs(job: &mut Job, attempt: &mut Attempt) {
     let bytes = output_bytes(attempt);
     if fits_size_limit(job, bytes) {
         return add_output_bytes(job, bytes);
     }
     for output in [&mut attempt.stdout, &mut attempt.stderr] {
-        *output = output.as_ref().map(|_| OMITTED.into());
+        *output = output.as_ref().map(|_| OUTPUT_OMITTED.into());
     }
 }
 
@@ -96,7 +93,7 @@ fn evict_attempt(job: &mut Job, writer: &mut JobRowWriter, key: &RowKey) {
 
 fn output_bytes(attempt: &Attempt) -> u64 {
     let outputs = [&attempt.stdout, &attempt.stderr].into_iter().flatten();
-    outputs.filter(|output| &***output != OMITTED).map(|output| output.len() as u64).sum()
+    outputs.filter(|output| &***output != OUTPUT_OMITTED).map(|output| output.len() as u64).sum()
 }
 
 /// Returns whether this many bytes of results and outputs fit the job's size limit. Log lines are ignored, because they

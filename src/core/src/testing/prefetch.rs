@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::rows::{Row, RowKey, RowReader};
 use raftq_types::{
     applied::CommandResponse,
     command::{Claim, ClaimTarget, Command},
@@ -78,5 +79,7 @@ fn assert_only_first_job_is_lost(bench: &mut TestReplica) {
         let runs = job.current_op().runs();
         (job.status(), runs.attempts, runs.lost, runs.recorded)
     };
-    assert_eq!([counts(1), counts(2)], [(Status::Queued, 1, 1, 1), (Status::Queued, 0, 0, 0)]);
+    assert_eq!([counts(1), counts(2)], [(Status::Queued, 1, 1, 1), (Status::Queued, 0, 0, 1)]);
+    let Some(Row::Attempt(attempt)) = bench.rows.get(&RowKey::Attempt(JobId(2), 0, 0)) else { panic!("no record") };
+    assert_eq!((attempt.number, attempt.error.as_deref()), (0, Some(raftq_types::fail_reason::MAY_HAVE_RUN)));
 }

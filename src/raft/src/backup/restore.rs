@@ -43,7 +43,7 @@ use tokio::{
 use crate::{
     backup::{BackupSummary, verify_backup},
     fatal::FatalError,
-    membership::error::MembershipError,
+    membership::{change::Replacements, error::MembershipError},
     node_core::NodeCore,
     rpc::message::{Envelope, Invitation},
     snapshot::{
@@ -248,7 +248,7 @@ impl NodeCore {
             self.ensure_no_member_expected().await?;
             (self.sole_membership(), None)
         } else {
-            self.pristine_initial_members().await?
+            self.pristine_initial_members(Replacements::Accept).await?
         };
         let refusing = self.reject_invitations()?;
         let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));

@@ -27,17 +27,18 @@ use crate::{
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any leader term that cannot commit.
-const DECISION_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 impl NodeCore {
     pub fn command_permit(&self) -> Option<CommandPermit> {
         // Lock first, so that the facts below cannot be outdated by a change that has just finished.
         let terms = Arc::clone(&self.permit_terms).try_read_owned().ok();
         let confirmed_ms = self.leadership_confirmed_ms()?;
-        let lease_ms = self.leader_lease_ms();
+        let extended_ms = self.replica.summary().pool_timeout_ms.saturating_sub(KILL_BUDGET_MS);
+        // After the timers were lengthened, the lease outlasts the pool timeout until the leader has raised it.
+        let lease_ms = self.leader_lease_ms().min(extended_ms);
         let extension = terms.map(|terms| {
             let is_current = self.membership().log_id().is_some_and(|id| id.index >= terms.sole_voter_from);
-            let extended_ms = self.replica.summary().pool_timeout_ms.saturating_sub(KILL_BUDGET_MS).max(lease_ms);
             let until_ms = (!(is_current && self.is_sole_voter())).then_some(confirmed_ms + extended_ms);
             PermitExtension { until_ms, guard: PermitGuard { _terms: terms } }
         });

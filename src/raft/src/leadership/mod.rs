@@ -6,6 +6,7 @@ pub mod fast_failover;
 pub mod last_ack;
 pub mod leader_lease;
 pub mod permit;
+pub mod pool_timeout;
 pub mod reachability;
 pub mod read_index;
 pub mod transfer;

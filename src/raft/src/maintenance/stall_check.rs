@@ -3,12 +3,17 @@
 //! A failover interrupts the pool's commands, so it is worthwhile only if other voters are making progress. When shared
 //! storage stalls or an entry is expensive for every node, a successor would be just as slow.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use openraft::LogIdOptionExt;
 use tokio::time::{Instant, timeout};
 
-use crate::{fatal::FatalError, node_core::NodeCore, rpc::message::StatusReply};
+use crate::{
+    fatal::FatalError,
+    node_core::NodeCore,
+    rpc::message::{ReadIndexRequest, RpcKind, StatusReply},
+};
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state machine can lag this many times longer than the log. A log write is always small, but one bulk request or
@@ -36,18 +41,23 @@ impl StallCheck {
 
     /// Transfers leadership if this leader is stuck, and stops the node if the transfer fails.
     pub async fn check(&mut self, core: &NodeCore) {
-        if core.own_leadership().is_none() {
+        let Some(leadership) = core.own_leadership() else {
             *self = Self::default();
             return;
-        }
+        };
         // An entry that is committed but not on this disk is on the disks of a majority that does not need this node.
         self.log.record(core.metrics().cluster_committed.index().is_some_and(|index| !core.log.is_durable(index)));
         let Some(stalled_ms) = self.stuck_for_ms(core) else { return };
         tracing::error!(stalled_ms, "this leader is making no progress; transferring leadership");
         let transfer =
             timeout(TRANSFER_TIMEOUT, core.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT)).await;
-        if !matches!(transfer, Ok(Ok(_)))
-            && core.own_leadership().is_some()
+        if matches!(transfer, Ok(Ok(_))) {
+            return;
+        }
+        if let Some(successor) = find_successor(core).await {
+            tracing::warn!(successor, "another node has taken over; this node rejoins when its disk responds");
+            core.deposed_term.store(leadership.term, Ordering::Relaxed);
+        } else if core.own_leadership().is_some()
             && let Some(stalled_ms) = self.stuck_for_ms(core)
         {
             core.stop.set(FatalError::Stalled { stalled_ms });
@@ -63,6 +73,25 @@ impl StallCheck {
             || log_ms.max(apply_ms) >= COMMON_STALL_MS;
         is_stuck.then_some(log_ms.max(apply_ms))
     }
+}
+
+/// Asks the other voters whether one of them leads. Raft reports a new leader only after it has stored the new vote,
+/// which a stuck disk prevents. Only a leader that a majority confirms returns a read index.
+async fn find_successor(core: &NodeCore) -> Option<u64> {
+    let membership = core.membership();
+    let others = membership.membership().nodes().filter(|(id, _)| **id != core.options.id);
+    let mut responses: FuturesUnordered<_> = others
+        .map(|(&id, member)| {
+            core.call_member::<_, u64>((id, member), RpcKind::ReadIndex, &ReadIndexRequest, TRANSFER_TIMEOUT)
+                .map(move |index| index.is_ok().then_some(id))
+        })
+        .collect();
+    while let Some(response) = responses.next().await {
+        if response.is_some() {
+            return response;
+        }
+    }
+    None
 }
 
 impl LagTimer {

@@ -89,6 +89,7 @@ impl NodeCore {
         match state {
             _ if stopped => RaftRole::Stopped,
             _ if !self.is_bootstrapped() => RaftRole::Pristine,
+            ServerState::Leader if self.is_deposed(self.metrics().current_term) => RaftRole::Follower,
             ServerState::Leader => RaftRole::Leader,
             ServerState::Follower => RaftRole::Follower,
             ServerState::Candidate => RaftRole::Candidate,

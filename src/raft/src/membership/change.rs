@@ -41,6 +41,14 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// no more than this.
 const CATCH_UP_ROUND_MAX: Duration = Duration::from_secs(1);
 
+/// Whether a node with an unlisted ID can stand in for the initial member at its address. That is what the
+/// configuration files describe after `raftq cluster replace`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replacements {
+    Accept,
+    Reject,
+}
+
 impl NodeCore {
     /// Bootstraps the cluster from the initial members, all of which must be reachable and pristine.
     pub async fn bootstrap(self: &Arc<Self>, if_open: InsecurePolicy) -> MembershipResult<ClusterId> {
@@ -51,7 +59,7 @@ impl NodeCore {
         if self.restore_was_interrupted() {
             return Err(MembershipError::RestoreInProgress);
         }
-        let (members, begun) = self.pristine_initial_members().await?;
+        let (members, begun) = self.pristine_initial_members(Replacements::Reject).await?;
         if begun.is_none() && if_open == InsecurePolicy::Reject {
             self.ensure_secure()?;
         }
@@ -216,20 +224,25 @@ impl NodeCore {
     /// is unreachable or has a membership.
     pub(crate) async fn pristine_initial_members(
         &self,
+        replacements: Replacements,
     ) -> MembershipResult<(BTreeMap<u64, Member>, Option<ClusterId>)> {
         let own = self.identity();
         let (mut members, mut begun) = (BTreeMap::new(), own.cluster);
         for founder in &self.options.founders {
             let reply = self.probe_peer(&founder.peer).await?;
             let peer = founder.peer.clone();
-            if reply.node != founder.id {
+            let is_replacement = replacements == Replacements::Accept
+                && !members.contains_key(&reply.node)
+                && self.options.founders.iter().all(|listed| listed.id != reply.node);
+            if reply.node != founder.id && !is_replacement {
                 return Err(MembershipError::NodeIdMismatch { peer, found: reply.node, wanted: founder.id });
             }
             if reply.formed || begun.is_some_and(|begun| reply.cluster.is_some_and(|cluster| cluster != begun)) {
-                return Err(MembershipError::NotPristine { id: founder.id, peer });
+                return Err(MembershipError::NotPristine { id: reply.node, peer });
             }
             begun = begun.or(reply.cluster);
-            members.insert(founder.id, Member { api: founder.api.clone(), peer, disk: reply.disk });
+            let api = if is_replacement { reply.api } else { founder.api.clone() };
+            members.insert(reply.node, Member { api, peer, disk: reply.disk });
         }
         self.ensure_no_member_expected().await?;
         match members.get(&self.options.id) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftq_types::refusal::Refusal;
 use tokio::time::Instant;
 
 use super::Node;
@@ -14,6 +15,11 @@ use crate::{
 };
 
 impl Node {
+    /// Names the pin, if any, in a rejection that a check of the feature level has returned.
+    pub fn explain_level_refusal(&self, refusal: Refusal) -> Refusal {
+        self.core.explain_level_refusal(refusal)
+    }
+
     /// Bootstraps a cluster of the initial members.
     pub async fn bootstrap(&self, if_open: InsecurePolicy) -> Result<ClusterId, MembershipError> {
         self.core.bootstrap(if_open).await

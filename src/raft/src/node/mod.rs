@@ -225,6 +225,7 @@ impl Node {
             heard_leader_ms: AtomicU64::new(0),
             leader_at: Mutex::default(),
             promised_ms: AtomicU64::new(0),
+            deposed_term: AtomicU64::new(0),
             proposals: OnceLock::new(),
             proposed: handle::ProposalStats::default(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
@@ -250,6 +251,7 @@ impl Node {
         node.spawn("the task that serves reads", asker.run());
         node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
         node.spawn("the snapshot space check", Arc::clone(&node.core).watch_snapshot_space());
+        node.spawn("the pool timeout check", Arc::clone(&node.core).maintain_pool_timeout());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
         node.spawn(
@@ -421,11 +423,7 @@ impl Node {
     /// Whether this node is the leader and has applied all entries of earlier leaders. Until then its state can be
     /// stale.
     pub fn has_taken_over(&self) -> bool {
-        let metrics = self.core.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        // A new leader first writes an entry in its new term.
-        let applied = metrics.last_applied.as_ref().map(|last| last.committed_leader_id().term);
-        metrics.state.is_leader() && applied == Some(metrics.vote.leader_id.term)
+        self.core.has_taken_over()
     }
 
     /// How long this node's pool can run commands. `None` if this node is not the leader, or if no majority has

@@ -14,7 +14,10 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures::stream;
 use raftq_common::{
-    net::{ConnectionPermit, Listener},
+    net::{
+        ConnectionPermit, Listener,
+        local_users::{LocalRejection, LocalUsers},
+    },
     tls::{PeerIdentity, PortConfigWatch, TlsPort},
 };
 use raftq_types::codec::{self, Format};
@@ -45,6 +48,8 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_BYTES_MAX: usize = 512 << 20;
 /// How long a connection with outdated TLS settings can stay idle. Peers use their connections every few seconds.
 const STALE_TLS_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+const PRIVATE_MESSAGE: &str =
+    "its local_users setting does not admit the sender's user; run both nodes as one user, or admit a group";
 
 /// The state that all connections share.
 #[derive(Clone)]
@@ -53,6 +58,7 @@ struct PeerServer {
     /// The runtime for requests that are not part of Raft.
     services: Handle,
     tasks: TaskTracker,
+    local_users: LocalUsers,
 }
 
 /// Serves other nodes until `cancel`. Requests in progress are then dropped, and all tasks have finished when this
@@ -62,7 +68,8 @@ pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, ca
         Ok(listener) => listener,
         Err(error) => return core.stop.set(FatalError::Raft(format!("cannot listen on the peer port: {error}"))),
     };
-    let server = PeerServer { core, services, tasks: TaskTracker::new() };
+    let local_users = listener.local_users().cloned().unwrap_or(LocalUsers::Everyone);
+    let server = PeerServer { core, services, tasks: TaskTracker::new(), local_users };
     loop {
         let accepted = tokio::select! {
             () = cancel.cancelled() => break,
@@ -104,8 +111,16 @@ async fn serve_requests(
     let mut changes = port.watch_config();
     // Omit the source port, which differs for each connection.
     let refused = || format!("rejected a node at {}", from.ip().to_canonical());
+    let admitted = server.local_users.admit(&stream).await;
     let accepted = port.accept_peer(stream).await.inspect_err(|error| port.log_rejection(&refused(), error))?;
     let mut wire = FramedConnection::new(accepted)?;
+    // Tokens do not protect this port, so only a node certificate replaces the check of the user.
+    if let (Err(rejection), None) = (admitted, wire.peer.node) {
+        if matches!(rejection, LocalRejection::OtherUser(_)) {
+            port.log_rejection(&refused(), &io::Error::new(io::ErrorKind::PermissionDenied, rejection));
+        }
+        wire.peer.refusal = Some(PRIVATE_MESSAGE);
+    }
     loop {
         let head = match wire.peer.refusal {
             None => next_request(&mut wire, port, &mut changes).await,

@@ -2,4 +2,5 @@
 
 pub mod feature_upgrade;
 pub mod level_pin;
+mod level_refusal;
 pub mod versions;

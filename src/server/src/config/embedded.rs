@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use raftq_common::output_store::OutputLimits;
+use raftq_common::{net::local_users::LocalUsers, output_store::OutputLimits};
 use raftq_raft::Timers;
 
 use super::{
@@ -27,6 +27,9 @@ impl Config {
             members: vec![Member { id: 1, addresses }],
             tls: None,
             insecure: false,
+            // The companion program is open to local users anyway.
+            local_users: Some(LocalUsers::Everyone),
+            starts_private: false,
             feature_level_max: None,
             leave_out_of: None,
             init_if_new: true,

@@ -89,4 +89,6 @@ pub enum ConfigError {
     NoDefaultUser,
     #[error("invalid log format '{text}'; use text or json")]
     BadLogFormat { text: String },
+    #[error("invalid local_users '{text}': expected owner, group:NAME or everyone")]
+    BadLocalUsers { text: String },
 }

@@ -29,7 +29,7 @@ use std::{
     str::FromStr,
 };
 
-use raftq_common::{output_store::OutputLimits, tls::TlsSettings};
+use raftq_common::{net::local_users::LocalUsers, output_store::OutputLimits, tls::TlsSettings};
 use raftq_raft::{FeatureLevel, Timers};
 use raftq_types::limits::{POOL_SIZE_MAX, check_queue};
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
@@ -62,6 +62,10 @@ pub struct Config {
     /// Whether this node is allowed to bootstrap an unsecured cluster that other machines can reach, or to expose its
     /// existing cluster in that way.
     pub insecure: bool,
+    /// The users of this machine that both ports admit. If `None`, the data directory decides.
+    pub local_users: Option<LocalUsers>,
+    /// Whether a new data directory is marked as private.
+    pub starts_private: bool,
     /// The newest feature level that this node lets its cluster use. It may change while the node runs.
     pub feature_level_max: Option<FeatureLevel>,
     /// The index of a log entry in which this node skips whatever causes a panic, regardless of the versions that the
@@ -185,6 +189,8 @@ impl Config {
             members,
             tls,
             insecure: typed.insecure.unwrap_or(false),
+            local_users: typed.local_users.map(parse_local_users).transpose()?,
+            starts_private: false,
             feature_level_max: feature_level(typed.feature_level_max)?,
             leave_out_of: typed.leave_out_of,
             init_if_new: typed.init_if_new.unwrap_or(false),
@@ -446,6 +452,10 @@ fn initial_pool_settings(
         return Err(ConfigError::PoolSize { size, most: POOL_SIZE_MAX });
     }
     Ok(InitialPoolSettings { active, size, queues, timeout_ms })
+}
+
+fn parse_local_users(text: String) -> Result<LocalUsers, ConfigError> {
+    text.parse().map_err(|()| ConfigError::BadLocalUsers { text })
 }
 
 fn parse_shell(typed: Option<String>) -> Result<Shell, ConfigError> {

@@ -59,6 +59,11 @@ settings! {
         ///
         /// Type: boolean. Default: false.
         insecure: bool = "RAFTQ_INSECURE",
+        /// [Users of this machine](../operations/security.md#local-users) that the node admits while tokens are not
+        /// required, in addition to its own user and root.
+        ///
+        /// Type: `owner`, `group:NAME`, `everyone`. Default: `owner` for a node created without a file, else `everyone`.
+        local_users: String = "RAFTQ_LOCAL_USERS",
         /// Highest feature level that this node allows the cluster to use. See [upgrades](../operations/upgrades.md).
         ///
         /// Type: integer ≥ 1. Default: none.

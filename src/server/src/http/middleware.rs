@@ -26,10 +26,12 @@ use hyper::{
     service::Service,
 };
 use hyper_util::service::TowerToHyperService;
+use raftq_types::access::AuthMode;
 use tokio::time::Instant;
 
 use super::{
     HttpState,
+    auth::local_users::PROBE_ROUTES,
     conn::{
         client_connection::{ActiveRequest, ClientConnection},
         disconnect::DisconnectWatcher,
@@ -69,9 +71,12 @@ impl Middleware {
         let visitor = request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
         let active = visitor.clone().map(|visitor| visitor.begin_request(body_bytes));
         let fast_route = fast_route(&request);
-        let answer = match check_origin(&http, request.uri(), version, request.headers()) {
-            Err(failure) => Either::Left(ready((failure.into_response(), None))),
-            Ok(()) => Either::Right(self.dispatch(fast_route, request)),
+        let rejection = local_user_rejection(&http, visitor.as_deref(), &request).or_else(|| {
+            check_origin(&http, request.uri(), version, request.headers()).err().map(ApiError::into_response)
+        });
+        let answer = match rejection {
+            Some(response) => Either::Left(ready((response, None))),
+            None => Either::Right(self.dispatch(fast_route, request)),
         };
         answer.map(move |(mut response, made_at)| {
             set_index_header(&http, &mut response, made_at);
@@ -106,6 +111,20 @@ impl Middleware {
             Err(failure) => (failure.into_response(), None),
         }))
     }
+}
+
+/// Rejects a local user that the node does not admit, unless tokens are required or the request is a probe.
+fn local_user_rejection(http: &HttpState, client: Option<&ClientConnection>, request: &Request) -> Option<Response> {
+    let failure = http.check_local_user(client).err()?;
+    if http.door.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&request.uri().path()) {
+        return None;
+    }
+    let mut response = failure.into_response();
+    if request.version() < Version::HTTP_2 {
+        // The client must reconnect to benefit from a new group membership.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    Some(response)
 }
 
 /// Returns whether to drain the body if the request is rejected early. An HTTP/1 client that waits for `100 Continue`

@@ -52,7 +52,9 @@ pub use state::{HttpConfig, HttpState};
 pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: CancellationToken) {
     let administrators = deps.administrators.take();
     let port = Arc::clone(&deps.tls.api);
-    let http = Arc::new(HttpState::new(deps));
+    let (listener, mut http): (Listener, _) = (listener.into(), HttpState::new(deps));
+    http.local_users = listener.local_users().cloned();
+    let http = Arc::new(http);
     // Load the tokens before the first request, which would otherwise be admitted without a token.
     http.refresh_authenticator();
     // The waiters outlive the listener, because in-flight requests may still depend on them.
@@ -74,7 +76,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
         let serving = admin_socket::serve(socket, middleware.clone(), shutdown.clone());
         tokio::spawn(node.supervise("the administrator's socket", serving))
     });
-    listener::serve(listener.into(), port, middleware, shutdown).await;
+    listener::serve(listener, port, middleware, shutdown).await;
     waiters_stop.cancel();
     for task in [waiters, history, ending].into_iter().chain(local) {
         if let Err(error) = task.await {

@@ -31,6 +31,7 @@ const WORK: Permission = Permission::Action(AccessAction::Work);
 const OPERATE: Permission = Permission::Action(AccessAction::Operate);
 const OPERATE_ALL: Permission = Permission::Action(AccessAction::OperateAll);
 const ADMIN: Permission = Permission::Action(AccessAction::AdministerAll);
+const BACK_UP: Permission = Permission::Action(AccessAction::BackUp);
 
 pub fn router(http: &Arc<HttpState>) -> Router {
     routes()
@@ -150,8 +151,8 @@ fn cluster_routes() -> GuardedRouter {
         .route("/v1/cluster/members/{id}/promote", requires(ADMIN, post(cluster::promote)))
         .route("/v1/cluster/transfer", requires(ADMIN, post(cluster::transfer)))
         .route("/v1/cluster/snapshot", requires(ADMIN, post(cluster::snapshot)))
-        .route("/v1/cluster/backup", requires(ADMIN, get(backup::backup)))
-        .route("/v1/cluster/backup/confirm", requires(ADMIN, post(backup::confirm)))
+        .route("/v1/cluster/backup", requires(BACK_UP, get(backup::backup)))
+        .route("/v1/cluster/backup/confirm", requires(BACK_UP, post(backup::confirm)).audited())
 }
 
 /// Routes for browsers and probes, which may add any parameters.

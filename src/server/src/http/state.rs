@@ -9,7 +9,7 @@ use std::{
 };
 
 use raftq_api::ErrorBody;
-use raftq_common::tls::TlsPorts;
+use raftq_common::{net::local_users::LocalUsers, tls::TlsPorts};
 use raftq_core::rows::has_initial_settings;
 use raftq_raft::{Consistency, LeaderInfo, Leadership, Node, RaftRole, ReadError, StateView};
 use raftq_types::access::AuthMode;
@@ -65,6 +65,8 @@ pub struct HttpState {
     pub refusals: DenialRateLimiter,
     pub strangers: Arc<AnonymousLimiter>,
     pub tls: TlsPorts,
+    /// `None` if the node has no such setting, and therefore admits every local user.
+    pub local_users: Option<LocalUsers>,
     leadership: watch::Receiver<Leadership>,
     applied: watch::Receiver<u64>,
     has_settings: AtomicBool,
@@ -82,6 +84,7 @@ impl HttpState {
         Self {
             forwarder: Forwarder::new(deps.node.id(), Arc::clone(&deps.tls.api)),
             tls: deps.tls,
+            local_users: None,
             door: Authenticator::new(deps.node.clock().clone()),
             founding: BootstrapGate::new(deps.beginning),
             refusals: DenialRateLimiter::default(),
@@ -206,7 +209,7 @@ impl HttpState {
             return Some(Err(failure));
         }
         let admitted = self.door.admit(&context.credentials, request_summary(context, need))?;
-        Some(self.finish_admission(context, caller, admitted))
+        Some(self.finish_admission(context, caller, need, admitted))
     }
 
     async fn admit_after_sync(
@@ -217,15 +220,23 @@ impl HttpState {
     ) -> Result<Principal, ApiError> {
         let (door, asked) = (&self.door, request_summary(context, need));
         let admitted = door.admit_after_sync(&self.node, &context.credentials, asked, context.deadline).await;
-        self.finish_admission(context, caller, admitted)
+        self.finish_admission(context, caller, need, admitted)
     }
 
     fn finish_admission(
         &self,
         context: &mut RequestOptions,
         caller: &DisconnectWatcher,
+        need: Permission,
         admitted: Result<Principal, ApiError>,
     ) -> Result<Principal, ApiError> {
+        // The middleware has checked the local user too, but tokens may have been turned off since then.
+        let admitted = admitted.and_then(|who| {
+            if need != Permission::Public && !who.verified_token().is_some_and(|known| known.is_required) {
+                self.check_local_user(caller.connection().map(Arc::as_ref))?;
+            }
+            Ok(who)
+        });
         let signed = admitted.and_then(|who| match context.set_principal(&who) {
             Err(_) if who.verified_token().is_some_and(|known| !known.is_required) => {
                 self.observe(context, &who, "user");

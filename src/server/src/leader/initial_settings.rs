@@ -3,7 +3,7 @@
 //! (docs/reference/configuration.md, Replicated settings).
 //!
 //! Bootstrapping the cluster and applying the settings are separate steps. After a crash between them, the next leader
-//! applies the settings.
+//! applies the settings. A client's change of these settings waits until then (`ApiRequest::wait_for_initial_settings`).
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use raftq_types::{
     applied::CommandResponse,
     command::{Command, PolicyChange, PoolChange},
     job::LeaderTerm,
+    limits::POOL_TIMEOUT_MS_MAX,
     spec::validate::check_tokens,
 };
 use tokio::sync::watch;
@@ -49,22 +50,28 @@ pub async fn run<Q: QueueHandle>(queue: Q, seed: InitialSettings, leader_term: w
 
 /// Proposes the settings and retries until the state contains settings.
 async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
-    // The general settings come last, because their row marks the initialization as complete.
-    let settings = PolicyChange {
-        pool_timeout_ms: Some(seed.pool_timeout_ms),
+    let policy = PolicyChange {
+        pool_timeout_ms: Some(seed.pool_timeout_ms.min(POOL_TIMEOUT_MS_MAX)),
         archive_after_ms: Some(Some(ARCHIVE_AFTER_MS)),
         ..PolicyChange::default()
     };
-    let mut commands = [Command::Pool(seed.pool.clone()), Command::Policy(settings)].into_iter().peekable();
-    while let Some(command) = commands.peek().filter(|_| !are_applied(queue)) {
-        match queue.propose(command.clone()).await {
-            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
-                tracing::error!(%refusal, "the settings of the configuration file are refused; set others with `raftq pool`");
-                drop(commands.next());
+    // An earlier attempt may still be in the log. The first command changes nothing, but once it is applied, the state
+    // shows the outcome of that attempt. The policy comes last, because its row marks the initialization as complete.
+    let commands = [Command::Pool(PoolChange::default()), Command::Pool(seed.pool.clone()), Command::Policy(policy)];
+    loop {
+        for command in &commands {
+            if are_applied(queue) {
+                return;
             }
-            ProposalOutcome::Applied { .. } => drop(commands.next()),
-            ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(RETRY_AFTER).await,
+            match queue.propose(command.clone()).await {
+                ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
+                    tracing::error!(%refusal, "the settings of the configuration file are refused; set others with `raftq pool`");
+                }
+                ProposalOutcome::Applied { .. } => {}
+                ProposalOutcome::NotApplied | ProposalOutcome::Unknown => break,
+            }
         }
+        tokio::time::sleep(RETRY_AFTER).await;
     }
 }
 

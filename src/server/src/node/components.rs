@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftq_common::{
     clock::Clock,
+    net::local_users::LocalUsers,
     os::{
         rlimit::{self, DescriptorBudget},
         runtime_thread::RuntimeThread,
@@ -14,6 +15,7 @@ use raftq_common::{
 };
 use raftq_raft::{Exposure, FatalError, InitialMember, Node, NodeOptions, RaftOptions, RecoveryPolicy};
 use raftq_types::{
+    access::AuthMode,
     command::PoolChange,
     ids::{JobId, LeaseId},
 };
@@ -29,7 +31,7 @@ use super::{
     ServerError, ShutdownPhase, admin_socket,
     bootstrap_token::{self, bootstrap_token},
     listeners::{self, Listeners},
-    output_gc,
+    local_users, output_gc,
     reload::ReloadableSettings,
     scratch_access, service_status,
     shutdown_order::{self, JOBS_TIMEOUT},
@@ -38,6 +40,7 @@ use crate::{
     config::Config,
     http,
     leader::{InitialSettings, LeaderConfig, LeaderTasks, PoolDrainHandle, pool},
+    views::cluster::notes::security_notes,
 };
 
 /// How long to wait for another node to become leader. That takes milliseconds, or fails.
@@ -49,6 +52,8 @@ const DEPOSED_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct NodeComponents {
     pub(crate) node: Node,
+    /// The security notes that applied at startup.
+    pub(crate) notes: Vec<String>,
     duties: LeaderTasks,
     runner: Runner,
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
@@ -88,14 +93,19 @@ impl NodeComponents {
         }
         let clock = Clock::system();
         let shares = DescriptorBudget::from_limit(rlimit::limit());
+        let api_address = listeners.api[0].local_addr().map_err(ServerError::Runtime)?;
         let peer = listeners::into_async(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
         let api = listeners::into_async(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
         let node =
             systemd::with_extended_timeout(Node::open(node_options(config, &clock, &changeable, &runner))).await?;
-        if let Err(error) = node.check_exposure() {
-            node.halt().await;
-            return Err(error.into());
-        }
+        let checked = node.check_exposure().map_err(ServerError::from);
+        let local_users = match checked.and_then(|()| local_users::resolve(config, &node, api_address)) {
+            Ok(users) => users,
+            Err(error) => {
+                node.halt().await;
+                return Err(error);
+            }
+        };
         if node.status().cluster.is_none() {
             if config.members.iter().any(|member| member.id == config.id) {
                 bootstrap_token::check().map_err(ServerError::BootstrapToken)?;
@@ -107,7 +117,8 @@ impl NodeComponents {
         if config.commands.user.is_some() {
             scratch_access::allow_traversal(&config.data_dir, &config.scratch_dir);
         }
-        node.serve_peers(peer);
+        let notes = startup_notes(config, &node, local_users.as_ref(), &tls);
+        node.serve_peers(peer.with_local_users(local_users.clone()));
         node.start_cluster_discovery(config.init_if_new);
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
@@ -127,15 +138,18 @@ impl NodeComponents {
             tls,
             administrators,
         };
-        let clients = http::run(api, deps, clients_stop.clone());
+        let clients = http::run(api.with_local_users(local_users), deps, clients_stop.clone());
         let clients = tokio::spawn(node.supervise("the client listener", clients));
         if let Some(address) = node.status().open_address {
             tracing::warn!(%address, "this node is unsecured: anyone who can reach this address can run commands");
         }
+        if !config.greets {
+            notes.iter().for_each(|note| tracing::warn!("{note}"));
+        }
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Do not wait for a leader, because the first of three nodes would never become ready.
         systemd::notify("READY=1");
-        Ok(Self { node, duties, runner, _link_thread: link_thread, clients, clients_stop })
+        Ok(Self { node, notes, duties, runner, _link_thread: link_thread, clients, clients_stop })
     }
 
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
@@ -264,6 +278,14 @@ impl http::LocalPool for LocalPoolHandle {
     fn resume(&self) {
         self.handover.resume();
     }
+}
+
+fn startup_notes(config: &Config, node: &Node, local_users: Option<&LocalUsers>, tls: &TlsPorts) -> Vec<String> {
+    let auth = match node.cluster().is_none() && bootstrap_config(config, tls).requires_tokens {
+        true => AuthMode::Require,
+        false => node.with_state(|reading| reading.state().access().mode),
+    };
+    security_notes(auth, local_users, tls).into_iter().map(|note| note.message).collect()
 }
 
 fn node_options(config: &Config, clock: &Clock, changeable: &ReloadableSettings, runner: &Runner) -> NodeOptions {

@@ -3,7 +3,7 @@
 
 use std::{io, path::PathBuf};
 
-use raftq_common::tls::TlsError;
+use raftq_common::{net::local_users::LocalUsersError, tls::TlsError};
 use raftq_raft::{ExposureError, FatalError, OpenError, storage::StorageError};
 
 use crate::config::Address;
@@ -24,6 +24,8 @@ pub enum ServerError {
     CommandUser(String),
     #[error("{0}; generate a token with `raftq token draw`, or unset the variable")]
     BootstrapToken(String),
+    #[error("cannot restrict the node to local users: {0}")]
+    LocalUsers(#[from] LocalUsersError),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
@@ -58,6 +60,9 @@ impl ServerError {
                 2
             }
             Self::InsecureExposure(ExposureError::Marker { .. }) => 1,
+            // The user database can be on a server that is not reachable yet.
+            Self::LocalUsers(LocalUsersError::UnknownGroup(_)) => 1,
+            Self::LocalUsers(LocalUsersError::Unsupported(_)) => 2,
             Self::Open(OpenError::Storage(error)) => storage_exit_code(error),
             Self::Open(OpenError::Removed { .. } | OpenError::Superseded { .. } | OpenError::Timers(_)) => 2,
             Self::Stopped(

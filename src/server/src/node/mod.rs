@@ -20,6 +20,7 @@ mod data_lock;
 mod embedded;
 mod error;
 mod listeners;
+mod local_users;
 mod logging;
 mod output_gc;
 mod reload;
@@ -145,8 +146,8 @@ async fn run(
         Some(beside) => embedded::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
         None => match NodeComponents::start(&config, listeners, supervisor, changeable).await {
             Ok(running) => {
-                let greeting =
-                    config.greets.then(|| tokio::spawn(startup_message::run(running.node.clone(), config.clone())));
+                let greet = || startup_message::run(running.node.clone(), config.clone(), running.notes.clone());
+                let greeting = config.greets.then(|| tokio::spawn(greet()));
                 let outcome = running.run_until_shutdown(signals.phase()).await;
                 greeting.inspect(tokio::task::JoinHandle::abort);
                 outcome

@@ -34,7 +34,8 @@ enum NodeState {
 }
 
 /// Reports each lasting state until the node is ready or stops.
-pub async fn run(node: Node, config: Config) {
+pub async fn run(node: Node, config: Config, notes: Vec<String>) {
+    let notes: String = notes.iter().map(|note| format!("Warning: {note}\n\n")).collect();
     let (mut state, mut since, mut reported) = (NodeState::Starting, Instant::now(), NodeState::Starting);
     let stopped = node.watch_fatal_error();
     while stopped.borrow().is_none() {
@@ -48,7 +49,7 @@ pub async fn run(node: Node, config: Config) {
             && let Some(text) = describe(&state, &config)
         {
             let data = config.data_dir.display();
-            let text = format!("{text}\nData: {data}. Press Ctrl-C to stop the node; it keeps its data.\n\n");
+            let text = format!("{text}\nData: {data}. Press Ctrl-C to stop the node; it keeps its data.\n\n{notes}");
             // If standard error is not writable, the message has no reader anyway.
             let _dropped = stderr::write_or_drop(text.as_bytes());
             reported = state.clone();

@@ -63,10 +63,12 @@ pub enum Role {
     Operate,
     /// Perform any action.
     Admin,
+    /// Download backups. Requires feature level 12.
+    Backup,
 }
 
 impl Role {
-    pub const ALL: [Self; 5] = [Self::Read, Self::Submit, Self::Work, Self::Operate, Self::Admin];
+    pub const ALL: [Self; 6] = [Self::Read, Self::Submit, Self::Work, Self::Operate, Self::Admin, Self::Backup];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -75,6 +77,7 @@ impl Role {
             Self::Work => "work",
             Self::Operate => "operate",
             Self::Admin => "admin",
+            Self::Backup => "backup",
         }
     }
 
@@ -86,6 +89,7 @@ impl Role {
             Self::Work => "claim jobs, and report about those that its own user has claimed",
             Self::Operate => "what `read` and `submit` may, for everybody's jobs; schedules, limits, archiving",
             Self::Admin => "everything: also pause, drain, pool, policy, members, backups, tokens",
+            Self::Backup => "download backups, which contain every job and its secrets",
         }
     }
 

@@ -26,6 +26,7 @@ pub enum AccessAction {
     /// An administrator action on a single queue.
     Administer,
     AdministerAll,
+    BackUp,
 }
 
 /// The permissions that an action requires.
@@ -53,11 +54,12 @@ impl AccessAction {
             Self::OperateAll => "Set limits, archive by age, and reset learned resource usage",
             Self::Administer => "Pause a queue",
             Self::AdministerAll => "Change anything else",
+            Self::BackUp => "Download a backup",
         }
     }
 
     #[cfg(test)]
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::ReadJobs,
         Self::ReadCluster,
         Self::Submit,
@@ -67,6 +69,7 @@ impl AccessAction {
         Self::OperateAll,
         Self::Administer,
         Self::AdministerAll,
+        Self::BackUp,
     ];
 
     pub fn requirement(self) -> Requirement {
@@ -81,6 +84,7 @@ impl AccessAction {
             Self::OperateAll => of(Role::Operate, true),
             Self::Administer => of(Role::Admin, false),
             Self::AdministerAll => of(Role::Admin, true),
+            Self::BackUp => of(Role::Backup, true),
         }
     }
 

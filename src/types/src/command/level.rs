@@ -1,10 +1,10 @@
 //! Prepares a command for the log, so that every member can decode the command at the current feature level.
 
 use crate::{
-    access::AuthMode,
+    access::{AuthMode, Role},
     command::{
         AttemptFacts, BatchItem, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange,
-        WorkerChange,
+        TokenChange, WorkerChange,
     },
     feature_level::{FeatureLevel, Rules},
     refusal::Refusal,
@@ -35,9 +35,14 @@ impl Command {
 
     /// Rejects the jobs that an older member cannot decode, because that member would stop.
     pub fn refuse_newer(&mut self, level: FeatureLevel) {
+        self.refuse_newer_with(level, &|refusal| refusal);
+    }
+
+    /// Like [`Self::refuse_newer`], but passes each rejection through `explain`.
+    pub fn refuse_newer_with(&mut self, level: FeatureLevel, explain: &dyn Fn(Refusal) -> Refusal) {
         let refuse = |job: &mut BatchItem| {
             if let Some(refusal) = job.as_ref().ok().and_then(|spec| spec.check_level(level).err()) {
-                *job = Err(refusal);
+                *job = Err(explain(refusal));
             }
         };
         match self {
@@ -49,11 +54,11 @@ impl Command {
                 if let Ok(Some(spec)) = &edit.spec
                     && let Err(refusal) = spec.check_level(level)
                 {
-                    edit.spec = Err(refusal);
+                    edit.spec = Err(explain(refusal));
                 }
             }
             Self::IfVersion { command, .. } | Self::As(_, command) | Self::Anonymous(command) => {
-                command.refuse_newer(level);
+                command.refuse_newer_with(level, explain);
             }
             _ => {}
         }
@@ -87,6 +92,7 @@ impl Command {
             Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
                 require(rules.command_isolation, "this mode")
             }
+            Self::Token(change) if change.grants(Role::Backup) => require(rules.backup_role, "the role backup"),
             Self::Token(_) | Self::AuthMode(_) => require(rules.tokens, "tokens"),
             Self::Chunk { command, .. } | Self::IfVersion { command, .. } => command.check_level(level),
             Self::Tick { .. }
@@ -110,6 +116,17 @@ impl Command {
             | Self::Forget { .. }
             | Self::ForgetQueue { .. } => Ok(()),
         }
+    }
+}
+
+impl TokenChange {
+    fn grants(&self, role: Role) -> bool {
+        let roles = match self {
+            Self::Create { token, .. } => Some(token.roles),
+            Self::Edit { edit, .. } => edit.roles,
+            Self::Revoke { .. } | Self::Expire { .. } | Self::Forget { .. } => None,
+        };
+        roles.is_some_and(|roles| roles.granted().any(|granted| granted == role))
     }
 }
 

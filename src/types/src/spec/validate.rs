@@ -17,6 +17,9 @@ use crate::{
     resources,
 };
 
+/// The condition that every rejection for a low feature level states.
+pub const ALL_MEMBERS_UPGRADED: &str = "all members of the cluster run this version";
+
 /// Rejects failure hooks until every member can decode them.
 pub fn check_failure_commands(level: FeatureLevel) -> Result<(), Refusal> {
     require(level.rules().failure_hooks, "on_failure_run")
@@ -33,7 +36,7 @@ pub fn require(is_active: bool, feature: &str) -> Result<(), Refusal> {
         return Ok(());
     }
     // This rejection can be written to the log, so it must use a variant that older members can decode.
-    let message = format!("{feature} can be used once all members of the cluster run this version");
+    let message = format!("{feature} can be used once {ALL_MEMBERS_UPGRADED}");
     Err(Refusal::Busy { message: message.into() })
 }
 
@@ -42,7 +45,7 @@ pub fn check_token_edits(level: FeatureLevel) -> Result<(), Refusal> {
     if level.rules().token_edits {
         return Ok(());
     }
-    Err(Refusal::Busy { message: "tokens can be edited once all members of the cluster run this version".into() })
+    Err(Refusal::Busy { message: format!("tokens can be edited once {ALL_MEMBERS_UPGRADED}").into() })
 }
 
 impl Spec {
@@ -50,7 +53,7 @@ impl Spec {
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let rules = level.rules();
         if !rules.group_dependencies && self.names_a_group() {
-            let message = "a job can wait for a group once all members of the cluster run this version";
+            let message = format!("a job can wait for a group once {ALL_MEMBERS_UPGRADED}");
             return Err(Refusal::Busy { message: message.into() });
         }
         let mut depends = self.ops.iter().flat_map(|op| &op.depends);
@@ -319,6 +322,9 @@ pub fn check_token_permissions(roles: Roles, queues: &[Arc<str>], run_as: Option
     if roles.allows(Role::Admin) && !reaches_all {
         let message = "an administrator reaches all queues: leave this out, or take the role operate";
         return Err(Refusal::invalid("queues", message));
+    }
+    if roles.allows(Role::Backup) && !reaches_all {
+        return Err(Refusal::invalid("queues", "a backup contains all queues, so the role backup cannot be limited"));
     }
     let Some(user) = run_as else { return Ok(()) };
     if user.is_empty() || user.contains(|char: char| char.is_control() || char == ':') {

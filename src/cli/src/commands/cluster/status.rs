@@ -30,6 +30,8 @@ pub struct NodeStatuses {
     pub raw: Value,
     /// Warnings about nodes that are unreachable or disagree with `status`.
     pub remarks: Vec<String>,
+    /// The distinct security notes of all nodes.
+    pub notes: BTreeSet<String>,
     /// One entry for each node, for `--json`.
     asked: Vec<Value>,
 }
@@ -56,12 +58,13 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
     remarks.extend(setup);
     let now = Clock::system().wall_ms();
     remarks.extend(received(&nodes).flat_map(|node| tls::tls_warnings(&node.typed, now)));
-    Ok(NodeStatuses { status, raw, remarks, asked: nodes.iter().map(queried_node_json).collect() })
+    let notes = received(&nodes).flat_map(|node| &node.notes).map(|note| note.message.clone()).collect();
+    Ok(NodeStatuses { status, raw, remarks, notes, asked: nodes.iter().map(queried_node_json).collect() })
 }
 
 /// Prints the leader and the members, as the most informed node knows them.
 pub async fn status(context: &CliContext) -> CliResult {
-    let NodeStatuses { status, mut raw, remarks, asked } = collect_statuses(context).await?;
+    let NodeStatuses { status, mut raw, remarks, asked, .. } = collect_statuses(context).await?;
     if context.output.is_json() {
         raw["asked"] = asked.into();
         context.output.json(&raw)?;

@@ -8,7 +8,11 @@ mod piped;
 mod screen;
 mod view;
 
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    time::Duration,
+};
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use raftq_api::{
@@ -42,7 +46,7 @@ const FAILURE_PAGES_MAX: usize = 10;
 /// Each request scans only some of the jobs, so finding the oldest waiting job can take several pages.
 const OLDEST_PAGES_MAX: usize = 5;
 
-/// The data from the cluster. Without a leader, only `health`, `cluster` and `remarks` are populated.
+/// The data from the cluster. Without a leader, only `health`, `cluster`, `remarks` and `notes` are populated.
 #[derive(Clone, Debug, Default)]
 struct StatusSnapshot {
     /// The collection time, in milliseconds since the Unix epoch.
@@ -50,6 +54,7 @@ struct StatusSnapshot {
     health: Decoded<HealthResponse>,
     cluster: Decoded<ClusterStatus>,
     remarks: Vec<String>,
+    notes: BTreeSet<String>,
     drain: Decoded<DrainView>,
     pool: Decoded<PoolView>,
     stats: Decoded<StatsResponse>,
@@ -111,7 +116,7 @@ impl StatusSnapshot {
         let health = health::fetch_health(context, &survey.status).await?;
         let health = Decoded::new(health).map_err(anyhow::Error::from)?;
         let cluster = Decoded { raw: survey.raw, typed: survey.status };
-        let facts = Self { at, health, cluster, remarks: survey.remarks, ..Self::default() };
+        let facts = Self { at, health, cluster, remarks: survey.remarks, notes: survey.notes, ..Self::default() };
         if !facts.has_leader() {
             return Ok(facts);
         }

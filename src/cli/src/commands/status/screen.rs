@@ -14,7 +14,7 @@ use crate::{
 pub const ROWS_MAX: usize = 3;
 const NAME_WIDTH: usize = 9;
 
-/// Renders the health report, the labeled `summary` lines, the `tables` that exist, and the upcoming schedules.
+/// Renders the health report, the labeled `summary` lines, the `tables` that exist, the upcoming schedules and the notes.
 pub fn render(
     facts: &StatusSnapshot,
     summary: &[(&str, String)],
@@ -38,6 +38,12 @@ pub fn render(
     for table in tables.into_iter().chain([schedule_table(facts, look)]).flatten() {
         drawn.push('\n');
         drawn.push_str(&table);
+    }
+    for note in &facts.notes {
+        drawn.push('\n');
+        for line in wrap_words(&sanitize_line(&format!("Warning: {note}")), look.width) {
+            drawn.push_str(&(Style::Held.paint(&line, look.color) + "\n"));
+        }
     }
     drawn
 }

@@ -83,7 +83,7 @@ struct CreateArgs {
     /// Name that describes the token's purpose
     #[arg(value_parser = units::parse_name)]
     name: String,
-    /// Role to grant: read, submit, work, operate or admin. Repeatable
+    /// Role to grant: read, submit, work, operate, admin or backup. Repeatable
     #[arg(long, required = true, value_delimiter = ',', value_name = "ROLE")]
     role: Vec<Box<str>>,
     /// Restrict the token to this queue, or to a prefix such as `build-*`. Repeatable [default: all queues]

@@ -45,7 +45,8 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     let users: BTreeSet<String> = users.chain(user).collect();
 
     // Revoke this command's own token last, because the other requests need it.
-    let own = context.read::<AuthResponse>("/v1/auth", &[]).await?.you.map(|you| you.token.to_string());
+    let auth = context.read::<AuthResponse>("/v1/auth", &[]).await?;
+    let own = auth.you.map(|you| you.token.to_string());
     let (last, first): (Vec<_>, Vec<_>) = ids.iter().partition(|id| own.as_ref() == Some(*id));
     revoke_tokens(context, &first, release).await?;
     for user in &users {
@@ -73,6 +74,12 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
         }
     }
     revoke_tokens(context, &last, release).await?;
+    if auth.mode != "require" && !ids.is_empty() {
+        context.output.note(
+            "warning: tokens are not required, so the holder of a revoked token can still use the cluster; require \
+             them with `raftq auth require`",
+        );
+    }
     Ok(ExitKind::Ok)
 }
 

@@ -350,7 +350,13 @@ async fn print_stored_output(
         };
         match piece {
             StreamChunk::Unsupported => return Ok(false),
-            StreamChunk::Empty { .. } => return Ok(true),
+            StreamChunk::Empty { absent, .. } => {
+                // Without any output, there is no sign that the attempt wrote files.
+                if let Some(members) = absent.filter(|_| is_complete && at > 0) {
+                    output_reader::warn_unreachable_members(context, stream.job, &members);
+                }
+                return Ok(true);
+            }
             StreamChunk::Bytes { begins, .. }
                 if begins > at && !is_complete && printed.stream(stream.name).should_wait_for_gap(GAP_TIMEOUT) =>
             {

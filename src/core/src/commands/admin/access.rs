@@ -6,6 +6,7 @@ use raftq_types::{
     access::{AuthMode, ID_BYTES, Role, Roles, Token, TokenId, TokenValidity},
     applied::{CommandResponse, Effect},
     command::{NewToken, TokenChange, TokenEdit},
+    feature_level::Rules,
     limits::{self, check_count, check_name, check_text},
     refusal::Refusal,
     spec::validate::check_token_permissions,
@@ -36,7 +37,7 @@ pub fn change_token(step: &mut ApplyContext, change: &TokenChange) -> CommandRes
 }
 
 fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
-    check(id, new)?;
+    check(id, new, step.state.rules())?;
     let tokens = &step.state.access.tokens;
     if tokens.contains_key(id) {
         return Err(Refusal::Conflict { message: format!("there is a token {id} already; draw another id").into() });
@@ -61,19 +62,20 @@ fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), R
     Ok(())
 }
 
-fn check(id: &str, new: &NewToken) -> Result<(), Refusal> {
+fn check(id: &str, new: &NewToken, rules: &Rules) -> Result<(), Refusal> {
     if id.len() != ID_BYTES || !id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7')) {
         return Err(Refusal::invalid("id", "the id of a token is 8 of the characters a-z and 2-7"));
     }
     check_name("name", &new.name)?;
     check_name("user", &new.user)?;
     check_text("run_as", new.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
-    check_fields(new.roles, &new.queues)
+    check_fields(new.roles, &new.queues, rules)
 }
 
-fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
+fn check_fields(roles: Roles, queues: &[Arc<str>], rules: &Rules) -> Result<(), Refusal> {
     if roles.granted().next().is_none() {
-        let roles = Role::ALL.map(Role::name).join(", ");
+        let known = Role::ALL.into_iter().filter(|role| *role != Role::Backup || rules.backup_role);
+        let roles = known.map(Role::name).collect::<Vec<_>>().join(", ");
         return Err(Refusal::invalid("roles", format!("a token has at least one role: {roles}")));
     }
     check_count("queues", queues.len(), limits::TOKEN_QUEUES_MAX)?;
@@ -109,7 +111,7 @@ fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Resul
     token.run_as = run_as.unwrap_or(token.run_as);
     check_name("name", &token.name)?;
     check_text("run_as", token.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
-    check_fields(token.roles, &token.queues)?;
+    check_fields(token.roles, &token.queues, step.state.rules())?;
     check_token_permissions(token.roles, &token.queues, token.run_as.as_deref())?;
     store(step, id, token);
     Ok(())

@@ -106,14 +106,17 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
 /// Expires a lease that its holder did not renew. A reserved job is requeued, and a started job is recorded as a lost
 /// attempt.
 ///
-/// A prefetched job has not started according to the log, so it is treated as reserved. If that job
-/// crashes its worker every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is
-/// counted.
+/// A prefetched job may or may not have started, so its loss is recorded but not counted. If that job crashes its worker
+/// every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is counted.
 pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
     let lease = step.change(AuthorizedJob::system(id), |job, writer| {
         let is_ahead = writer.rules.prefetch && job.lease().is_some_and(Lease::is_prefetched);
         if is_ahead && matches!(job.current_op().status, OpStatus::Running(_)) {
             job.take_back_start();
+            if writer.rules.lost_prefetch_is_recorded {
+                let report = FinishReport { error: Some(fail_reason::MAY_HAVE_RUN.into()), ..FinishReport::default() };
+                attempt::record(job, writer, Some(fail_reason::LOST_CONTACT), &report);
+            }
         }
         let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
         if started {

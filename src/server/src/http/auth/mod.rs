@@ -20,6 +20,7 @@ mod authenticator;
 pub mod bootstrap;
 mod credentials;
 mod denials;
+pub mod local_users;
 mod permissions;
 mod revalidate;
 mod run_as;

@@ -10,13 +10,13 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use raftq_common::net::ConnectionPermit as Seat;
+use raftq_common::net::{ConnectionPermit as Seat, local_users::LocalRejection};
 use tokio::{task::AbortHandle, time::Instant};
 
 /// The maximum number of concurrent unauthenticated connections. A new connection evicts the oldest connection. A
@@ -37,6 +37,8 @@ pub struct ClientConnection {
     seat: Option<Seat>,
     place: Option<AnonymousSlot>,
     is_on_this_machine: bool,
+    /// Set before the first request if the client is a local user that the node does not admit without a token.
+    local_rejection: OnceLock<LocalRejection>,
     /// The expiry time of the last request's token if the token expires soon, otherwise 0.
     token_ends_at: AtomicU64,
     /// The number of [`ActiveRequest`] guards.
@@ -80,6 +82,7 @@ impl ClientConnection {
             is_on_this_machine,
             token_ends_at: AtomicU64::new(0),
             active_requests: AtomicUsize::new(0),
+            local_rejection: OnceLock::new(),
         }
     }
 
@@ -92,6 +95,7 @@ impl ClientConnection {
             is_on_this_machine: true,
             token_ends_at,
             active_requests: AtomicUsize::new(0),
+            local_rejection: OnceLock::new(),
         }
     }
 
@@ -132,6 +136,14 @@ impl ClientConnection {
 
     pub fn is_local(&self) -> bool {
         self.is_on_this_machine
+    }
+
+    pub fn reject_local_user(&self, rejection: LocalRejection) {
+        self.local_rejection.get_or_init(|| rejection);
+    }
+
+    pub fn local_rejection(&self) -> Option<&LocalRejection> {
+        self.local_rejection.get()
     }
 
     /// Registers the task that serves the connection, so that the task can be aborted.

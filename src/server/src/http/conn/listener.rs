@@ -91,6 +91,11 @@ async fn serve_connection(
         tracing::debug!(%error, "connection closed immediately");
         return;
     }
+    if let Some(users) = &middleware.http.local_users
+        && let Err(rejection) = users.admit(&stream).await
+    {
+        visitor.reject_local_user(rejection);
+    }
     let beginning = tokio::select! {
         beginning = tokio::time::timeout(HEAD_TIMEOUT, DetectedProtocol::detect(&stream)) => beginning,
         () = endings.secure.cancelled() => return,

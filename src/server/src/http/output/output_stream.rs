@@ -7,7 +7,11 @@ use axum::body::Bytes;
 use raftq_api::{JobParts, Written};
 use raftq_common::output_store::{AttemptId, Stream};
 use raftq_raft::{CHUNK_BYTES_MAX, OutputLocation};
-use raftq_types::job::{Attempt, Status};
+use raftq_types::{
+    fail_reason::LOST_CONTACT,
+    job::{Attempt, Status},
+    limits::OUTPUT_OMITTED,
+};
 use tokio::time::Instant;
 
 use crate::http::{HttpState, LiveOutput, LiveText};
@@ -121,6 +125,20 @@ impl OutputReader {
         self.holder.is_some() || self.texts.total.is_some()
     }
 
+    /// Returns whether the attempt's record confirms that `extent` has the length and the bytes of the original output.
+    pub fn is_confirmed(&self, extent: Extent) -> bool {
+        self.is_running || (self.texts.total.is_some() && !(self.texts.is_lossy && extent.kept < extent.end))
+    }
+
+    /// Returns whether the stream is known to differ from the output, or its end may have been lost with its worker.
+    pub fn is_inexact(&self, extent: Extent) -> bool {
+        match self.texts.source {
+            RecordedText::Kept => self.texts.is_lossy && extent.kept < extent.end,
+            RecordedText::Omitted => self.holder.is_none(),
+            RecordedText::Lost => true,
+        }
+    }
+
     /// Locates the bytes starting at `from`. A finished command's output may still be in transit to a file, so this
     /// method waits briefly for the first bytes, and then for as long as the transfer makes progress.
     pub async fn extent(&mut self, from: u64) -> Extent {
@@ -141,7 +159,8 @@ impl OutputReader {
 
     /// Returns whether only a file can supply the missing bytes, or the original bytes of an inexact record.
     fn needs_more_file_data(&self, extent: Extent, from: u64) -> bool {
-        extent.begins > from || (self.texts.is_lossy && extent.kept < extent.end)
+        let awaits_files = self.texts.source == RecordedText::Omitted && (self.holder.is_none() || extent.is_open);
+        awaits_files || extent.begins > from || (self.texts.is_lossy && extent.kept < extent.end)
     }
 
     fn has_just_finished(&self) -> bool {
@@ -157,6 +176,11 @@ impl OutputReader {
         (self.holder, self.unasked) = (place.node, place.unasked);
         if self.is_running && self.holder.is_none() {
             self.texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
+        }
+        if self.texts.source == RecordedText::Omitted {
+            // The placeholder is not part of the output, so it is served only if there are no files.
+            let placeholder = (0, Bytes::from_static(OUTPUT_OMITTED.as_bytes()));
+            self.texts.parts = self.holder.is_none().then_some(placeholder).into_iter().collect();
         }
         let kept = place.kept.unwrap_or_default();
         let texts = self.texts.parts.iter().map(|(begins, text)| ((*begins).max(from), begins + text.len() as u64));
@@ -243,6 +267,18 @@ struct InlineOutput {
     is_whole: bool,
     /// Whether `parts` has question marks in place of bytes that are not valid UTF-8.
     is_lossy: bool,
+    source: RecordedText,
+}
+
+/// What an attempt's record has in the place of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum RecordedText {
+    #[default]
+    Kept,
+    /// The job had reached its size limit.
+    Omitted,
+    /// The worker was lost before it reported.
+    Lost,
 }
 
 impl InlineOutput {
@@ -254,13 +290,18 @@ impl InlineOutput {
         // Without an exit code, the command's exit was not observed, so missing text does not imply empty output.
         let Some(text) = text else {
             let is_whole = record.exit_code.is_some();
-            return Self { total: is_whole.then_some(0), is_whole, ..Self::default() };
+            let is_lost = !is_whole && record.fail_reason.as_deref() == Some(LOST_CONTACT);
+            let source = if is_lost { RecordedText::Lost } else { RecordedText::Kept };
+            return Self { total: is_whole.then_some(0), is_whole, source, ..Self::default() };
         };
+        if **text == *OUTPUT_OMITTED {
+            return Self { source: RecordedText::Omitted, ..Self::default() };
+        }
         let (written, total) = (Written::kept(text), Written::total_of_kept(text));
         let is_lossy = text.contains(REPLACEMENT_CHARACTER);
         let is_whole = written.is_whole() && total.is_some() && !is_lossy;
         let parts = written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into();
-        Self { parts, total, is_whole, is_lossy }
+        Self { parts, total, is_whole, is_lossy, source: RecordedText::Kept }
     }
 
     async fn from_live_output(http: &HttpState, run: AttemptId, stream: Stream) -> Self {

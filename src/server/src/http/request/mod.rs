@@ -4,7 +4,7 @@ pub mod headers;
 pub mod params;
 pub mod response;
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use axum::{
     body::Bytes,
@@ -20,6 +20,7 @@ use raftq_types::{
     access::permissions::AccessAction,
     applied::CommandResponse,
     command::{Command, CommandRequest as Proposal, IdempotencyKey},
+    feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     refusal::Refusal,
 };
@@ -54,6 +55,9 @@ const DISCARDED_BYTES_MAX: usize = 256 << 20;
 
 /// Larger bodies are decoded on a blocking thread, because decoding takes milliseconds and would delay other requests.
 const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
+
+/// How often a request checks whether a new cluster has its initial settings.
+pub const SETTINGS_POLL: Duration = Duration::from_millis(10);
 
 pub struct ApiRequest {
     pub http: Arc<HttpState>,
@@ -279,7 +283,26 @@ impl ApiRequest {
 
     /// Rejects a command that a member running an older version could not decode.
     pub fn check_level(&self, command: &Command) -> Result<(), ApiError> {
-        Ok(command.check_level(self.http.node.feature_level())?)
+        self.require_level(|level| command.check_level(level))
+    }
+
+    /// Runs a check of the active feature level.
+    pub fn require_level(&self, check: impl FnOnce(FeatureLevel) -> Result<(), Refusal>) -> Result<(), ApiError> {
+        let node = &self.http.node;
+        check(node.feature_level()).map_err(|refusal| node.explain_level_refusal(refusal).into())
+    }
+
+    /// Waits until a new cluster has its initial settings. Call this before changing one of them, because an earlier
+    /// change would either be overwritten or be mistaken for the initial settings.
+    pub async fn wait_for_initial_settings(&self) -> Result<(), ApiError> {
+        while !self.http.has_settings() {
+            self.leader_only().await?;
+            if self.http.node.cluster().is_none() || Instant::now() + SETTINGS_POLL >= self.context.deadline {
+                return Err(self.http.no_leader_error());
+            }
+            tokio::time::sleep(SETTINGS_POLL).await;
+        }
+        Ok(())
     }
 
     /// Appends a command to the log and waits until the command is applied. A rejection of the entire command is

@@ -96,8 +96,8 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("POST", "/v1/cluster/members/{id}/promote", "admin"),
     ("POST", "/v1/cluster/transfer", "admin"),
     ("POST", "/v1/cluster/snapshot", "admin"),
-    ("GET", "/v1/cluster/backup", "admin"),
-    ("POST", "/v1/cluster/backup/confirm", "admin"),
+    ("GET", "/v1/cluster/backup", "backup"),
+    ("POST", "/v1/cluster/backup/confirm", "backup"),
 ];
 /// Routes that accept any valid token.
 const ANY_TOKEN: &[(&str, &str)] = &[("GET", "/v1/cluster"), ("GET", "/v1/auth")];
@@ -167,7 +167,7 @@ async fn each_route_requires_its_role() {
     let includes = |role: &str, needs: &str| {
         role == needs
             || role == "admin"
-            || (role == "operate" && needs != "admin" && needs != "work")
+            || (role == "operate" && !matches!(needs, "admin" | "work" | "backup"))
             || (role == "read" && needs == "see")
     };
     for (method, route, needs) in NEEDS {

@@ -161,6 +161,7 @@ async fn lost_output_is_counted() {
     let told = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], rest - 5000, &text[rest..]);
     let whole = stage.get(0, &path).await;
     assert!(whole.text == told);
+    assert_eq!(whole.header("raftq-incomplete"), "true");
     assert_eq!(whole.header("etag"), format!("W/\"{}\"", run.lease), "a download cannot resume after the marker");
     let part = stage.send(0, Method::GET, &path, &[("range", "bytes=4990-")], "").await;
     assert_eq!(
@@ -482,5 +483,49 @@ async fn resume_with_another_attempts_etag_returns_full_output() {
     finish(&stage, second, json!({ "stdout": "second" })).await;
     end(&stage, 0, second);
     assert_eq!(resume(&etag).await, (200, "second".to_owned()));
+    stage.end().await;
+}
+
+/// Without a report, only the files tell how long the output is, and the member with the longest copy can be down.
+#[tokio::test(flavor = "multi_thread")]
+async fn output_of_lost_worker_is_reported_as_incomplete() {
+    let mut stage = TestCluster::formed(3).await;
+    let (run, text) = (held(&stage).await, lines(2000));
+    let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
+    put(&stage, leader, run, 0, &text[..5000]);
+    put(&stage, follower, run, 0, &text);
+    tell(&stage, run, json!({ "do": "finish", "outcome": "failure", "fail_reason": "lost_contact" })).await;
+    end(&stage, leader, run);
+    stage.halt(follower).await;
+    let path = format!("/v1/jobs/{}/output/stdout", run.job);
+    let (whole, absent) = (stage.get(leader, &path).await, (follower + 1).to_string());
+    assert!(whole.text == text[..5000]);
+    assert_eq!((whole.header("raftq-incomplete"), whole.header("raftq-unasked")), ("true", &*absent));
+    let rest = stage.send(leader, Method::GET, &path, &[("range", "bytes=5000-")], "").await;
+    assert_eq!(rest.json()["error"]["details"]["unasked"], absent);
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_replace_the_placeholder_of_a_job_at_its_size_limit() {
+    let stage = TestCluster::formed(1).await;
+    let (run, text) = (held(&stage).await, lines(2000));
+    put(&stage, 0, run, 0, &text);
+    finish(&stage, run, json!({ "stdout": raftq_types::limits::OUTPUT_OMITTED })).await;
+    end(&stage, 0, run);
+    let whole = stage.get(0, &format!("/v1/jobs/{}/output/stdout", run.job)).await;
+    assert!(whole.text == text, "{} bytes of {}", whole.text.len(), text.len());
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follow_is_aborted_if_job_is_deleted_before_the_end_is_read() {
+    let stage = TestCluster::formed(1).await;
+    let run = held(&stage).await;
+    put(&stage, 0, run, 0, "start");
+    let mut body = follow(&stage, 0, run).await;
+    assert_eq!(next_text(&mut body).await, "start");
+    finish(&stage, run, json!({ "stdout": "start and end", "remove": true })).await;
+    assert!(tokio::time::timeout(PATIENCE, body.collect()).await.expect("it ends").is_err());
     stage.end().await;
 }

@@ -1,16 +1,23 @@
 //! The cluster status that a node reports.
 
 pub mod clock_skew;
+pub mod notes;
 pub mod public_status;
 pub mod tls;
 
 use raftq_api::{ClusterStatus, LeaderView, LevelPinView, MemberView, PoolView, StateHashView, VoterChangeView};
-use raftq_common::tls::TlsPorts;
+use raftq_common::{net::local_users::LocalUsers, tls::TlsPorts};
 use raftq_raft::{DiskState, JointConfig, LevelPin, MemberStatus, RaftRole, RaftStatus, RangeHashStatus};
 use raftq_types::access::AuthMode;
 
 /// Returns everything that a node knows about the cluster and itself.
-pub fn cluster_status(status: &RaftStatus, auth: AuthMode, ports: &TlsPorts, pool: PoolView) -> ClusterStatus {
+pub fn cluster_status(
+    status: &RaftStatus,
+    auth: AuthMode,
+    local_users: Option<&LocalUsers>,
+    ports: &TlsPorts,
+    pool: PoolView,
+) -> ClusterStatus {
     ClusterStatus {
         cluster: status.cluster.map(|cluster| cluster.to_string()),
         id: status.id,
@@ -23,6 +30,8 @@ pub fn cluster_status(status: &RaftStatus, auth: AuthMode, ports: &TlsPorts, poo
         tls: tls::tls_status(ports),
         auth: Some(auth.name().to_owned()),
         open: exposed_address(status, auth).map(str::to_owned),
+        local_users: local_users.map(ToString::to_string),
+        notes: notes::security_notes(auth, local_users, ports),
         applied: status.applied,
         committed: status.committed,
         hash: Some(state_hash_view(status.hash)),

@@ -8,7 +8,7 @@ pub mod stalled_queue;
 
 use std::sync::Arc;
 
-use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, PoolView};
+use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, NoticeView, PoolView};
 use raftq_core::{State, rows::StartFailureStreak};
 use raftq_raft::{DiskState, LeaderInfo, MemberStatus, RaftStatus};
 use raftq_types::{command::panic_record::PanicRecord, ids::WallMs, limits::TOKENS_MAX, settings::Drain};
@@ -43,6 +43,7 @@ pub struct HealthInputs<'a> {
     pub no_outputs: Option<String>,
     /// Set if another node is the leader and did not report its status.
     pub unasked: Option<HealthProblemView>,
+    pub notes: Vec<NoticeView>,
 }
 
 pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthResponse {
@@ -57,7 +58,13 @@ pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>
         healthy_summary(status, &pool_view(state, None)) + &stalled_queue_problem(state, now, scope).unwrap_or_default()
     };
     let text = problems.first().map_or_else(well, |worst| worst.text.clone());
-    HealthResponse { level, text, problems, members: status.members.iter().map(cluster::member_view).collect() }
+    HealthResponse {
+        level,
+        text,
+        problems,
+        notes: around.notes,
+        members: status.members.iter().map(cluster::member_view).collect(),
+    }
 }
 
 /// Returns the problem to report when member reachability cannot be obtained from the leader.

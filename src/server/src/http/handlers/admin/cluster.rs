@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::MemberPath, response::JsonResponse},
+        request::{ApiRequest, SETTINGS_POLL, params::MemberPath, response::JsonResponse},
     },
     views::{
         cluster::{self, public_status::redact_status},
@@ -21,8 +21,6 @@ use crate::{
         queues::pool_view,
     },
 };
-
-const SETTINGS_POLL: Duration = Duration::from_millis(10);
 
 /// Returns this node's local view. A linearizable read would fail in an unhealthy cluster, which must still be able to
 /// report status.
@@ -32,7 +30,7 @@ pub async fn status(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let seen = query_state(&view, |state| (pool_view(state, sight.as_ref()), state.access().mode));
     let (pool, auth) = seen.value;
     let status = call.http.node.status();
-    let whole = cluster::cluster_status(&status, auth, &call.http.tls, pool);
+    let whole = cluster::cluster_status(&status, auth, call.http.local_users.as_ref(), &call.http.tls, pool);
     let shown = if call.who.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
     Ok(JsonResponse::json(&shown).at_index(status.applied))
 }

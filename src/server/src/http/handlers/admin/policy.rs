@@ -40,6 +40,7 @@ pub async fn policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 
 pub async fn set_policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let mut request: PolicyRequest = call.decode().await?;
+    call.wait_for_initial_settings().await?;
     // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
     let minimum_ms = call.http.node.pool_timeout_min_ms();
     if request.pool_timeout_ms.is_some_and(|timeout_ms| (POOL_TIMEOUT_MS_MIN..minimum_ms).contains(&timeout_ms)) {
@@ -49,7 +50,7 @@ pub async fn set_policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let sets_archive_age = request.archive_after_ms.is_some();
     let command = Command::from(request);
     if matches!(command, Command::PolicyAndFailureCommand(..)) {
-        check_failure_commands(call.http.node.status().feature_level)?;
+        call.require_level(check_failure_commands)?;
     }
     let committed = call.propose(command).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;

@@ -87,7 +87,7 @@ pub async fn put(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonRespo
         })
         .await?;
     }
-    definition.spec.check_level(call.http.node.status().feature_level)?;
+    call.require_level(|level| definition.spec.check_level(level))?;
     let definition = Box::new(definition);
     propose_change(&call, ScheduleChange::Put { name: name.as_str().into(), definition, if_absent }, &name).await
 }

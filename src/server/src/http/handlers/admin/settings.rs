@@ -45,6 +45,7 @@ pub async fn pool(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 
 pub async fn set_pool(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let PoolRequest { active, size, queues } = call.decode().await?;
+    call.wait_for_initial_settings().await?;
     let committed = call.propose(Command::Pool(PoolChange { active, size, queues })).await?;
     let CommandResponse::Pool(pool) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;

@@ -52,8 +52,9 @@ pub async fn get_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: AuthRequest = call.decode().await?;
     let mode = request.mode()?;
-    let level = call.http.node.status().feature_level;
-    check_tokens(level)?;
+    call.wait_for_initial_settings().await?;
+    call.require_level(check_tokens)?;
+    let level = call.http.node.feature_level();
     if mode == AuthMode::Require {
         check_can_require_tokens(&call, request.same_user).await?;
     }
@@ -117,7 +118,7 @@ pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 /// retry.
 pub async fn edit(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: EditTokenRequest = call.decode().await?;
-    check_token_edits(call.http.node.feature_level())?;
+    call.require_level(check_token_edits)?;
     let edit = TokenChange::Edit { id: id.as_str().into(), edit: Box::new(request.try_into()?) };
     let committed = propose_change(&call, edit).await?;
     Ok(JsonResponse::json(&TokenIdResponse { id }).at_index(committed.index))
@@ -155,10 +156,9 @@ async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<Commit
     if !call.who.is_administrator() {
         return Err(ApiError::new("forbidden", ADMINISTRATORS_ONLY));
     }
-    let status = call.http.node.status();
     // Without a cluster, let the proposal report the error.
-    if status.cluster.is_some() {
-        check_tokens(status.feature_level)?;
+    if call.http.node.cluster().is_some() {
+        call.require_level(check_tokens)?;
     }
     let committed = call.propose(Command::Token(change)).await?;
     call.http.refresh_authenticator();

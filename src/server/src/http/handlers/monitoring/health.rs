@@ -16,6 +16,7 @@ use crate::{
         request::{ApiRequest, headers::FollowerPolicy, response::JsonResponse},
     },
     views::{
+        cluster::notes::security_notes,
         health::{self, HealthInputs, reachability_unknown},
         jobs::read::query_state,
     },
@@ -35,7 +36,9 @@ pub async fn health_report(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
-    let around = HealthInputs { now: WallMs(node.clock().wall_ms()), scope: scope.as_ref(), no_outputs, unasked };
+    let notes = security_notes(call.http.door.access().mode, call.http.local_users.as_ref(), &call.http.tls);
+    let around =
+        HealthInputs { now: WallMs(node.clock().wall_ms()), scope: scope.as_ref(), no_outputs, unasked, notes };
     let status = node.status();
     let seen = query_state(&view, |state| health::check_health(state, &status, around));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))

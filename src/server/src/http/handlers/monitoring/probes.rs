@@ -55,12 +55,12 @@ pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> 
     JsonResponse::json(&ReadinessResponse { leader, problem, ready }).with_status(status)
 }
 
-/// Returns whether tokens are required and the request has no valid token. Load balancer probes need only the status
-/// code.
+/// Returns whether the client lacks a required token, or is a local user that the node does not admit. Load balancer
+/// probes need only the status code.
 fn is_unauthenticated(http: &HttpState, request: &Request) -> bool {
     let caller = request.extensions().get::<DisconnectWatcher>().cloned().unwrap_or_default();
     if http.door.access().mode != AuthMode::Require || caller.is_administrator() {
-        return false;
+        return caller.connection().is_some_and(|client| client.local_rejection().is_some());
     }
     let Ok(mut context) = RequestOptions::read(request.method(), request.uri(), request.headers()) else { return true };
     context.take_cookie(request.headers(), http.cluster_id());

@@ -87,14 +87,13 @@ impl OutputCursor {
     /// Waits for one polling interval, and then checks whether the attempt has finished.
     ///
     /// # Errors
-    /// This node cannot continue. The response must be aborted, so that the client does not mistake it for complete.
+    /// This node cannot continue, or the attempt is gone. The response must be aborted, so that the client does not
+    /// mistake it for complete.
     pub async fn wait(&mut self) -> io::Result<()> {
         tokio::time::sleep(self.poll_interval).await;
         self.poll_interval = (self.poll_interval * 2).min(POLL_INTERVAL_MAX);
-        let Some(chosen) = current_attempt(&self.http, self.reading.run()).await? else {
-            self.end = Some(self.offset);
-            return Ok(());
-        };
+        let chosen = current_attempt(&self.http, self.reading.run()).await?;
+        let chosen = chosen.ok_or_else(|| io::Error::other("the attempt was deleted before its end was read"))?;
         self.reading = OutputReader::new(&self.http, &chosen, self.reading.stream()).resume_from(Some(&self.reading));
         if chosen.record.is_some() {
             self.end = Some(self.reading.extent(self.offset).await.end);

@@ -47,6 +47,8 @@ static ATTEMPT: HeaderName = HeaderName::from_static("raftq-attempt");
 static LEASE: HeaderName = HeaderName::from_static("raftq-lease");
 /// Unreachable members that may have the missing bytes.
 static UNREACHABLE_MEMBERS: HeaderName = HeaderName::from_static("raftq-unasked");
+/// Present if the stream has gaps or replaced bytes, or if its end may have been lost with its worker.
+static INCOMPLETE: HeaderName = HeaderName::from_static("raftq-incomplete");
 const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -199,7 +201,9 @@ async fn attempt_response(
         call.leader_only().await?;
     }
     let is_complete = extent.begins == params.from.min(extent.end) && extent.whole_to == extent.end;
-    let unasked = if is_complete && extent.end > 0 { BTreeSet::new() } else { reading.unasked.clone() };
+    let is_final = is_complete && extent.end > 0 && reading.is_confirmed(extent);
+    let unasked = if is_final { BTreeSet::new() } else { reading.unasked.clone() };
+    let is_incomplete = !is_complete || reading.is_inexact(extent);
     // The output of a running attempt still changes, so it has no validator.
     let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.run.lease));
     let range = ByteRange::requested(call.context.method(), &call.headers, etag.as_deref());
@@ -211,7 +215,9 @@ async fn attempt_response(
                 etag = etag.map(|etag| format!("W/{etag}"));
             }
             let length = (is_complete && !params.follow).then_some(extent.end.saturating_sub(params.from));
-            let mut response = full_body(call, reading, extent, params).into_response();
+            // The line that marks a gap could push the end of the output beyond an announced length.
+            let on_gap = if length.is_some() { OnGap::Abort } else { OnGap::Mark };
+            let mut response = full_body(call, reading, extent, params, on_gap).into_response();
             if let Some(length) = length {
                 response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
             }
@@ -224,18 +230,21 @@ async fn attempt_response(
     if let Some(etag) = etag {
         headers.insert(header::ETAG, header_value(etag)?);
     }
+    if is_incomplete {
+        headers.insert(&INCOMPLETE, HeaderValue::from_static("true"));
+    }
     if !unasked.is_empty() {
         headers.insert(&UNREACHABLE_MEMBERS, header_value(member_list(&unasked))?);
     }
     Ok(response)
 }
 
-fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: StreamParams) -> Body {
+fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: StreamParams, on_gap: OnGap) -> Body {
     if params.follow {
         return BodyReader::following(call, reading, params.from, extent.end).into_body();
     }
     let cursor = OutputCursor::bounded(&call.http, reading, params.from, extent.end);
-    BodyReader::new(call, cursor, OnGap::Mark).into_body()
+    BodyReader::new(call, cursor, on_gap).into_body()
 }
 
 /// Serves the first contiguous part of the range. `content-range` tells the client which part that is.
@@ -260,7 +269,8 @@ async fn partial_response(
         let error = error.with("op", chosen.op).with("attempt", chosen.number).with("lease", chosen.run.lease.0);
         let mut error = error.with("total", total).with("next", next);
         // A running command may simply not have written these bytes yet.
-        let is_missing = chosen.record.is_some() && (extent.begins > first || extent.end == 0);
+        let is_missing =
+            chosen.record.is_some() && (extent.begins > first || extent.end == 0 || !reading.is_confirmed(extent));
         if is_missing && !reading.unasked.is_empty() {
             error = error.with("unasked", member_list(&reading.unasked));
         }
