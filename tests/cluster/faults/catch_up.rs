@@ -125,6 +125,73 @@ fn catch_up_on_small_disk_survives_shortage_and_crash() {
 }
 
 #[test]
+fn catch_up_evicts_command_output_for_space() {
+    if !SmallDisk::is_supported() {
+        return;
+    }
+    let cluster = Cluster::builder().pool_size(1).lay_out();
+    let node = cluster.node(3);
+    let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
+    cluster.start_all();
+    cluster.settle();
+    // The leader's pool stores its output on the leader's disk.
+    cluster.client().post("/v1/cluster/transfer", &json!({"to": 3})).ok();
+    let output_bytes = (ENOUGH - TOO_LITTLE).to_string();
+    let command = ["submit", "--wait", "--", "head", "-c", &output_bytes, "/dev/zero"];
+    assert_eq!(Process::output(&cluster, &command).0, Some(0));
+    node.terminate(SETTLE);
+    outgrow_the_log(&cluster);
+
+    disk.set_free(TOO_LITTLE);
+    node.start();
+    wait_for_all_jobs(&cluster, node);
+    assert!(!node.log().contains("cannot catch up"), "{}", node.log());
+}
+
+#[test]
+fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
+    if !SmallDisk::is_supported() {
+        return;
+    }
+    let mut cluster = Cluster::of_one();
+    cluster.enlist(2);
+    let node = cluster.node(2);
+    let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
+    let start = || {
+        node.start_with(&[]);
+        eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
+    };
+    let add =
+        || Process::said(&cluster, &["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"]);
+    let add_fails = || {
+        let (code, said) = add();
+        assert_eq!(code, Some(1), "{said}");
+        assert!(said.contains("node 2 cannot catch up: a snapshot needs"), "{said}");
+        cluster.status(cluster.node(1))["members"].as_array().expect("a list").len()
+    };
+    start();
+    disk.set_free(4 << 20);
+    assert_eq!(add_fails(), 1, "a member would have received the log");
+    node.kill();
+
+    outgrow_the_log(&cluster);
+    disk.set_free(STATE_BYTES * 3 / 4);
+    start();
+    assert_eq!([add_fails(), add_fails()], [2, 2], "it waits as a learner");
+    stays_up_without_a_transfer(node, &disk);
+
+    // The leader's files still contain the deleted jobs.
+    let world = World::new(&cluster, "q");
+    for id in 1..JOBS * 3 / 4 {
+        world.verb(id, "cancel", json!({}));
+        world.client.delete(&format!("/v1/jobs/{id}")).ok();
+    }
+    wait_for_all_jobs(&cluster, node);
+    let (code, said) = add();
+    assert_eq!(code, Some(0), "{said}");
+}
+
+#[test]
 fn catch_up_from_released_leader_pauses_between_attempts() {
     let Some(released) = released_program(LATEST_RELEASE).filter(|_| SmallDisk::is_supported()) else { return };
     let (cluster, disk) = with_node_3_behind(&released, THIS_VERSION.as_ref());

@@ -20,7 +20,7 @@ use crate::{
         message::{Envelope, PeerRejection, RpcKind, SnapshotSpaceReply, StatusReply, StatusRequest},
         pool::{CallError, ConnectionKind, PeerLink},
     },
-    snapshot::SnapshotManager,
+    snapshot::{SnapshotManager, size::Urgency},
     types::Member,
 };
 
@@ -103,17 +103,25 @@ impl SnapshotTransfers {
     }
 
     async fn find_shortage(&self, available: u64, copies: u64) -> Option<SnapshotObstacle> {
+        let is_any_blocked = lock(&self.states).values().any(|state| state.is_blocked());
+        let urgency = if is_any_blocked { Urgency::Blocked } else { Urgency::Warning };
         // If the rows cannot be measured, this node is stopping.
-        let needed = self.snapshots.space_needed_beyond(available, copies).await.ok()??;
+        let needed = self.snapshots.space_needed_beyond(available, copies, urgency).await.ok()??;
         Some(SnapshotObstacle::NoSpace { needed, available })
     }
 
     fn is_blocked(&self, member: u64) -> bool {
-        matches!(lock(&self.states).get(&member), Some(TransferState::Blocked(at)) if at.elapsed() < BLOCKED_LIFETIME)
+        lock(&self.states).get(&member).is_some_and(|state| state.is_blocked())
     }
 
     fn is_sending(&self, member: u64) -> bool {
         lock(&self.states).get(&member) == Some(&TransferState::Sending)
+    }
+}
+
+impl TransferState {
+    fn is_blocked(self) -> bool {
+        matches!(self, Self::Blocked(at) if at.elapsed() < BLOCKED_LIFETIME)
     }
 }
 

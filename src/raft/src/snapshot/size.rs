@@ -11,17 +11,24 @@ use super::SnapshotManager;
 
 const MARGIN_BYTES_MIN: u64 = 8 << 20;
 const MARGIN_BYTES_MAX: u64 = 128 << 20;
-/// A measurement is reused for this many times as long as it took, and for at least [`REUSE_MIN`].
-const REUSE_FACTOR: u32 = 20;
 const REUSE_MIN: Duration = Duration::from_secs(2);
 const REUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// How long a measurement is reused, as a multiple of the time that it took.
+#[derive(Clone, Copy)]
+pub enum Urgency {
+    Warning = 20,
+    /// A member is waiting, so a deletion of jobs should take effect soon.
+    Blocked = 3,
+}
 
 #[derive(Clone, Copy)]
 pub struct Measurement {
     bytes: u64,
     /// The size of the store at the time.
     stored_bytes: u64,
-    expires: Instant,
+    at: Instant,
+    took: Duration,
 }
 
 /// The space that a receiver needs in addition to a snapshot of `bytes`, for the store's metadata and for its log.
@@ -34,28 +41,33 @@ impl SnapshotManager {
     ///
     /// # Errors
     /// The rows are unreadable, or the node is stopping.
-    pub async fn space_needed_beyond(self: &Arc<Self>, available: u64, copies: u64) -> io::Result<Option<u64>> {
+    pub async fn space_needed_beyond(
+        self: &Arc<Self>,
+        available: u64,
+        copies: u64,
+        urgency: Urgency,
+    ) -> io::Result<Option<u64>> {
         let excessive = |bytes: u64| Some(bytes * copies + margin(bytes)).filter(|needed| *needed > available);
         let stored_bytes = self.replica.store().stored_bytes();
         if excessive(stored_bytes).is_none() {
             return Ok(None);
         }
-        Ok(excessive(self.measured_bytes(stored_bytes).await?))
+        Ok(excessive(self.measured_bytes(stored_bytes, urgency).await?))
     }
 
-    async fn measured_bytes(self: &Arc<Self>, stored_bytes: u64) -> io::Result<u64> {
+    async fn measured_bytes(self: &Arc<Self>, stored_bytes: u64, urgency: Urgency) -> io::Result<u64> {
         let mut last = self.measurement.lock().await;
         // A store that has grown by more than the margin allows is measured again at once.
         let is_current = |last: &Measurement| {
-            Instant::now() < last.expires && stored_bytes < last.stored_bytes + margin(last.bytes) / 2
+            let lifetime = (last.took * urgency as u32).clamp(REUSE_MIN, REUSE_MAX);
+            last.at.elapsed() < lifetime && stored_bytes < last.stored_bytes + margin(last.bytes) / 2
         };
         if let Some(last) = last.filter(is_current) {
             return Ok(last.bytes);
         }
         let began = Instant::now();
         let bytes = self.pin_rows().encoded_size().await?;
-        let expires = Instant::now() + (began.elapsed() * REUSE_FACTOR).clamp(REUSE_MIN, REUSE_MAX);
-        *last = Some(Measurement { bytes, stored_bytes, expires });
+        *last = Some(Measurement { bytes, stored_bytes, at: Instant::now(), took: began.elapsed() });
         Ok(bytes)
     }
 
