@@ -13,12 +13,15 @@
 //!   bytes ◄───── serde ────── JobDoc, SubmitAnswer, ... ◄── from ── raftq_types: responses and jobs
 //! ```
 //!
+//! - `endpoints` is the table of all operations, with their paths, permissions and types.
 //! - `messages` has the request and response bodies of each route, and `error` has the error responses.
 //! - `spec` has the job spec as a submitter writes it, and its conversions.
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
 //! - `inferred_facts` interprets the reports of older workers.
 
+#[doc(hidden)]
+pub mod endpoints;
 mod error;
 mod filter;
 mod inferred_facts;

@@ -94,3 +94,22 @@ fn error_codes_are_documented() {
     let codes = body["properties"]["code"]["x-extensible-enum"].as_array().expect("a list");
     assert_eq!(codes.iter().filter_map(Value::as_str).collect::<BTreeSet<_>>(), known);
 }
+
+#[test]
+fn openapi_lists_exactly_the_endpoints() {
+    let document: Value = serde_json::from_str(crate::endpoints::OPENAPI).expect("JSON");
+    let mut documented = BTreeSet::new();
+    for (path, methods) in document["paths"].as_object().expect("paths") {
+        documented.extend(methods.as_object().expect("methods").keys().map(|method| (method.to_uppercase(), &**path)));
+    }
+    let routes = crate::endpoints::ROUTES.iter().map(|route| (route.method.as_str().to_owned(), route.path));
+    assert_eq!(documented, routes.collect());
+}
+
+#[test]
+fn every_job_field_is_documented() {
+    let described = described("Job");
+    for field in crate::Field::ALL {
+        assert!(described.contains(field.name()), "{}", field.name());
+    }
+}

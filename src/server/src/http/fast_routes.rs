@@ -1,9 +1,8 @@
 //! The most frequent calls, which the middleware passes to their handlers without the router.
 
-use raftq_types::access::permissions::AccessAction;
+use raftq_api::endpoints::{self, Endpoint, Route};
 
 use super::{
-    auth::Permission,
     error::ApiError,
     handlers::{
         jobs::submit,
@@ -20,15 +19,14 @@ pub enum FastRoute {
     Leases,
 }
 
-/// The paths of the POST routes. The router uses the same list.
-pub const FAST_ROUTES: [(&str, FastRoute); 3] =
-    [("/v1/jobs", FastRoute::Submit), ("/v1/claim", FastRoute::Claim), ("/v1/leases", FastRoute::Leases)];
-
 impl FastRoute {
-    pub fn permission(self) -> Permission {
+    pub const ALL: [Self; 3] = [Self::Submit, Self::Claim, Self::Leases];
+
+    pub fn route(self) -> Route {
         match self {
-            Self::Submit => Permission::Action(AccessAction::Submit),
-            Self::Claim | Self::Leases => Permission::Action(AccessAction::Work),
+            Self::Submit => endpoints::SubmitJobs::ROUTE,
+            Self::Claim => endpoints::Claim::ROUTE,
+            Self::Leases => endpoints::UpdateLeases::ROUTE,
         }
     }
 

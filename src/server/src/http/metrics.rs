@@ -9,13 +9,15 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::endpoints::{Endpoint, SubmitJobs};
+
 use crate::metrics::PrometheusWriter;
 
 /// Upper bounds of the latency histogram, in microseconds: from a read in memory to an election.
 const BOUNDS_US: [u64; 10] = [250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000, 10_000_000];
 
 /// Submissions are posted to this path.
-const SUBMIT_ROUTE: &str = "/v1/jobs";
+const SUBMIT_ROUTE: &str = SubmitJobs::ROUTE.path;
 /// List requests share the submission path but can wait for a minute, so they are counted separately under this name.
 const LIST_ROUTE_LABEL: &str = "GET /v1/jobs";
 

@@ -38,7 +38,7 @@ use super::{
         drain_body::DrainOnDrop,
     },
     error::ApiError,
-    fast_routes::{FAST_ROUTES, FastRoute},
+    fast_routes::FastRoute,
     metrics::route_label,
     request::{ApiRequest, headers, response::ResponseIndex},
 };
@@ -84,7 +84,7 @@ impl Middleware {
             disable_caching(&mut response);
             let other_route = response.extensions_mut().remove::<MatchedPath>();
             let other_route = other_route.as_ref().map(|path| route_label(path.as_str()));
-            let route = fast_route.map(|(path, _)| path).or(other_route).unwrap_or(NO_ROUTE);
+            let route = fast_route.map(|fast_route| fast_route.route().path).or(other_route).unwrap_or(NO_ROUTE);
             http.metrics.record(route, response.status().as_u16(), began.elapsed());
             Ok(response.map(|body| hold_until_sent(body, active)))
         })
@@ -93,20 +93,21 @@ impl Middleware {
     /// Returns the response and the log index that the response reflects.
     fn dispatch(
         self,
-        fast_route: Option<(&'static str, FastRoute)>,
+        fast_route: Option<FastRoute>,
         request: Request,
     ) -> impl Future<Output = (Response, Option<u64>)> + Send {
         let mut request = request;
-        let Some((path, fast_route)) = fast_route else {
+        let Some(fast_route) = fast_route else {
             return Either::Left(self.router.call(request).map(|answered| {
                 let response = answered.into_response();
                 let made_at = response.extensions().get::<ResponseIndex>().map(|made| made.0);
                 (response, made_at)
             }));
         };
-        request.extensions_mut().insert(fast_route.permission());
+        let route = fast_route.route();
+        request.extensions_mut().insert(route.permission);
         let answer = ApiRequest::read(request, self.http).and_then(move |call| fast_route.handle(call));
-        Either::Right(panic_to_response(path, answer).map(|answered| match answered {
+        Either::Right(panic_to_response(route.path, answer).map(|answered| match answered {
             Ok(reply) => reply.into_parts(),
             Err(failure) => (failure.into_response(), None),
         }))
@@ -135,10 +136,10 @@ fn should_drain(request: &hyper::Request<Incoming>) -> bool {
     !body.is_end_stream() && (request.version() == Version::HTTP_2 || is_announced())
 }
 
-fn fast_route(request: &Request) -> Option<(&'static str, FastRoute)> {
+fn fast_route(request: &Request) -> Option<FastRoute> {
     let path = request.uri().path();
-    let known = (request.method() == Method::POST).then_some(FAST_ROUTES)?;
-    known.into_iter().find(|(known, _)| *known == path)
+    let known = (request.method() == Method::POST).then_some(FastRoute::ALL)?;
+    known.into_iter().find(|known| known.route().path == path)
 }
 
 /// Keeps the request active until hyper has consumed the response body, which can be a long stream. `map_err` is used
@@ -302,7 +303,7 @@ mod tests {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
             fast_route(&request).is_some()
         };
-        for (path, _) in FAST_ROUTES {
+        for path in FastRoute::ALL.map(|fast_route| fast_route.route().path) {
             assert!(is_hot(Method::POST, path) && is_hot(Method::POST, &format!("{path}?a=b")), "{path}");
             assert!(!is_hot(Method::GET, path) && !is_hot(Method::POST, &format!("{path}/")), "{path}");
         }

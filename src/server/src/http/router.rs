@@ -1,4 +1,5 @@
-//! All routes. For speed, the middleware handles [`super::fast_routes`] without the router.
+//! The handler of each operation in [`raftq_api::endpoints`]. For speed, the middleware handles [`super::fast_routes`]
+//! without the router.
 
 use std::sync::Arc;
 
@@ -7,31 +8,24 @@ use axum::{
     http::Method,
     middleware::from_fn,
     response::{IntoResponse, Response},
-    routing::{delete, get, post, put},
 };
-use raftq_types::access::permissions::AccessAction;
+use raftq_api::endpoints::{self as api, Endpoint};
 
 use super::{
     HttpState,
-    auth::{
-        GuardedRouter,
-        Permission::{self, AnyToken, Public},
-        requires,
-    },
+    auth::GuardedRouter,
     error::ApiError,
-    fast_routes::FAST_ROUTES,
+    fast_routes::FastRoute,
+    handlers::{
+        admin::{backup, cluster, limits, policy, recover, schedules, settings, tokens},
+        jobs::{actions, archive, bulk, edit, list, output_upload, read, rerun, wait, why},
+        monitoring::{events, failures, groups, health, probes, stats},
+        openapi, stream, ui,
+        workers::{self, demand},
+    },
     middleware,
     request::ApiRequest,
 };
-
-const SEE_JOBS: Permission = Permission::Action(AccessAction::ReadJobs);
-const READ: Permission = Permission::Action(AccessAction::ReadCluster);
-const CHANGE_JOBS: Permission = Permission::Action(AccessAction::ChangeJobs);
-const WORK: Permission = Permission::Action(AccessAction::Work);
-const OPERATE: Permission = Permission::Action(AccessAction::Operate);
-const OPERATE_ALL: Permission = Permission::Action(AccessAction::OperateAll);
-const ADMIN: Permission = Permission::Action(AccessAction::AdministerAll);
-const BACK_UP: Permission = Permission::Action(AccessAction::BackUp);
 
 pub fn router(http: &Arc<HttpState>) -> Router {
     routes()
@@ -42,136 +36,127 @@ pub fn router(http: &Arc<HttpState>) -> Router {
         .with_state(Arc::clone(http))
 }
 
-pub fn routes() -> GuardedRouter {
-    fast_routes()
-        .merge(parameterized_routes())
-        .merge(job_routes().merge(settings_routes()).merge(cluster_routes()).without_parameters())
-        .merge(public_routes())
+fn routes() -> GuardedRouter {
+    [job_routes, worker_routes, operator_routes, schedule_routes, access_routes, cluster_routes, node_routes]
+        .into_iter()
+        .fold(fast_routes(), |router, add_routes| add_routes(router))
 }
 
-/// Routes that accept query parameters. Each handler validates the parameters.
-fn parameterized_routes() -> GuardedRouter {
-    use crate::http::handlers::{
-        admin::{backup, schedules},
-        jobs::{list, output_upload, read, wait},
-        monitoring::{events, failures, groups, stats},
-        stream,
-        workers::demand,
-    };
-    GuardedRouter::default()
-        .route("/v1/jobs", requires(SEE_JOBS, get(list::list)))
-        .route("/v1/jobs/{id}", requires(SEE_JOBS, get(read::show)))
-        .route("/v1/jobs/{id}/log", requires(SEE_JOBS, get(read::log)))
-        .route("/v1/jobs/{id}/output", requires(SEE_JOBS, get(read::output)))
-        .route(
-            "/v1/jobs/{id}/output/stdout",
-            requires(SEE_JOBS, get(stream::stdout)).and(requires(WORK, put(output_upload::stdout))),
-        )
-        .route(
-            "/v1/jobs/{id}/output/stderr",
-            requires(SEE_JOBS, get(stream::stderr)).and(requires(WORK, put(output_upload::stderr))),
-        )
-        .route("/v1/jobs/{id}/wait", requires(SEE_JOBS, get(wait::wait)))
-        .route("/v1/demand", requires(READ, get(demand::demand)))
-        .route("/v1/failures", requires(READ, get(failures::failures)))
-        .route("/v1/groups", requires(READ, get(groups::list)))
-        .route("/v1/groups/{name}", requires(READ, get(groups::show)))
-        .route("/v1/stats/history", requires(READ, get(stats::history)))
-        .route("/v1/schedules/{name}", requires(READ, get(schedules::schedule)))
-        .route("/v1/events", requires(READ, get(events::events)))
-        .route("/v1/cluster/restore", requires(ADMIN, post(backup::restore)))
+fn job_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .route(api::ListJobs::ROUTE, list::list)
+        .audited_route(api::ChangeJobs::ROUTE, bulk::bulk)
+        .route(api::RerunJobs::ROUTE, rerun::rerun_jobs)
+        .route(api::ShowJob::ROUTE, read::show)
+        .route(api::DeleteJob::ROUTE, actions::delete)
+        .route(api::EditJob::ROUTE, edit::edit)
+        .route(api::WhyJob::ROUTE, why::why)
+        .route(api::ShowLog::ROUTE, read::log)
+        .route(api::ShowOutput::ROUTE, read::output)
+        .route(api::ReadStdout::ROUTE, stream::stdout)
+        .route(api::ReadStderr::ROUTE, stream::stderr)
+        .route(api::WaitJob::ROUTE, wait::wait)
+        .route(api::CancelJob::ROUTE, actions::cancel)
+        .route(api::RetryJob::ROUTE, actions::kick)
+        .route(api::KickJob::ROUTE, actions::kick)
+        .route(api::RerunJob::ROUTE, rerun::rerun)
+        .route(api::ArchiveJob::ROUTE, actions::archive)
+        .route(api::SetPriority::ROUTE, actions::priority)
+        .route(api::BuryJob::ROUTE, actions::bury)
+        .route(api::Autoarchive::ROUTE, archive::autoarchive)
+        .route(api::ListGroups::ROUTE, groups::list)
+        .route(api::ShowGroup::ROUTE, groups::show)
 }
 
-fn job_routes() -> GuardedRouter {
-    use crate::http::handlers::{
-        jobs::{actions, archive, bulk, edit, rerun, why},
-        monitoring::{health, stats},
-        workers,
-    };
-    GuardedRouter::default()
-        .route("/v1/jobs/bulk", requires(CHANGE_JOBS, post(bulk::bulk)).audited())
-        .route("/v1/jobs/rerun", requires(CHANGE_JOBS, post(rerun::rerun_jobs)))
-        .route("/v1/jobs/{id}", requires(CHANGE_JOBS, delete(actions::delete).patch(edit::edit)))
-        .route("/v1/jobs/{id}/why", requires(SEE_JOBS, get(why::why)))
-        .route("/v1/jobs/{id}/cancel", requires(CHANGE_JOBS, post(actions::cancel)))
-        .route("/v1/jobs/{id}/retry", requires(CHANGE_JOBS, post(actions::kick)))
-        .route("/v1/jobs/{id}/kick", requires(CHANGE_JOBS, post(actions::kick)))
-        .route("/v1/jobs/{id}/rerun", requires(CHANGE_JOBS, post(rerun::rerun)))
-        .route("/v1/jobs/{id}/archive", requires(CHANGE_JOBS, post(actions::archive)))
-        .route("/v1/jobs/{id}/priority", requires(CHANGE_JOBS, post(actions::priority)))
-        .route("/v1/jobs/{id}/bury", requires(CHANGE_JOBS, post(actions::bury)))
-        .route("/v1/archive", requires(OPERATE_ALL, post(archive::autoarchive)))
-        .route("/v1/workers", requires(READ, get(workers::workers)))
-        .route("/v1/workers/{id}", requires(WORK, put(workers::put).delete(workers::remove)))
-        .route("/v1/workers/{id}/pause", requires(ADMIN, post(workers::pause)))
-        .route("/v1/workers/{id}/resume", requires(ADMIN, post(workers::resume)))
-        .route("/v1/workers/{id}/evict", requires(WORK, post(workers::evict)).audited())
-        .route("/v1/stats", requires(READ, get(stats::stats)))
-        .route("/v1/stats/groups/{name}", requires(OPERATE_ALL, delete(stats::reset_resource_group)))
-        .route("/v1/health", requires(READ, get(health::health_report)))
+fn worker_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .route(api::KeepStdout::ROUTE, output_upload::stdout)
+        .route(api::KeepStderr::ROUTE, output_upload::stderr)
+        .route(api::ListWorkers::ROUTE, workers::workers)
+        .route(api::EnterWorker::ROUTE, workers::put)
+        .route(api::RemoveWorker::ROUTE, workers::remove)
+        .route(api::PauseWorker::ROUTE, workers::pause)
+        .route(api::ResumeWorker::ROUTE, workers::resume)
+        .audited_route(api::EvictWorker::ROUTE, workers::evict)
+        .route(api::ShowDemand::ROUTE, demand::demand)
 }
 
-fn settings_routes() -> GuardedRouter {
-    use crate::http::handlers::admin::{limits, policy, schedules, settings, tokens};
-    GuardedRouter::default()
-        .route("/v1/queues", requires(READ, get(settings::queues)))
-        .route(
-            "/v1/queues/{queue}",
-            requires(Permission::Action(AccessAction::Administer), put(settings::set_queue))
-                .and(requires(OPERATE, delete(settings::reset_queue))),
-        )
-        .route("/v1/drain", requires(READ, get(settings::drain)).and(requires(ADMIN, put(settings::set_drain))))
-        .route("/v1/pool", requires(READ, get(settings::pool)).and(requires(ADMIN, put(settings::set_pool))))
-        .route("/v1/limits", requires(READ, get(limits::limits)))
-        .route(
-            "/v1/limits/{name}",
-            requires(READ, get(limits::limit)).and(requires(OPERATE_ALL, put(limits::set_limit))),
-        )
-        .route("/v1/policy", requires(READ, get(policy::policy)).and(requires(ADMIN, put(policy::set_policy))))
-        .route("/v1/schedules", requires(READ, get(schedules::schedules)))
-        .route("/v1/schedules/{name}", requires(OPERATE, put(schedules::put).delete(schedules::remove)))
-        .route("/v1/schedules/{name}/pause", requires(OPERATE, post(schedules::pause)))
-        .route("/v1/schedules/{name}/resume", requires(OPERATE, post(schedules::resume)))
-        .route("/v1/schedules/{name}/run", requires(OPERATE, post(schedules::run)))
-        .route("/v1/auth", requires(AnyToken, get(tokens::get_mode)).and(requires(ADMIN, put(tokens::set_mode))))
-        .route("/v1/tokens", requires(ADMIN, get(tokens::list_tokens).post(tokens::create)))
-        .route("/v1/tokens/{id}", requires(ADMIN, delete(tokens::delete_token).patch(tokens::edit)))
-        .route("/v1/tokens/{id}/revoke", requires(ADMIN, post(tokens::revoke)))
-        .route("/v1/session", requires(Public, post(tokens::log_in).delete(tokens::log_out)))
+fn operator_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .route(api::ListFailures::ROUTE, failures::failures)
+        .route(api::ListQueues::ROUTE, settings::queues)
+        .route(api::SetQueue::ROUTE, settings::set_queue)
+        .route(api::ForgetQueue::ROUTE, settings::reset_queue)
+        .route(api::ShowDrain::ROUTE, settings::drain)
+        .route(api::SetDrain::ROUTE, settings::set_drain)
+        .route(api::ShowPool::ROUTE, settings::pool)
+        .route(api::SetPool::ROUTE, settings::set_pool)
+        .route(api::ListLimits::ROUTE, limits::limits)
+        .route(api::ShowLimit::ROUTE, limits::limit)
+        .route(api::SetLimit::ROUTE, limits::set_limit)
+        .route(api::ShowPolicy::ROUTE, policy::policy)
+        .route(api::SetPolicy::ROUTE, policy::set_policy)
+        .route(api::ShowStats::ROUTE, stats::stats)
+        .route(api::ShowHistory::ROUTE, stats::history)
+        .route(api::ForgetResourceGroup::ROUTE, stats::reset_resource_group)
+        .route(api::FollowEvents::ROUTE, events::events)
+        .route(api::ShowHealth::ROUTE, health::health_report)
 }
 
-fn cluster_routes() -> GuardedRouter {
-    use crate::http::handlers::admin::{backup, cluster, recover};
-    GuardedRouter::default()
-        .route("/v1/cluster", requires(AnyToken, get(cluster::status)))
-        .route("/v1/cluster/init", requires(ADMIN, post(cluster::init)))
-        .route("/v1/cluster/recover", requires(ADMIN, post(recover::recover)))
-        .route("/v1/cluster/members", requires(ADMIN, post(cluster::add)))
-        .route("/v1/cluster/members/{id}", requires(ADMIN, delete(cluster::remove)))
-        .route("/v1/cluster/members/{id}/promote", requires(ADMIN, post(cluster::promote)))
-        .route("/v1/cluster/transfer", requires(ADMIN, post(cluster::transfer)))
-        .route("/v1/cluster/snapshot", requires(ADMIN, post(cluster::snapshot)))
-        .route("/v1/cluster/backup", requires(BACK_UP, get(backup::backup)))
-        .route("/v1/cluster/backup/confirm", requires(BACK_UP, post(backup::confirm)).audited())
+fn schedule_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .route(api::ListSchedules::ROUTE, schedules::schedules)
+        .route(api::ShowSchedule::ROUTE, schedules::schedule)
+        .route(api::AddSchedule::ROUTE, schedules::put)
+        .route(api::RemoveSchedule::ROUTE, schedules::remove)
+        .route(api::PauseSchedule::ROUTE, schedules::pause)
+        .route(api::ResumeSchedule::ROUTE, schedules::resume)
+        .route(api::RunSchedule::ROUTE, schedules::run)
 }
 
-/// Routes for browsers and probes, which may add any parameters.
-fn public_routes() -> GuardedRouter {
-    use crate::http::handlers::{monitoring::probes, openapi, ui};
-    GuardedRouter::default()
-        .route("/", requires(Public, get(ui::index)))
-        .route("/ui/{file}", requires(Public, get(ui::file)))
-        .route("/v1/openapi.json", requires(Public, get(openapi::openapi)))
-        .route("/healthz", requires(Public, get(probes::liveness)))
-        .route("/readyz", requires(Public, get(probes::readiness)))
-        .route("/metrics", requires(READ, get(probes::metrics)))
+fn access_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .route(api::ShowAuth::ROUTE, tokens::get_mode)
+        .route(api::SetAuth::ROUTE, tokens::set_mode)
+        .route(api::ListTokens::ROUTE, tokens::list_tokens)
+        .route(api::CreateToken::ROUTE, tokens::create)
+        .route(api::DeleteToken::ROUTE, tokens::delete_token)
+        .route(api::EditToken::ROUTE, tokens::edit)
+        .route(api::RevokeToken::ROUTE, tokens::revoke)
+        .route(api::LogIn::ROUTE, tokens::log_in)
+        .route(api::LogOut::ROUTE, tokens::log_out)
+}
+
+fn cluster_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .route(api::ShowCluster::ROUTE, cluster::status)
+        .route(api::InitCluster::ROUTE, cluster::init)
+        .route(api::AddMember::ROUTE, cluster::add)
+        .route(api::RemoveMember::ROUTE, cluster::remove)
+        .route(api::PromoteMember::ROUTE, cluster::promote)
+        .route(api::Transfer::ROUTE, cluster::transfer)
+        .route(api::Snapshot::ROUTE, cluster::snapshot)
+        .route(api::Backup::ROUTE, backup::backup)
+        .audited_route(api::ConfirmBackup::ROUTE, backup::confirm)
+        .route(api::Restore::ROUTE, backup::restore)
+        .route(api::Recover::ROUTE, recover::recover)
+}
+
+fn node_routes(router: GuardedRouter) -> GuardedRouter {
+    router
+        .lenient_route(api::IsAlive::ROUTE, probes::liveness)
+        .lenient_route(api::IsReady::ROUTE, probes::readiness)
+        .lenient_route(api::ShowMetrics::ROUTE, probes::metrics)
+        .lenient_route(api::ShowContract::ROUTE, openapi::openapi)
+        .lenient_route(api::ShowPage::ROUTE, ui::index)
+        .lenient_route(api::ShowPageFile::ROUTE, ui::file)
 }
 
 /// The most frequent calls. Their POST requests never reach the router, but the router responds to other methods with
 /// the list of allowed methods.
 fn fast_routes() -> GuardedRouter {
-    FAST_ROUTES.into_iter().fold(GuardedRouter::default(), |routes, (path, fast_route)| {
-        routes.route(path, requires(fast_route.permission(), post(move |call: ApiRequest| fast_route.handle(call))))
+    FastRoute::ALL.into_iter().fold(GuardedRouter::default(), |router, fast_route| {
+        router.route(fast_route.route(), move |call: ApiRequest| fast_route.handle(call))
     })
 }
 
@@ -185,4 +170,16 @@ async fn wrong_method(method: Method) -> Response {
         format!("this route does not support {method}; the Allow header lists its methods"),
     )
     .into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_endpoint_has_a_handler() {
+        let router = routes();
+        let missing: Vec<_> = api::ROUTES.iter().filter(|route| !router.routes().contains(route)).collect();
+        assert!(missing.is_empty(), "add a handler for {missing:?}");
+    }
 }

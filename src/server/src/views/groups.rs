@@ -15,7 +15,7 @@ const NAMES_PER_READ: usize = 128;
 
 /// Which groups to list.
 #[derive(Clone, Debug, Default)]
-pub struct GroupQuery {
+pub struct GroupFilter {
     pub prefix: String,
     /// The page begins after this name.
     pub after: String,
@@ -66,7 +66,7 @@ impl GroupReader<'_> {
 
     /// Returns one page of groups. The cursor is always the name of a listed group, so that it cannot reveal a group
     /// outside the token's scope.
-    pub fn list(&self, query: &GroupQuery) -> GroupListResponse {
+    pub fn list(&self, query: &GroupFilter) -> GroupListResponse {
         // The names after a prefix do not include the prefix itself.
         let exact = (query.prefix > query.after).then(|| Arc::from(&*query.prefix));
         let names = exact.into_iter().chain(self.names_after(query)).take_while(|name| name.starts_with(&query.prefix));
@@ -77,7 +77,7 @@ impl GroupReader<'_> {
         GroupListResponse { next: groups.last().filter(|_| has_more).map(|group| group.name.clone()), groups }
     }
 
-    fn names_after(&self, query: &GroupQuery) -> impl Iterator<Item = Arc<str>> {
+    fn names_after(&self, query: &GroupFilter) -> impl Iterator<Item = Arc<str>> {
         let read = move |after: &str| match query.only_active {
             true => self.state.active_group_names(after, NAMES_PER_READ),
             false => self.state.group_names(self.rows, after, NAMES_PER_READ),
@@ -117,7 +117,7 @@ mod tests {
         let mut queue = TestQueue::default();
         queue.submit(json!({ "kind": "x", "groups": ["a", "run", "run-1", "run-2", "z"] }));
         let page = |after: &str| {
-            let query = GroupQuery { prefix: "run".into(), after: after.into(), limit: 2, only_active: false };
+            let query = GroupFilter { prefix: "run".into(), after: after.into(), limit: 2, only_active: false };
             let GroupListResponse { groups, next } = reader(&queue, None).list(&query);
             json!([groups.into_iter().map(|group| group.name).collect::<Vec<_>>(), next])
         };
@@ -131,7 +131,7 @@ mod tests {
         queue.submit(json!({ "kind": "x", "queue": "build", "groups": ["both"] }));
         queue.submit(json!({ "kind": "x", "queue": "prod", "groups": ["both", "secret"] }));
         let scope = reader_scope("build");
-        let page = reader(&queue, Some(&scope)).list(&GroupQuery { limit: 1, ..GroupQuery::default() });
+        let page = reader(&queue, Some(&scope)).list(&GroupFilter { limit: 1, ..GroupFilter::default() });
         assert_eq!((&*page.groups[0].name, page.groups[0].total, page.next), ("both", 1, None));
         assert_eq!(reader(&queue, Some(&scope)).describe("secret"), None);
     }

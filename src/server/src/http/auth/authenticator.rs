@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, Mutex, RwLock},
 };
 
-use raftq_api::{DenialView, ErrorBody};
+use raftq_api::{
+    DenialView, ErrorBody,
+    endpoints::{self, Endpoint},
+};
 use raftq_common::{clock::Clock, tls::format_date, token::Secret};
 use raftq_core::{AccessState, State};
 use raftq_raft::{Consistency, Node};
@@ -200,7 +203,7 @@ impl Authenticator {
             user: self.user(token).unwrap_or_default(),
             token: Some(token.clone()),
             method: method.to_owned(),
-            path: path.to_owned(),
+            path,
             reason,
         };
         self.report.record(refused, WallMs(self.clock.wall_ms()));
@@ -254,21 +257,23 @@ fn check_permission(token: &Token, need: Permission) -> Result<(), Denial> {
 }
 
 /// Returns the method and path that clients typically use for this command.
-fn route_for_command(verb: &str) -> (&'static str, &'static str) {
-    match verb {
-        "submit" => ("POST", "/v1/jobs"),
-        "claim" => ("POST", "/v1/claim"),
-        "leases" => ("POST", "/v1/leases"),
-        "cancel" => ("POST", "/v1/jobs/*/cancel"),
-        "kick" => ("POST", "/v1/jobs/*/kick"),
-        "bury" => ("POST", "/v1/jobs/*/bury"),
-        "priority" => ("POST", "/v1/jobs/*/priority"),
-        "archive" => ("POST", "/v1/jobs/*/archive"),
-        "delete" => ("DELETE", "/v1/jobs/*"),
-        "edit" => ("PATCH", "/v1/jobs/*"),
-        "schedule" => ("PUT", "/v1/schedules/*"),
-        _ => ("PUT", "/v1/*"),
-    }
+fn route_for_command(verb: &str) -> (&'static str, String) {
+    let route = match verb {
+        "submit" => endpoints::SubmitJobs::ROUTE,
+        "claim" => endpoints::Claim::ROUTE,
+        "leases" => endpoints::UpdateLeases::ROUTE,
+        "cancel" => endpoints::CancelJob::ROUTE,
+        "kick" => endpoints::KickJob::ROUTE,
+        "bury" => endpoints::BuryJob::ROUTE,
+        "priority" => endpoints::SetPriority::ROUTE,
+        "archive" => endpoints::ArchiveJob::ROUTE,
+        "delete" => endpoints::DeleteJob::ROUTE,
+        "edit" => endpoints::EditJob::ROUTE,
+        "schedule" => endpoints::AddSchedule::ROUTE,
+        _ => return ("PUT", "/v1/*".to_owned()),
+    };
+    let segments = route.path.split('/').map(|segment| if segment.starts_with('{') { "*" } else { segment });
+    (route.method.as_str(), segments.collect::<Vec<_>>().join("/"))
 }
 
 /// Strips the query string and replaces each path segment that starts with a digit with `*`.

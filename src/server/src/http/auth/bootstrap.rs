@@ -15,13 +15,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use raftq_api::endpoints::{Endpoint, InitCluster, Recover, Restore};
 use raftq_core::rows::has_initial_settings;
 
 use super::Permission;
 use crate::http::{HttpState, conn::disconnect::DisconnectWatcher, error::ApiError, request::headers::RequestOptions};
 
 /// The routes that create a cluster.
-const BOOTSTRAP_ROUTES: [&str; 3] = ["/v1/cluster/init", "/v1/cluster/restore", "/v1/cluster/recover"];
+const BOOTSTRAP_ROUTES: [&str; 3] = [InitCluster::ROUTE.path, Restore::ROUTE.path, Recover::ROUTE.path];
 
 /// The configuration that controls cluster initialization.
 #[derive(Clone, Debug, Default)]

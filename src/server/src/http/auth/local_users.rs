@@ -3,13 +3,16 @@
 //! The user is identified once per connection, but every request is checked, because an administrator can stop
 //! requiring tokens while the connection is open.
 
-use raftq_api::ErrorBody;
+use raftq_api::{
+    ErrorBody,
+    endpoints::{Endpoint, IsAlive, IsReady},
+};
 use raftq_common::net::local_users::LocalUsers;
 
 use crate::http::{HttpState, conn::client_connection::ClientConnection, error::ApiError};
 
 /// Supervisors and load balancers run as other users, and these routes reveal only whether the node is ready.
-pub const PROBE_ROUTES: [&str; 2] = ["/healthz", "/readyz"];
+pub const PROBE_ROUTES: [&str; 2] = [IsAlive::ROUTE.path, IsReady::ROUTE.path];
 
 impl HttpState {
     /// Checks the client of a request that is not protected by a required token.

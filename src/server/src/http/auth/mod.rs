@@ -27,7 +27,8 @@ mod run_as;
 
 pub use authenticator::{Authenticator, RequestSummary};
 pub use credentials::{Credentials, cookie_name};
-pub use permissions::{GuardedRouter, Permission, requires};
+pub use permissions::GuardedRouter;
+pub use raftq_api::endpoints::Permission;
 
 use std::sync::Arc;
 

@@ -1,75 +1,85 @@
-//! The permission that each route requires. A route cannot be added without declaring a permission.
+//! A router that enforces the permission of each route in the table of endpoints.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use axum::{Extension, Router, middleware::from_fn, routing::MethodRouter};
-use raftq_types::access::{Role, permissions::AccessAction};
+use axum::{
+    Extension, Router,
+    handler::Handler,
+    middleware::from_fn,
+    routing::{MethodFilter, MethodRouter, on},
+};
+use raftq_api::endpoints::{Method, Permission, Route};
+use raftq_types::access::Role;
 
 use crate::http::{HttpState, auth::audit, request::params};
 
-/// What a token must have for a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Permission {
-    /// No token is required, because the route exposes no data.
-    Public,
-    AnyToken,
-    /// A token that permits this action.
-    Action(AccessAction),
+type State = Arc<HttpState>;
+
+/// A router in which every route has a required permission.
+#[derive(Default)]
+pub struct GuardedRouter {
+    router: Router<State>,
+    routes: Vec<Route>,
 }
 
-/// The methods of a route, with their required permissions.
-pub struct GuardedRoute(MethodRouter<Arc<HttpState>>);
+impl GuardedRouter {
+    /// Adds a route. Writes that need an operator or an administrator are audited.
+    pub fn route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
+        self.add(route, check_query(route, guard(route, on(filter(route.method), handler))))
+    }
 
-pub fn requires(need: Permission, methods: MethodRouter<Arc<HttpState>>) -> GuardedRoute {
-    let guarded = GuardedRoute(methods.layer(Extension(need)));
-    match need {
-        Permission::Action(act) if matches!(act.requirement().role, Role::Operate | Role::Admin) => guarded.audited(),
+    /// Adds a route that is audited although it needs neither an operator nor an administrator.
+    pub fn audited_route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
+        self.add(route, check_query(route, audited(guard(route, on(filter(route.method), handler)))))
+    }
+
+    /// Adds a route that ignores query parameters, because browsers and probes may add their own.
+    pub fn lenient_route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
+        self.add(route, guard(route, on(filter(route.method), handler)))
+    }
+
+    #[cfg(test)]
+    pub fn routes(&self) -> &[Route] {
+        &self.routes
+    }
+
+    pub fn into_router(self) -> Router<State> {
+        self.router
+    }
+
+    fn add(mut self, route: Route, handler: MethodRouter<State>) -> Self {
+        self.routes.push(route);
+        Self { router: self.router.route(route.path, handler), ..self }
+    }
+}
+
+fn filter(method: Method) -> MethodFilter {
+    match method {
+        Method::Get => MethodFilter::GET,
+        Method::Post => MethodFilter::POST,
+        Method::Put => MethodFilter::PUT,
+        Method::Patch => MethodFilter::PATCH,
+        Method::Delete => MethodFilter::DELETE,
+    }
+}
+
+/// Attaches the route's permission to each request, for `ApiRequest` to check.
+fn guard(route: Route, handler: MethodRouter<State>) -> MethodRouter<State> {
+    let guarded = handler.layer(Extension(route.permission));
+    match route.permission {
+        Permission::Action(action) if matches!(action.requirement().role, Role::Operate | Role::Admin) => {
+            audited(guarded)
+        }
         Permission::Public | Permission::AnyToken | Permission::Action(_) => guarded,
     }
 }
 
-impl GuardedRoute {
-    /// Writes an audit line for each write request.
-    pub fn audited(self) -> Self {
-        Self(self.0.layer(from_fn(audit::record)))
-    }
-
-    /// Adds more methods to the same route.
-    pub fn and(self, other: Self) -> Self {
-        Self(self.0.merge(other.0))
-    }
+/// Writes an audit line for each write request.
+fn audited(handler: MethodRouter<State>) -> MethodRouter<State> {
+    handler.layer(from_fn(audit::record))
 }
 
-/// A router in which every route declares a required permission.
-#[derive(Default)]
-pub struct GuardedRouter {
-    router: Router<Arc<HttpState>>,
-    paths: BTreeSet<String>,
-}
-
-impl GuardedRouter {
-    pub fn route(mut self, path: &str, guarded: GuardedRoute) -> Self {
-        self.paths.insert(path.to_owned());
-        Self { router: self.router.route(path, guarded.0), ..self }
-    }
-
-    pub fn merge(mut self, other: Self) -> Self {
-        self.paths.extend(other.paths);
-        Self { router: self.router.merge(other.router), ..self }
-    }
-
-    /// Makes these routes reject all query parameters.
-    pub fn without_parameters(self) -> Self {
-        Self { router: self.router.route_layer(from_fn(params::reject_any_middleware)), ..self }
-    }
-
-    /// Returns the route patterns, with path parameters in braces.
-    #[cfg(test)]
-    pub fn paths(&self) -> &BTreeSet<String> {
-        &self.paths
-    }
-
-    pub fn into_router(self) -> Router<Arc<HttpState>> {
-        self.router
-    }
+/// Rejects all query parameters if the route has none. Other handlers validate their own parameters.
+fn check_query(route: Route, handler: MethodRouter<State>) -> MethodRouter<State> {
+    if route.has_query { handler } else { handler.route_layer(from_fn(params::reject_any_middleware)) }
 }

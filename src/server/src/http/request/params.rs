@@ -29,7 +29,8 @@ impl<S: Send + Sync> FromRequestParts<S> for JobPath {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        MemberPath::from_request_parts(parts, state).await.map(|MemberPath(id)| Self(JobId(id)))
+        let NamePath(text) = NamePath::from_request_parts(parts, state).await?;
+        text.parse().map(|id| Self(JobId(id))).map_err(|_| ApiError::invalid("id", "expected an integer job ID"))
     }
 }
 
@@ -38,7 +39,7 @@ impl<S: Send + Sync> FromRequestParts<S> for MemberPath {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let NamePath(text) = NamePath::from_request_parts(parts, state).await?;
-        text.parse().map(Self).map_err(|_| ApiError::invalid("id", "expected an integer job ID"))
+        text.parse().map(Self).map_err(|_| ApiError::invalid("id", "expected an integer node ID"))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hyper::Method;
-use raftq_api::TokenRequest;
+use raftq_api::{TokenRequest, endpoints::ROUTES};
 use raftq_common::token::Secret;
 use raftq_types::{
     access::{AuthMode, Role},
@@ -18,9 +18,9 @@ use tokio::{
 };
 
 use super::*;
-use crate::{http::router::routes, views::cluster::is_insecure};
+use crate::views::cluster::is_insecure;
 
-/// Every route that requires a role, with the minimum role. `openapi.json` has the same routes.
+/// Every route that requires a role, with the minimum role.
 const NEEDS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/jobs", "submit"),
     ("POST", "/v1/jobs", "submit"),
@@ -204,33 +204,10 @@ fn listed() -> BTreeSet<(&'static str, &'static str)> {
     needs.chain(ANY_TOKEN.iter().copied()).chain(OPEN.iter().copied()).collect()
 }
 
-#[tokio::test]
-async fn every_route_of_the_router_is_listed_here() {
-    let guarded = SecuredCluster::start(1).await;
-    let routes = routes();
-    let mut found = BTreeSet::new();
-    for path in routes.paths() {
-        // No route accepts this method, so the response lists the allowed methods.
-        let refused = guarded.request(&guarded.admin, Method::TRACE, &path.replace(['{', '}'], ""), "").await;
-        let allowed = refused.headers["allow"].to_str().expect("text").to_owned();
-        let methods = allowed.split(',').filter(|method| *method != "HEAD");
-        found.extend(methods.map(|method| (method.to_owned(), path.as_str())));
-    }
-    let found: BTreeSet<_> = found.iter().map(|(method, path)| (method.as_str(), *path)).collect();
-    assert_eq!(found, listed());
-    guarded.stage.end().await;
-}
-
 #[test]
-fn every_documented_route_lists_required_permissions() {
-    let document: Value = serde_json::from_str(include_str!("../../../../api/openapi.json")).expect("JSON");
-    let listed = listed();
-    for (path, methods) in document["paths"].as_object().expect("paths") {
-        for method in methods.as_object().expect("methods").keys().filter(|name| *name != "parameters") {
-            let method = method.to_uppercase();
-            assert!(listed.contains(&(method.as_str(), path.as_str())), "what does {method} {path} need?");
-        }
-    }
+fn every_endpoint_is_listed_here() {
+    let routes = ROUTES.iter().map(|route| (route.method.as_str(), route.path));
+    assert_eq!(routes.collect::<BTreeSet<_>>(), listed());
 }
 
 #[tokio::test]

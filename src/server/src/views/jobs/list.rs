@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raftq_api::{Field, JobDetails};
+use raftq_api::{Field, JobDetails, endpoints::JobListResponse};
 use raftq_core::rows::RowReader;
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
@@ -47,12 +47,7 @@ pub enum ListMode {
     },
 }
 
-#[derive(Serialize)]
-pub struct JobList {
-    pub jobs: Vec<ListItem>,
-    /// The client sends this as `after` to get the next page.
-    pub next: Option<String>,
-}
+type JobList = JobListResponse<ListItem>;
 
 pub enum ListItem {
     Job(Box<ProjectedJob>),

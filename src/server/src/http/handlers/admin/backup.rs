@@ -10,13 +10,12 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::TryStreamExt;
-use raftq_api::{BackupView, ConfirmBackupResponse, Nothing, RestoreResponse};
+use raftq_api::{BackupView, ConfirmBackupResponse, Nothing, RestoreResponse, endpoints::RestoreQuery};
 use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
 use raftq_types::{
     access::permissions::AccessAction,
     ids::{JobId, WallMs},
 };
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::cluster::membership_error;
@@ -71,19 +70,11 @@ fn backup_error(call: &ApiRequest, error: BackupError) -> ApiError {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RestoreParams {
-    after_job: Option<u64>,
-    paused: Option<bool>,
-    tokens: Option<bool>,
-}
-
 /// Restores a backup. The response is sent only after the entire body has arrived, because a client that is still
 /// sending would miss the response. The handler admits the request directly, because [`ApiRequest::read`] would buffer
 /// the entire backup in memory.
 pub async fn restore(
-    QueryParams(params): QueryParams<RestoreParams>,
+    QueryParams(params): QueryParams<RestoreQuery>,
     State(http): State<Arc<HttpState>>,
     request: Request,
 ) -> Result<JsonResponse, ApiError> {

@@ -1,22 +1,14 @@
 //! POST /v1/cluster/recover: makes the node that receives it the only member of a new cluster.
 
-use raftq_api::{ErrorBody, FormerMemberView, RecoverResponse};
+use raftq_api::{ErrorBody, FormerMemberView, RecoverResponse, endpoints::RecoverRequest};
 use raftq_raft::{RecoverError, RecoverOptions, RecoveryOutcome};
 use raftq_types::ids::JobId;
-use serde::Deserialize;
 
 use super::backup;
 use crate::http::{
     error::ApiError,
     request::{ApiRequest, response::JsonResponse},
 };
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct RecoverRequest {
-    accept_data_loss: bool,
-    after_job: Option<u64>,
-}
 
 pub async fn recover(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let RecoverRequest { accept_data_loss, after_job } = call.decode_or_empty().await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_api::{
     Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleRequest,
-    write_environment,
+    endpoints::ScheduleQuery, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -14,7 +14,6 @@ use raftq_types::{
     refusal::Refusal,
     schedule::Timing,
 };
-use serde::Deserialize;
 
 use crate::{
     calendar::{Calendar, definition},
@@ -40,17 +39,9 @@ pub async fn schedules(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&ScheduleListResponse { schedules: seen.value }).at_index(seen.index))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ScheduleParams {
-    /// Whether to include the spec's environment and reason, so that the complete spec can be submitted again.
-    #[serde(default)]
-    whole: bool,
-}
-
 pub async fn schedule(
     NamePath(name): NamePath,
-    QueryParams(params): QueryParams<ScheduleParams>,
+    QueryParams(params): QueryParams<ScheduleQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use raftq_api::{Field, Times, WAIT_MS_MAX};
+use raftq_api::{Field, Times, WAIT_MS_MAX, endpoints::JobListQuery};
 use raftq_raft::Consistency;
 use raftq_types::ids::{JobId, Priority};
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::read::{observe_hidden_jobs, parse_fields};
@@ -26,35 +25,13 @@ const IDS_MAX: usize = LIMIT_MAX;
 /// The minimum interval between state reads while a list request waits.
 const REREAD_INTERVAL: Duration = Duration::from_millis(20);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ListParams {
-    ids: Option<String>,
-    status: Option<String>,
-    queue: Option<String>,
-    group: Option<String>,
-    name: Option<String>,
-    worker: Option<String>,
-    unique: Option<String>,
-    words: Option<String>,
-    filter: Option<String>,
-    fields: Option<String>,
-    archived: Option<bool>,
-    unclaimed: Option<bool>,
-    order: Option<String>,
-    similar: Option<usize>,
-    limit: Option<usize>,
-    after: Option<String>,
-    wait_ms: Option<u64>,
-}
-
-pub async fn list(QueryParams(params): QueryParams<ListParams>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
-    let mut request = params.parse(&call.time_parser())?;
+    let mut request = parse_query(params, &call.time_parser())?;
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
     let mut newest = call.http.waiters.events.subscribe();
@@ -90,76 +67,71 @@ async fn wait_for_change(
     matches!(heard, Some(Ok(())))
 }
 
-impl ListParams {
-    fn parse(self, times: Times<'_>) -> Result<ListRequest, ApiError> {
-        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
-        if limit == 0 || limit > LIMIT_MAX {
-            return Err(ApiError::invalid("limit", "expected 1 to 1000 jobs per page"));
-        }
-        let fields = self.fields.as_deref().map(parse_fields).transpose()?.unwrap_or_else(Field::summary);
-        Ok(ListRequest { listing: self.list_mode()?, limit, fields: fields.into(), selection: self.selector(times)? })
+fn parse_query(params: JobListQuery, times: Times<'_>) -> Result<ListRequest, ApiError> {
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
+    if limit == 0 || limit > LIMIT_MAX {
+        return Err(ApiError::invalid("limit", "expected 1 to 1000 jobs per page"));
     }
+    let fields = params.fields.as_deref().map(parse_fields).transpose()?.unwrap_or_else(Field::summary);
+    Ok(ListRequest { listing: list_mode(&params)?, limit, fields: fields.into(), selection: selector(params, times)? })
+}
 
-    fn list_mode(&self) -> Result<ListMode, ApiError> {
-        let cursor = || ApiError::invalid("after", "expected the `next` value of the previous page");
-        if let Some(ids) = self.ids.as_deref().map(parse_ids).transpose()? {
-            self.reject_paging()?;
-            return match ids.len() {
-                0..=IDS_MAX => Ok(ListMode::ExplicitIds(ids)),
-                _ => Err(ApiError::invalid("ids", "expected at most 1000 IDs per request")),
-            };
-        }
-        let after = self.after.as_deref();
-        match (self.order.as_deref(), self.similar) {
-            (Some("priority"), None) => {
-                let after = after.map(|text| parse_priority_cursor(text).ok_or_else(cursor)).transpose()?;
-                Ok(ListMode::ByPriority { after })
-            }
-            (Some("priority"), Some(_)) => {
-                Err(ApiError::invalid("similar", "cannot be combined with `order=priority`"))
-            }
-            (order @ (None | Some("id" | "newest")), similar) => {
-                let after = after.map(str::parse).transpose().map_err(|_| cursor())?.map(JobId);
-                let start = match order {
-                    Some("newest") => IdCursor::Before(after.unwrap_or(JobId(u64::MAX))),
-                    _ => IdCursor::After(after.unwrap_or(JobId(0))),
-                };
-                Ok(similar.map_or(ListMode::ById(start), |each| ListMode::Similar { each: each.max(1), start }))
-            }
-            (Some(_), _) => Err(ApiError::invalid("order", "expected id, newest or priority")),
-        }
-    }
-
-    /// Rejects paging parameters in a request by ID, because those jobs are returned in one page and in the requested
-    /// order.
-    fn reject_paging(&self) -> Result<(), ApiError> {
-        let is_ordered = self.order.as_deref().is_some_and(|order| order != "id");
-        let beside = [("after", self.after.is_some()), ("order", is_ordered), ("similar", self.similar.is_some())];
-        match beside.into_iter().find(|(_, is_given)| *is_given) {
-            Some((name, _)) => Err(ApiError::invalid(
-                name,
-                "cannot be combined with `ids`, which returns one page in the requested order",
-            )),
-            None => Ok(()),
-        }
-    }
-
-    fn selector(self, times: Times<'_>) -> Result<JobSelector, ApiError> {
-        let params = SelectorParams {
-            ids: None,
-            status: self.status,
-            queue: self.queue,
-            group: self.group,
-            name: self.name,
-            worker: self.worker,
-            unique: self.unique,
-            words: self.words,
-            filter: self.filter,
-            archived: self.archived,
-            unclaimed: self.unclaimed,
+fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {
+    let cursor = || ApiError::invalid("after", "expected the `next` value of the previous page");
+    if let Some(ids) = params.ids.as_deref().map(parse_ids).transpose()? {
+        reject_paging(params)?;
+        return match ids.len() {
+            0..=IDS_MAX => Ok(ListMode::ExplicitIds(ids)),
+            _ => Err(ApiError::invalid("ids", "expected at most 1000 IDs per request")),
         };
-        Ok(params.parse(times)?)
     }
+    let after = params.after.as_deref();
+    match (params.order.as_deref(), params.similar) {
+        (Some("priority"), None) => {
+            let after = after.map(|text| parse_priority_cursor(text).ok_or_else(cursor)).transpose()?;
+            Ok(ListMode::ByPriority { after })
+        }
+        (Some("priority"), Some(_)) => Err(ApiError::invalid("similar", "cannot be combined with `order=priority`")),
+        (order @ (None | Some("id" | "newest")), similar) => {
+            let after = after.map(str::parse).transpose().map_err(|_| cursor())?.map(JobId);
+            let start = match order {
+                Some("newest") => IdCursor::Before(after.unwrap_or(JobId(u64::MAX))),
+                _ => IdCursor::After(after.unwrap_or(JobId(0))),
+            };
+            Ok(similar.map_or(ListMode::ById(start), |each| ListMode::Similar { each: each.max(1), start }))
+        }
+        (Some(_), _) => Err(ApiError::invalid("order", "expected id, newest or priority")),
+    }
+}
+
+/// Rejects paging parameters in a request by ID, because those jobs are returned in one page and in the requested
+/// order.
+fn reject_paging(params: &JobListQuery) -> Result<(), ApiError> {
+    let is_ordered = params.order.as_deref().is_some_and(|order| order != "id");
+    let beside = [("after", params.after.is_some()), ("order", is_ordered), ("similar", params.similar.is_some())];
+    match beside.into_iter().find(|(_, is_given)| *is_given) {
+        Some((name, _)) => {
+            Err(ApiError::invalid(name, "cannot be combined with `ids`, which returns one page in the requested order"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn selector(params: JobListQuery, times: Times<'_>) -> Result<JobSelector, ApiError> {
+    let params = SelectorParams {
+        ids: None,
+        status: params.status,
+        queue: params.queue,
+        group: params.group,
+        name: params.name,
+        worker: params.worker,
+        unique: params.unique,
+        words: params.words,
+        filter: params.filter,
+        archived: params.archived,
+        unclaimed: params.unclaimed,
+    };
+    Ok(params.parse(times)?)
 }
 
 /// Parses `PRIORITY:ID`.

@@ -1,7 +1,7 @@
 //! PUT /v1/jobs/{id}/output/stdout and /stderr: uploads a worker's output that does not fit in the job's record. The
 //! node that receives the request stores the output, whether or not that node is the leader.
 
-use raftq_api::{ErrorBody, Field, UploadResponse};
+use raftq_api::{ErrorBody, Field, UploadResponse, endpoints::UploadQuery};
 use raftq_common::output_store::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::{Consistency, StateView};
@@ -9,7 +9,6 @@ use raftq_types::{
     access::denial::Denial,
     ids::{JobId, LeaseId},
 };
-use serde::Deserialize;
 
 use crate::{
     http::{
@@ -29,25 +28,9 @@ const OFFSET_MAX: u64 = 1 << 53;
 /// name.
 const WORKER_NAME_VALID_MS: u64 = 86_400_000;
 
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct UploadParams {
-    #[serde(default)]
-    lease: u64,
-    /// The offset of the first byte.
-    #[serde(default)]
-    from: u64,
-    /// The worker no longer has the preceding bytes.
-    #[serde(default)]
-    skip: bool,
-    /// No more data follows on either stream.
-    #[serde(default)]
-    last: bool,
-}
-
 pub async fn stdout(
     path: JobPath,
-    QueryParams(params): QueryParams<UploadParams>,
+    QueryParams(params): QueryParams<UploadQuery>,
     call: UploadRequest,
 ) -> Result<JsonResponse, ApiError> {
     store_chunk(path.0, Stream::Stdout, params, call.0).await
@@ -55,7 +38,7 @@ pub async fn stdout(
 
 pub async fn stderr(
     path: JobPath,
-    QueryParams(params): QueryParams<UploadParams>,
+    QueryParams(params): QueryParams<UploadQuery>,
     call: UploadRequest,
 ) -> Result<JsonResponse, ApiError> {
     store_chunk(path.0, Stream::Stderr, params, call.0).await
@@ -66,12 +49,12 @@ pub async fn stderr(
 async fn store_chunk(
     job: JobId,
     stream: Stream,
-    params: UploadParams,
+    params: UploadQuery,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let run = AttemptId { job, lease: LeaseId(params.lease) };
     check_lease_holder(&call, run).await?;
-    let UploadParams { from, skip, last, .. } = params;
+    let UploadQuery { from, skip, last, .. } = params;
     if from > OFFSET_MAX {
         return Err(ApiError::Http(ErrorBody::new("invalid", "no stream is as long as that").with("field", "from")));
     }

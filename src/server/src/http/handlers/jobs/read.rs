@@ -1,12 +1,14 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
-use raftq_api::{Field, JobDetails, LogDoc, Written};
+use raftq_api::{
+    Field, JobDetails, LogDoc, Written,
+    endpoints::{JobQuery, LogQuery, LogResponse, OutputQuery, OutputResponse},
+};
 use raftq_raft::StateView;
 use raftq_types::{
     ids::{JobId, LeaseId},
     job::{Attempt, Status},
 };
-use serde::{Deserialize, Serialize};
 
 use crate::{
     http::{
@@ -24,15 +26,9 @@ use crate::{
 /// The maximum number of log lines per response. The client fetches the rest with another call.
 pub const LOG_LINES_MAX: usize = 1_000;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ShowParams {
-    fields: Option<String>,
-}
-
 pub async fn show(
     JobPath(id): JobPath,
-    QueryParams(params): QueryParams<ShowParams>,
+    QueryParams(params): QueryParams<JobQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     match &params.fields {
@@ -94,25 +90,9 @@ pub fn parse_fields(names: &str) -> Result<Vec<Field>, ApiError> {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LogParams {
-    #[serde(default)]
-    after: u64,
-    limit: Option<usize>,
-}
-
-#[derive(Serialize)]
-struct LogResponse {
-    log: Vec<LogDoc>,
-    /// The newest serial number. Lines up to it that are missing here were dropped to save space.
-    log_serial: u64,
-    log_dropped: u64,
-}
-
 pub async fn log(
     JobPath(id): JobPath,
-    QueryParams(params): QueryParams<LogParams>,
+    QueryParams(params): QueryParams<LogQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
@@ -124,41 +104,11 @@ pub async fn log(
         .at_index(seen.index))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OutputParams {
-    /// Requests all remaining output of a finished command. The leader may have more output than the report.
-    #[serde(default)]
-    all: bool,
-}
-
-#[derive(Serialize)]
-struct OutputResponse {
-    op: u32,
-    attempt: u32,
-    /// Distinguishes this attempt from an interrupted attempt with the same number. Absent if the job has not run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease: Option<LeaseId>,
-    /// False while the attempt still runs.
-    complete: bool,
-    stdout: Option<String>,
-    stderr: Option<String>,
-    /// The total number of bytes that the command wrote. Absent if unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stdout_bytes: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stderr_bytes: Option<u64>,
-    /// The memory use of a command that is running in the pool.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ram_mb: Option<u64>,
-    exit_code: Option<i32>,
-}
-
 /// Returns the output of the running command, which only the leader has, or else the output of the newest recorded
 /// attempt.
 pub async fn output(
     JobPath(id): JobPath,
-    QueryParams(params): QueryParams<OutputParams>,
+    QueryParams(params): QueryParams<OutputQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
@@ -191,7 +141,7 @@ pub async fn output(
             let more = if params.all { retained_output(&call, id, attempt).await? } else { LiveOutput::default() };
             attempt_response(op, attempt, &more)
         }
-        None => running_response(current, 0, LiveOutput::default()).without_text(),
+        None => OutputResponse { stdout: None, stderr: None, ..running_response(current, 0, LiveOutput::default()) },
     };
     Ok(JsonResponse::json(&answer).at_index(seen.index))
 }
@@ -253,11 +203,4 @@ fn stream_fields(kept: Option<&str>, more: &LiveText) -> (Option<String>, Option
     // Live output captured at a different time or cut at a different offset would not line up with the report.
     let fits = total.is_some() && more.total == total;
     (Some(if fits { Written::kept(text).with_tail(&more.text).text() } else { text.to_owned() }), total)
-}
-
-impl OutputResponse {
-    /// The response for a job that has not run.
-    fn without_text(self) -> Self {
-        Self { stdout: None, stderr: None, ..self }
-    }
 }

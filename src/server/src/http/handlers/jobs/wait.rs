@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use raftq_api::{Field, JobDetails, JobDoc, LogDoc, WAIT_MS_MAX};
+use raftq_api::{
+    Field, JobDetails, LogDoc, WAIT_MS_MAX,
+    endpoints::{ChangedJob, UnchangedJob, WaitQuery},
+};
 use raftq_core::rows::RowReader;
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Job};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::read::{LOG_LINES_MAX, find, parse_fields};
@@ -25,31 +27,9 @@ use crate::{
 
 const TIMEOUT_MS_DEFAULT: u64 = 30_000;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct WaitParams {
-    /// The job version that the client knows. If absent, the call returns immediately.
-    since: Option<u64>,
-    /// The newest serial number of the job's log that the client knows.
-    log_serial: Option<u64>,
-    fields: Option<String>,
-    timeout_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct WaitResponse<'a> {
-    job: JobDoc<'a>,
-    log: Vec<LogDoc>,
-}
-
-#[derive(Serialize)]
-struct UnchangedJob {
-    unchanged: bool,
-}
-
 pub async fn wait(
     JobPath(id): JobPath,
-    QueryParams(params): QueryParams<WaitParams>,
+    QueryParams(params): QueryParams<WaitQuery>,
     mut call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let timeout_ms = params.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
@@ -69,7 +49,7 @@ pub async fn wait(
         // Register before reading, so that no change is missed.
         changed.as_mut().enable();
         let look = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
-        index = match params.poll_job(&call, &Box::pin(look).await?, id, &shown)? {
+        index = match poll_job(&params, &call, &Box::pin(look).await?, id, &shown)? {
             PollResult::Changed(reply) => return Ok(reply),
             PollResult::Unchanged { index } => index,
         };
@@ -93,34 +73,38 @@ struct JobProjection {
     redaction: Redaction,
 }
 
-impl WaitParams {
-    fn poll_job(
-        &self,
-        call: &ApiRequest,
-        view: &StateView,
-        id: JobId,
-        shown: &JobProjection,
-    ) -> Result<PollResult, ApiError> {
-        let seen = find(call, view, id, &shown.fields)?;
-        Ok(match self.has_changed(&seen.value.job) {
-            true => PollResult::Changed(self.response(seen.index, &*seen.rows, seen.value, shown)),
-            false => PollResult::Unchanged { index: seen.index },
-        })
-    }
+fn poll_job(
+    params: &WaitQuery,
+    call: &ApiRequest,
+    view: &StateView,
+    id: JobId,
+    shown: &JobProjection,
+) -> Result<PollResult, ApiError> {
+    let seen = find(call, view, id, &shown.fields)?;
+    Ok(match has_changed(params, &seen.value.job) {
+        true => PollResult::Changed(response(params, seen.index, &*seen.rows, seen.value, shown)),
+        false => PollResult::Unchanged { index: seen.index },
+    })
+}
 
-    fn has_changed(&self, job: &Job) -> bool {
-        let newer = self.since.is_none_or(|since| job.version.0 > since);
-        let logged = self.log_serial.is_some_and(|serial| job.extras().log_serial > serial);
-        newer || logged || job.status().is_final()
-    }
+fn has_changed(params: &WaitQuery, job: &Job) -> bool {
+    let newer = params.since.is_none_or(|since| job.version.0 > since);
+    let logged = params.log_serial.is_some_and(|serial| job.extras().log_serial > serial);
+    newer || logged || job.status().is_final()
+}
 
-    fn response(&self, index: u64, rows: &dyn RowReader, mut parts: JobDetails, shown: &JobProjection) -> JsonResponse {
-        shown.redaction.load_and_redact(rows, &mut parts, &shown.fields);
-        let log = match self.log_serial {
-            Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
-            None => Vec::new(),
-        };
-        let log = log.into_iter().map(LogDoc::from).collect();
-        JsonResponse::json(&WaitResponse { job: parts.to_doc(&shown.fields), log }).at_index(index)
-    }
+fn response(
+    params: &WaitQuery,
+    index: u64,
+    rows: &dyn RowReader,
+    mut parts: JobDetails,
+    shown: &JobProjection,
+) -> JsonResponse {
+    shown.redaction.load_and_redact(rows, &mut parts, &shown.fields);
+    let log = match params.log_serial {
+        Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
+        None => Vec::new(),
+    };
+    let log = log.into_iter().map(LogDoc::from).collect();
+    JsonResponse::json(&ChangedJob { job: parts.to_doc(&shown.fields), log }).at_index(index)
 }

@@ -12,9 +12,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::stream;
-use raftq_api::{ErrorBody, StatusName, TakenView};
-use raftq_types::ids::{JobId, WallMs};
-use serde::{Deserialize, Serialize};
+use raftq_api::{
+    ErrorBody, StatusName, TakenView,
+    endpoints::{EventDoc, EventsQuery},
+};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -36,28 +37,6 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_EVENT_ID: &str = "last-event-id";
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct EventParams {
-    from: Option<String>,
-}
-
-#[derive(Serialize)]
-struct EventDoc<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    job: Option<JobId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    was: Option<StatusName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<StatusName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<&'a str>,
-    /// The outcome of a scheduled run, in the format that a schedule uses for its last run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slot: Option<TakenView>,
-    at: WallMs,
-}
-
 struct EventStream {
     http: Arc<HttpState>,
     caller: DisconnectWatcher,
@@ -74,7 +53,7 @@ struct EventStream {
     first: Option<Bytes>,
 }
 
-pub async fn events(QueryParams(params): QueryParams<EventParams>, call: ApiRequest) -> Result<Response, ApiError> {
+pub async fn events(QueryParams(params): QueryParams<EventsQuery>, call: ApiRequest) -> Result<Response, ApiError> {
     let header = call.headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let from = header.or(params.from).map(|text| parse_position(&text)).transpose()?;
     if call.http.node.cluster().is_none() {
@@ -165,16 +144,14 @@ impl EventStream {
     }
 }
 
-impl<'a> EventDoc<'a> {
-    fn new(event: &'a Event) -> Self {
-        let empty = Self { job: None, was: None, status: None, schedule: None, slot: None, at: event.time };
-        match &event.about {
-            EventSubject::Job { id, was, status } => {
-                Self { job: Some(*id), was: was.map(StatusName), status: status.map(StatusName), ..empty }
-            }
-            EventSubject::Schedule { name, taken } => {
-                Self { schedule: Some(name), slot: taken.as_deref().map(TakenView::from), ..empty }
-            }
+fn event_doc(event: &Event) -> EventDoc<'_> {
+    let empty = EventDoc { job: None, was: None, status: None, schedule: None, slot: None, at: event.time };
+    match &event.about {
+        EventSubject::Job { id, was, status } => {
+            EventDoc { job: Some(*id), was: was.map(StatusName), status: status.map(StatusName), ..empty }
+        }
+        EventSubject::Schedule { name, taken } => {
+            EventDoc { schedule: Some(name), slot: taken.as_deref().map(TakenView::from), ..empty }
         }
     }
 }
@@ -182,7 +159,7 @@ impl<'a> EventDoc<'a> {
 fn encode_events(events: &[Event]) -> Bytes {
     let mut text = String::new();
     for event in events {
-        let data = serde_json::to_string(&EventDoc::new(event)).expect("plain JSON");
+        let data = serde_json::to_string(&event_doc(event)).expect("plain JSON");
         text.push_str(&format!("id: {}.{}\nevent: {}\ndata: {data}\n\n", event.at.0, event.at.1, event.kind));
     }
     text.into()

@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use raftq_api::Times;
-use serde::Deserialize;
+use raftq_api::{Times, endpoints::FailuresQuery};
 
 use crate::{
     http::{
@@ -13,18 +12,11 @@ use crate::{
     views,
 };
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct FailuresParams {
-    since: Option<String>,
-    until: Option<String>,
-}
-
 pub async fn failures(
-    QueryParams(params): QueryParams<FailuresParams>,
+    QueryParams(params): QueryParams<FailuresQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
-    let within = params.time_range(&call.time_parser())?;
+    let within = time_range(&params, &call.time_parser())?;
     let (view, scope) = (call.view().await?, call.read_scope());
     run_blocking(move || {
         let seen = views::jobs::failures::group_failures(&view, scope.as_ref(), &within);
@@ -33,15 +25,13 @@ pub async fn failures(
     .await
 }
 
-impl FailuresParams {
-    /// From the beginning of `since` to the end of `until`.
-    fn time_range(&self, times: Times<'_>) -> Result<Range<u64>, ApiError> {
-        let read = |name: &str, text: Option<&str>| {
-            let Some(text) = text else { return Ok(0..u64::MAX) };
-            let exact = text.parse::<u64>().ok().map(|at| at..at);
-            let forms = "expected a time such as yesterday, 06:10, 2h or 2026-12-24, or milliseconds since 1970";
-            exact.or_else(|| times(text, false)).ok_or_else(|| ApiError::invalid(name, forms))
-        };
-        Ok(read("since", self.since.as_deref())?.start..read("until", self.until.as_deref())?.end)
-    }
+/// From the beginning of `since` to the end of `until`.
+fn time_range(params: &FailuresQuery, times: Times<'_>) -> Result<Range<u64>, ApiError> {
+    let read = |name: &str, text: Option<&str>| {
+        let Some(text) = text else { return Ok(0..u64::MAX) };
+        let exact = text.parse::<u64>().ok().map(|at| at..at);
+        let forms = "expected a time such as yesterday, 06:10, 2h or 2026-12-24, or milliseconds since 1970";
+        exact.or_else(|| times(text, false)).ok_or_else(|| ApiError::invalid(name, forms))
+    };
+    Ok(read("since", params.since.as_deref())?.start..read("until", params.until.as_deref())?.end)
 }

@@ -4,10 +4,12 @@
 
 use std::time::Duration;
 
-use raftq_api::WAIT_MS_MAX;
+use raftq_api::{
+    WAIT_MS_MAX,
+    endpoints::{GroupListQuery, GroupQuery},
+};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::ids::WallMs;
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::{
@@ -21,7 +23,7 @@ use crate::{
         },
     },
     views::{
-        groups::{GroupQuery, GroupReader},
+        groups::{GroupFilter, GroupReader},
         jobs::read::AtIndex,
     },
 };
@@ -31,38 +33,22 @@ const LIMIT_MAX: usize = 1_000;
 /// The minimum interval between reads while a request waits for a group to settle.
 const REREAD_INTERVAL: Duration = Duration::from_millis(50);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ListParams {
-    #[serde(default)]
-    prefix: String,
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-    #[serde(default)]
-    active: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ShowParams {
-    #[serde(default)]
-    wait_ms: u64,
-}
-
-pub async fn list(QueryParams(params): QueryParams<ListParams>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn list(
+    QueryParams(params): QueryParams<GroupListQuery>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ApiError::invalid("limit", "expected 1 to 1000 groups per page"));
     }
-    let query = GroupQuery { prefix: params.prefix, after: params.after, limit, only_active: params.active };
+    let query = GroupFilter { prefix: params.prefix, after: params.after, limit, only_active: params.active };
     let page = read_groups(&call, call.view().await?, move |reader| reader.list(&query)).await?;
     Ok(JsonResponse::json(&page.value).at_index(page.index))
 }
 
 pub async fn show(
     NamePath(name): NamePath,
-    QueryParams(params): QueryParams<ShowParams>,
+    QueryParams(params): QueryParams<GroupQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     if params.wait_ms > WAIT_MS_MAX {

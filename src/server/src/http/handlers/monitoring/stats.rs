@@ -2,9 +2,8 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
-use raftq_api::{HistoryResponse, Nothing, ResetResponse};
+use raftq_api::{HistoryResponse, Nothing, ResetResponse, endpoints::HistoryQuery};
 use raftq_types::command::Command;
-use serde::Deserialize;
 
 use crate::{
     history::HistoryRange,
@@ -26,14 +25,8 @@ pub async fn stats(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct HistoryParams {
-    range: Option<String>,
-}
-
 pub async fn history(
-    QueryParams(params): QueryParams<HistoryParams>,
+    QueryParams(params): QueryParams<HistoryQuery>,
     call: ApiRequest,
 ) -> Result<JsonResponse, ApiError> {
     let range = match params.range.as_deref() {

@@ -15,11 +15,10 @@ use axum::{
     http::{HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use raftq_api::{ErrorBody, ErrorEnvelope, Field};
+use raftq_api::{ErrorBody, ErrorEnvelope, Field, endpoints::StreamQuery};
 use raftq_common::output_store::{AttemptId, Stream};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::ids::{JobId, LeaseId};
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use self::{
@@ -51,21 +50,6 @@ static UNREACHABLE_MEMBERS: HeaderName = HeaderName::from_static("raftq-unasked"
 static INCOMPLETE: HeaderName = HeaderName::from_static("raftq-incomplete");
 const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct StreamParams {
-    op: Option<u32>,
-    attempt: Option<u32>,
-    /// Selects an attempt instead of `op` and `attempt`.
-    lease: Option<u64>,
-    /// The offset of the first byte.
-    #[serde(default)]
-    from: u64,
-    /// Keeps the response open until the attempt finishes.
-    #[serde(default)]
-    follow: bool,
-}
-
 /// The result of looking for the requested attempt.
 enum AttemptLookup {
     Found(Box<SelectedAttempt>),
@@ -77,7 +61,7 @@ enum AttemptLookup {
 
 pub async fn stdout(
     path: JobPath,
-    QueryParams(params): QueryParams<StreamParams>,
+    QueryParams(params): QueryParams<StreamQuery>,
     call: ApiRequest,
 ) -> Result<Response, ApiError> {
     respond(path.0, Stream::Stdout, params, call).await
@@ -85,13 +69,13 @@ pub async fn stdout(
 
 pub async fn stderr(
     path: JobPath,
-    QueryParams(params): QueryParams<StreamParams>,
+    QueryParams(params): QueryParams<StreamQuery>,
     call: ApiRequest,
 ) -> Result<Response, ApiError> {
     respond(path.0, Stream::Stderr, params, call).await
 }
 
-async fn respond(id: JobId, stream: Stream, params: StreamParams, call: ApiRequest) -> Result<Response, ApiError> {
+async fn respond(id: JobId, stream: Stream, params: StreamQuery, call: ApiRequest) -> Result<Response, ApiError> {
     let view = call.view().await?;
     let (index, lookup) = look_up(&call, &view, id, params)?;
     let mut response = match lookup {
@@ -120,7 +104,7 @@ fn look_up(
     call: &ApiRequest,
     view: &StateView,
     id: JobId,
-    params: StreamParams,
+    params: StreamQuery,
 ) -> Result<(u64, AttemptLookup), ApiError> {
     let mut seen = find(call, view, id, &[])?;
     read::load_fields(&*seen.rows, &mut seen.value, &[Field::Ops]);
@@ -137,7 +121,7 @@ fn look_up(
 }
 
 /// A job that has not run has empty output, but a request for a specific attempt of it is an error.
-fn check_no_attempt_requested(id: JobId, params: StreamParams) -> Result<(), ApiError> {
+fn check_no_attempt_requested(id: JobId, params: StreamQuery) -> Result<(), ApiError> {
     let requested = [
         ("attempt under lease", params.lease),
         ("attempt", params.attempt.map(u64::from)),
@@ -154,7 +138,7 @@ async fn follow_first_attempt(
     call: ApiRequest,
     id: JobId,
     stream: Stream,
-    params: StreamParams,
+    params: StreamQuery,
 ) -> io::Result<Option<BodyReader>> {
     let Some(chosen) = wait_for_attempt(&call, id, params).await? else { return Ok(None) };
     let reading = OutputReader::new(&call.http, &chosen, stream);
@@ -166,7 +150,7 @@ async fn follow_first_attempt(
 async fn wait_for_attempt(
     call: &ApiRequest,
     id: JobId,
-    params: StreamParams,
+    params: StreamQuery,
 ) -> io::Result<Option<Box<SelectedAttempt>>> {
     let registration = call.http.waiters.jobs.register(id);
     loop {
@@ -192,7 +176,7 @@ async fn attempt_response(
     call: ApiRequest,
     chosen: &SelectedAttempt,
     stream: Stream,
-    params: StreamParams,
+    params: StreamQuery,
 ) -> Result<Response, ApiError> {
     let mut reading = OutputReader::new(&call.http, chosen, stream);
     let extent = reading.extent(params.from).await;
@@ -239,7 +223,7 @@ async fn attempt_response(
     Ok(response)
 }
 
-fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: StreamParams, on_gap: OnGap) -> Body {
+fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: StreamQuery, on_gap: OnGap) -> Body {
     if params.follow {
         return BodyReader::following(call, reading, params.from, extent.end).into_body();
     }

@@ -2,9 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::WAIT_MS_MAX;
+use raftq_api::{WAIT_MS_MAX, endpoints::DemandQuery};
 use raftq_raft::Consistency;
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::{
@@ -21,20 +20,7 @@ use crate::{
 /// The minimum interval between state reads while a call waits for demand.
 const REREAD_INTERVAL: Duration = Duration::from_millis(200);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DemandParams {
-    queues: Option<String>,
-    kinds: Option<String>,
-    /// The name prefix of the workers that the caller has started.
-    workers: Option<String>,
-    wait_ms: Option<u64>,
-}
-
-pub async fn demand(
-    QueryParams(params): QueryParams<DemandParams>,
-    call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));

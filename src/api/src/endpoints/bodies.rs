@@ -1,0 +1,121 @@
+//! Request and response bodies that only raftq's own crates use.
+
+use raftq_types::ids::{JobId, LeaseId, WallMs};
+use serde::{Deserialize, Serialize};
+
+use crate::{JobView, LogDoc, StatusName, TakenView};
+
+/// A body of bytes, of the type `application/octet-stream`.
+#[derive(Clone, Copy, Debug)]
+pub struct OctetStream;
+
+/// A response that is not JSON, such as a command's output or a web page.
+#[derive(Clone, Copy, Debug)]
+pub struct TextBody;
+
+/// A page of jobs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobListResponse<J = JobView> {
+    pub jobs: Vec<J>,
+    /// The `after` parameter for the next page, or null on the last page.
+    pub next: Option<String>,
+}
+
+/// The job, or a timeout.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum WaitResponse<J = JobView> {
+    Changed(ChangedJob<J>),
+    Unchanged(UnchangedJob),
+}
+
+/// A job that has changed or finished.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChangedJob<J = JobView> {
+    pub job: J,
+    /// The lines after `log_serial`.
+    #[serde(default)]
+    pub log: Vec<LogDoc>,
+}
+
+/// The job did not change before the timeout. Repeat the request to keep waiting.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct UnchangedJob {
+    pub unchanged: bool,
+}
+
+/// A part of a job's log.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogResponse {
+    pub log: Vec<LogDoc>,
+    /// The number of the newest line.
+    pub log_serial: u64,
+    /// How many lines were dropped, oldest first.
+    pub log_dropped: u64,
+}
+
+/// A job's output.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OutputResponse {
+    /// The op that ran last.
+    pub op: u32,
+    /// The attempt number, or 0 if the op has not run.
+    pub attempt: u32,
+    /// The lease of that attempt, which distinguishes it from an interrupted attempt with the same number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseId>,
+    /// Whether the command has finished.
+    pub complete: bool,
+    /// The line `... omitting N bytes ...` marks a gap.
+    pub stdout: Option<String>,
+    pub stderr: Option<String>,
+    /// The total bytes written to standard output. Absent if unknown. In `stdout`, each invalid UTF-8 byte becomes
+    /// U+FFFD.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stdout_bytes: Option<u64>,
+    /// Like `stdout_bytes`, for standard error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stderr_bytes: Option<u64>,
+    /// The command's current memory usage, if the built-in pool runs the command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ram_mb: Option<u64>,
+    pub exit_code: Option<i32>,
+}
+
+/// The data of a job event or a schedule event.
+#[derive(Clone, Debug, Serialize)]
+pub struct EventDoc<'a> {
+    /// The job ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
+    /// The previous status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub was: Option<StatusName>,
+    /// The new status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<StatusName>,
+    /// The schedule's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<&'a str>,
+    /// The outcome of a schedule's occurrence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot: Option<TakenView>,
+    /// Milliseconds since 1970.
+    pub at: WallMs,
+}
+
+/// The options of a recovery.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RecoverRequest {
+    /// Must be true. Otherwise, the node only checks whether it could recover, and responds with `invalid` if it could.
+    pub accept_data_loss: bool,
+    /// The highest job ID that the old cluster issued, if it is known.
+    pub after_job: Option<u64>,
+}
+
+/// A JSON merge patch (RFC 7396) for a job's spec. Null removes a field.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct EditRequest(pub serde_json::Map<String, serde_json::Value>);

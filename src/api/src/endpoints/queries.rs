@@ -1,0 +1,215 @@
+//! The query parameters of each operation.
+//!
+//! A node rejects unknown parameters, so a client sends only the parameters that differ from their defaults.
+
+use serde::{Deserialize, Serialize};
+
+/// The parameters of [`ListJobs`](super::ListJobs).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct JobListQuery {
+    /// Comma-separated job IDs. An unknown ID is returned with `missing`.
+    pub ids: Option<String>,
+    /// Comma-separated statuses.
+    pub status: Option<String>,
+    /// Selects the jobs in this queue.
+    pub queue: Option<String>,
+    /// Selects the jobs in this group.
+    pub group: Option<String>,
+    /// Jobs with this name.
+    pub name: Option<String>,
+    /// Jobs that this worker holds.
+    pub worker: Option<String>,
+    /// The job with this unique key.
+    pub unique: Option<String>,
+    /// Selects jobs whose name, queue, groups or command contain all of these words.
+    pub words: Option<String>,
+    /// Jobs for which this expression is true, such as `priority < 0 and name =~ "night"`.
+    pub filter: Option<String>,
+    /// Includes archived jobs.
+    pub archived: Option<bool>,
+    /// Lists only queued jobs.
+    pub unclaimed: Option<bool>,
+    /// Comma-separated fields to return. The default is a summary.
+    pub fields: Option<String>,
+    /// Oldest first, newest first, or in claim order.
+    pub order: Option<String>,
+    /// Returns this many examples per status, exit code and reason, with counts.
+    pub similar: Option<usize>,
+    /// The maximum number of jobs per page.
+    pub limit: Option<usize>,
+    /// The `next` cursor of the previous page.
+    pub after: Option<String>,
+    /// How long to wait for a matching job.
+    pub wait_ms: Option<u64>,
+}
+
+/// The parameters of [`ShowJob`](super::ShowJob).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct JobQuery {
+    /// Comma-separated fields to return. The default is all fields.
+    pub fields: Option<String>,
+}
+
+/// The parameters of [`ShowLog`](super::ShowLog).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogQuery {
+    /// Shows the lines after this number.
+    #[serde(skip_serializing_if = "is_default")]
+    pub after: u64,
+    /// The maximum number of lines. A response has at most 1,000 lines.
+    pub limit: Option<usize>,
+}
+
+/// The parameters of [`ShowOutput`](super::ShowOutput).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct OutputQuery {
+    /// Returns all output of a finished command that the leader still has.
+    #[serde(skip_serializing_if = "is_default")]
+    pub all: bool,
+}
+
+/// The parameters of [`ReadStdout`](super::ReadStdout) and [`ReadStderr`](super::ReadStderr).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct StreamQuery {
+    /// The op index, starting at 0. The default is the op of the latest attempt.
+    pub op: Option<u32>,
+    /// The attempt number, starting at 1. The default is the latest attempt.
+    pub attempt: Option<u32>,
+    /// Selects the attempt by its lease. An interrupted attempt shares its number with the next attempt.
+    pub lease: Option<u64>,
+    /// The starting offset.
+    #[serde(skip_serializing_if = "is_default")]
+    pub from: u64,
+    /// Streams the output until the attempt finishes. If the node cannot continue, the connection is aborted, so
+    /// truncated output never looks complete.
+    #[serde(skip_serializing_if = "is_default")]
+    pub follow: bool,
+}
+
+/// The parameters of [`KeepStdout`](super::KeepStdout) and [`KeepStderr`](super::KeepStderr).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct UploadQuery {
+    /// The lease under which the command runs or ran.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lease: u64,
+    /// The offset of the first byte.
+    #[serde(skip_serializing_if = "is_default")]
+    pub from: u64,
+    /// Whether the worker no longer has the preceding bytes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skip: bool,
+    /// Whether this is the last chunk of both streams.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last: bool,
+}
+
+/// The parameters of [`WaitJob`](super::WaitJob).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct WaitQuery {
+    /// The job version that the client has. Without this parameter, the request returns immediately.
+    pub since: Option<u64>,
+    /// The number of the latest log line that the client has.
+    pub log_serial: Option<u64>,
+    /// Comma-separated fields to return. The default is all fields.
+    pub fields: Option<String>,
+    /// How long to wait.
+    pub timeout_ms: Option<u64>,
+}
+
+/// The parameters of [`ListFailures`](super::ListFailures).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct FailuresQuery {
+    /// Selects failures since this time: `yesterday`, `06:10`, `2h`, `2026-12-24`, or milliseconds since 1970.
+    pub since: Option<String>,
+    /// Only failures up to the end of this time.
+    pub until: Option<String>,
+}
+
+/// The parameters of [`ListGroups`](super::ListGroups).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct GroupListQuery {
+    /// Lists only groups whose names start with this text.
+    #[serde(skip_serializing_if = "is_default")]
+    pub prefix: String,
+    /// The `next` cursor of the previous response.
+    #[serde(skip_serializing_if = "is_default")]
+    pub after: String,
+    /// The maximum number of groups.
+    pub limit: Option<usize>,
+    /// Lists only groups that have live jobs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub active: bool,
+}
+
+/// The parameters of [`ShowGroup`](super::ShowGroup).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct GroupQuery {
+    /// How long to wait for the group to settle.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wait_ms: u64,
+}
+
+/// The parameters of [`ShowDemand`](super::ShowDemand).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct DemandQuery {
+    /// Comma-separated queues. The default is all queues.
+    pub queues: Option<String>,
+    /// Comma-separated kinds. The default is all kinds.
+    pub kinds: Option<String>,
+    /// A prefix of worker names. `busy_workers` lists the matching workers that hold jobs.
+    pub workers: Option<String>,
+    /// How long to wait for a runnable job.
+    pub wait_ms: Option<u64>,
+}
+
+/// The parameters of [`ShowSchedule`](super::ShowSchedule).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ScheduleQuery {
+    /// Includes the spec's reason and environment, so that the definition can be resubmitted unchanged.
+    #[serde(skip_serializing_if = "is_default")]
+    pub whole: bool,
+}
+
+/// The parameters of [`ShowHistory`](super::ShowHistory).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct HistoryQuery {
+    /// The time range.
+    pub range: Option<String>,
+}
+
+/// The parameters of [`FollowEvents`](super::FollowEvents).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct EventsQuery {
+    /// The ID of the last event that the client received. 0.0 is the beginning. By default, the stream starts now.
+    pub from: Option<String>,
+}
+
+/// The parameters of [`Restore`](super::Restore).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RestoreQuery {
+    /// The highest job ID that the old cluster issued, if known.
+    pub after_job: Option<u64>,
+    /// Pauses all queues in the new cluster.
+    pub paused: Option<bool>,
+    /// Whether the backup's tokens are valid in the new cluster.
+    pub tokens: Option<bool>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
