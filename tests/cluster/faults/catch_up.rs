@@ -181,10 +181,10 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
     stays_up_without_a_transfer(node, &disk);
 
     // The leader's files still contain the deleted jobs.
-    let world = World::new(&cluster, "q");
+    let leader = cluster.client_of(cluster.node(1));
     for id in 1..JOBS * 3 / 4 {
-        world.verb(id, "cancel", json!({}));
-        world.client.delete(&format!("/v1/jobs/{id}")).ok();
+        leader.post(&format!("/v1/jobs/{id}/cancel"), &json!({})).ok();
+        leader.delete(&format!("/v1/jobs/{id}")).ok();
     }
     wait_for_all_jobs(&cluster, node);
     let (code, said) = add();

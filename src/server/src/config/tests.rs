@@ -61,7 +61,7 @@ fn load_unknown_key_reports_key_and_line() {
         "data_dir",
         "datadir",
         "node.toml, line 3: unknown field `datadir`, expected one of `id`, `data_dir`, `api`, `peer`, `advertise_api`, \
-         `advertise_peer`, `names`, `scratch_dir`, `shell`, `insecure`, `feature_level_max`, `leave_out_of`, `member`, `pool`, `raft`, `log`, `tls`, `commands`, `output`; correct the file",
+         `advertise_peer`, `names`, `scratch_dir`, `shell`, `insecure`, `local_users`, `feature_level_max`, `leave_out_of`, `member`, `pool`, `raft`, `log`, `tls`, `commands`, `output`; correct the file",
     );
 }
 
