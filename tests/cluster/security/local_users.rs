@@ -9,8 +9,8 @@ use std::{
 };
 
 use nix::{
-    sys::signal::Signal,
-    unistd::{User, setfsuid},
+    sys::signal::{Signal, kill},
+    unistd::{Pid, User, setfsuid},
 };
 use serde_json::{Value, json};
 
@@ -136,6 +136,17 @@ fn invalid_setting_or_unknown_group_prevents_start() {
         assert_eq!(node.wait_exit(SETTLE).code(), Some(code));
         assert!(node.log().contains(message), "{}", node.log());
     }
+}
+
+#[test]
+fn reload_reports_that_a_changed_setting_needs_a_restart() {
+    let cluster = Cluster::of_one();
+    let node = cluster.node(1);
+    let file = node.config_path();
+    let settings = fs::read_to_string(&file).expect("the node has a file");
+    fs::write(&file, format!("local_users = \"owner\"\n{settings}")).expect("written");
+    kill(Pid::from_raw(node.pid().expect("it runs") as i32), Signal::SIGHUP).expect("it runs");
+    eventually("the node asks for a restart", SETTLE, || node.log().contains("local_users was changed").then_some(()));
 }
 
 #[test]

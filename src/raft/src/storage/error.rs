@@ -12,7 +12,8 @@ pub enum StorageError {
     Locked { path: PathBuf },
     #[error(
         "{path} is corrupt ({reason}); nothing was deleted. Save it for analysis, and rejoin with an empty data \
-         directory and a new ID: raftq cluster replace (docs/operations/runbooks.md, `A file is corrupt`)"
+         directory and a new ID: raftq cluster replace. If this is the only node, restore a backup instead \
+         (docs/operations/runbooks.md, `A file is corrupt`)"
     )]
     Corrupt { path: PathBuf, reason: String },
     #[error(

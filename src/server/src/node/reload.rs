@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftq_common::{
     clock::Clock,
+    net::local_users::LocalUsers,
     os::abort_on_panic::abort_on_panic,
     tls::{CertReloader, TlsPorts, TlsSettings},
 };
@@ -48,7 +49,8 @@ pub fn open(config: &Config, reread: ConfigLoader) -> Result<(ReloadableSettings
     let hangup = signal(SignalKind::hangup()).map_err(ServerError::Runtime)?;
     let opened = config.tls.clone().map(|settings| CertReloader::open(settings, config.id, now())).transpose()?;
     let (tls, certificates) = opened.unzip();
-    let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), terminal, reread };
+    let local_users = config.local_users.clone();
+    let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), local_users, terminal, reread };
     Ok((
         ReloadableSettings { tls: tls.unwrap_or_default(), level_max },
         Some(tokio::spawn(abort_on_panic(FAILURE, watcher.run(hangup)))),
@@ -59,6 +61,8 @@ struct ConfigWatcher {
     /// `None` for a node that was started without a `[tls]` section.
     certificates: Option<CertReloader>,
     level_max: LevelLimit,
+    /// The setting at startup, which stays in effect.
+    local_users: Option<LocalUsers>,
     terminal: Terminal,
     reread: ConfigLoader,
 }
@@ -104,6 +108,9 @@ impl ConfigWatcher {
         tracing::info!("configuration reloaded");
         logging::warn_ignored_settings(&config);
         self.level_max.set(config.feature_level_max);
+        if config.local_users != self.local_users {
+            tracing::error!("local_users was changed; restart the node to apply this change");
+        }
         match (&self.certificates, &config.tls) {
             (Some(_), None) => tracing::error!("the [tls] section was removed; restart the node to apply this change"),
             (None, Some(_)) => tracing::error!("a [tls] section was added; restart the node to apply this change"),

@@ -28,7 +28,8 @@ impl HttpState {
                 .to_owned(),
         };
         let message = format!(
-            "this node is private: {rejection}. To share it, {hint}, or require tokens with `raftq auth require`"
+            "this node is private: {rejection}. To share it, {hint}, or require tokens with `raftq auth require`. \
+             Admitted users can run commands as the node's user"
         );
         Err(ApiError::Http(ErrorBody::new("forbidden", message).with("reason", "local_user")))
     }

@@ -14,8 +14,8 @@ pub fn security_notes(auth: AuthMode, local_users: Option<&LocalUsers>, ports: &
         AuthMode::Require if ports.peer.mode() == PortTlsMode::Require => Vec::new(),
         AuthMode::Require => note(
             "tokens_without_peer_tls",
-            "Tokens do not protect the peer port, which does not require TLS. Whoever can use that port controls the \
-             cluster. Set up TLS with `raftq certs`.",
+            "Tokens do not protect the peer port, which does not require TLS. Other machines that can reach that port, \
+             and the users that local_users admits, can control the cluster. Set up TLS with `raftq certs`.",
         ),
         _ if local_users.is_none() => note(
             "open_to_local_users",
