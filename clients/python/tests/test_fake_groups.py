@@ -11,6 +11,8 @@ import pytest
 
 import raftq
 
+pytestmark = pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
+
 
 @pytest.fixture
 def client() -> raftq.Client:

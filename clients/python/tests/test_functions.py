@@ -443,7 +443,9 @@ def test_checkpoint_is_what_it_was_when_it_was_given(module: Module) -> None:
 def test_result_that_can_not_be_kept_does_not_repeat_the_work(module: Module) -> None:
     module.worker()
     done = module.odd.delay("date")
-    assert done.get(60) is None
+    with pytest.raises(raftq.ResultDiscarded, match="datetime is not JSON serializable"):
+        done.get(60)
+    assert (done.status, done.job.fields["attempts"]) == ("success", 1)
     assert any("was discarded" in line["text"] for line in done.job.log())
 
 

@@ -209,7 +209,7 @@ def test_chain_does_not_go_on_without_a_result() -> None:
     client = raftq.Client("127.0.0.1:1")
 
     @client.task
-    def day() -> datetime.date:
+    def day() -> Any:
         return DAY
 
     @client.task
@@ -219,7 +219,8 @@ def test_chain_does_not_go_on_without_a_result() -> None:
     with client.testing() as jobs:
         with pytest.raises(raftq.JobFailed, match="cannot pass this result to the next function"):
             client.chain(day.spec(), text).get()
-        assert day.delay().get() is None
+        with pytest.raises(raftq.ResultDiscarded):
+            day.delay().get()
     assert jobs[0].fields["ops"][1]["attempts"] == 0
 
 

@@ -46,7 +46,8 @@ def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> 
                 break
     assert jobs[0].wait(10).result == 3
     done = jobs.pop().wait(10)
-    assert done.result is None
+    with pytest.raises(raftq.ResultDiscarded, match="Out of range float"):
+        _ = done.result
     assert any("not valid JSON" in line["text"] for line in done.log()), "the work has been done, so it must not be done again"
     reasons = []
     for job in jobs[1:]:

@@ -113,6 +113,15 @@ def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
     return get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **query}, wait_s)
 
 
+def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int, str | None]]:
+    """Counts one page of jobs, and returns the cursor for the next page."""
+
+    def read(response: Fields) -> tuple[int, str | None]:
+        return sum(not row.get("missing") for row in response["jobs"]), response["next"]
+
+    return get("/v1/jobs", read, {**query, "fields": "id", "limit": PAGE, "after": after or query.get("after")})
+
+
 def canceling(worker: str) -> Request[list[int]]:
     """Lists this worker's jobs that have a pending cancellation, using the node's local state."""
     path = f"/v1/jobs?worker={segment(worker)}&status=canceling&fields=id&limit={PAGE}"
@@ -246,6 +255,11 @@ def schedules() -> Request[list[Fields]]:
 
 def set_schedule(name: str, spec: Mapping[str, Any], timing: Mapping[str, Any]) -> Request[Fields]:
     return write("PUT", f"/v1/schedules/{segment(name)}", {**times_to_ms(timing), "spec": serialize_spec(spec)}, identity)
+
+
+def schedule_action(name: str, action: str) -> Request[Fields]:
+    """Applies `pause`, `resume` or `run` to a schedule."""
+    return write("POST", f"/v1/schedules/{segment(name)}/{action}", {}, identity)
 
 
 def remove_schedule(name: str) -> Request[Any]:

@@ -10,6 +10,9 @@ from .spec import Spec
 
 H = TypeVar("H", bound=Callable[[Spec], object])
 
+#: The keys of `meta` that contain the W3C trace context.
+TRACE_FIELDS = ("traceparent", "tracestate", "baggage")
+
 
 class SubmitHooks:
     """Functions that inspect or modify each job before it is submitted."""
@@ -31,6 +34,19 @@ class SubmitHooks:
         for hook in self._hooks:
             hook(cast("Spec", copied))
         return copied
+
+    def apply_keyed(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Like `apply`, but omits the trace context that hooks add, because every try of a key must have the same bytes."""
+        if not self._hooks:
+            return spec
+        hooked = dict(self.apply(spec))
+        if isinstance(hooked.get("meta"), Mapping):
+            given = spec.get("meta") or {}
+            meta = {name: value for name, value in hooked.pop("meta").items() if name not in TRACE_FIELDS}
+            meta.update({name: given[name] for name in TRACE_FIELDS if name in given})
+            if meta:
+                hooked["meta"] = meta
+        return hooked
 
     def apply_all(self, specs: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
         return map(self.apply, specs)

@@ -32,7 +32,7 @@ from ._transport.tls import Path
 from .errors import ApiError, BadAnswer, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
-from .group import JobArray, with_index
+from .group import JobArray, array_specs
 from .job import JobFields, JobWaiter
 from .spec import LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .worker.slots import current_loan
@@ -166,7 +166,7 @@ class Client(PicklableClient):
 
     async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:
         """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
-        encodable = serialize_spec(self._hooks.apply(spec))
+        encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
         if idempotency_key is None and is_mergeable(encodable):
             return self._submitted(await self._loop_state().batcher.submit(encodable, self.timeout))
         return self._submitted(await self.call(endpoints.submit(encodable).with_key(idempotency_key)))
@@ -191,7 +191,7 @@ class Client(PicklableClient):
 
         Commands read the index from `RAFTQ_INDEX`, and Python workers from `task.index`. Each batch of 10,000 is atomic.
         """
-        return await self.submit_group((with_index(spec, index) for index in indexes), group=group)
+        return await self.submit_group(array_specs(spec, indexes), group=group)
 
     async def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
@@ -219,6 +219,14 @@ class Client(PicklableClient):
                 yield Job(self, row["id"], fields=row)
             if after is None:
                 return
+
+    async def count(self, **query: object) -> int:
+        """Counts the jobs that match the filters of `jobs`, with one request per 1,000 jobs."""
+        total, after = await self.call(endpoints.count_page(query, None))
+        while after is not None:
+            count, after = await self.call(endpoints.count_page(query, after))
+            total += count
+        return total
 
     async def kick_all(self, jobs: Iterable[Job | int]) -> None:
         """Requeues several jobs, given as objects or IDs, and preserves their dependency order.
@@ -299,6 +307,19 @@ class Client(PicklableClient):
         """Creates or replaces a schedule that submits `spec`, and returns the schedule."""
         return await self.call(endpoints.set_schedule(name, spec, timing))
 
+    async def pause_schedule(self, name: str) -> None:
+        """Stops a schedule from submitting jobs."""
+        await self.call(endpoints.schedule_action(name, "pause"))
+
+    async def resume_schedule(self, name: str) -> None:
+        """Resumes a paused schedule from the current time."""
+        await self.call(endpoints.schedule_action(name, "resume"))
+
+    async def run_schedule(self, name: str) -> Job:
+        """Submits a schedule's job now, and returns the job."""
+        submitted = await self.call(endpoints.schedule_action(name, "run"))
+        return Job(self, submitted["id"], submitted.get("existed", False))
+
     async def remove_schedule(self, name: str) -> None:
         """Removes a schedule. Jobs that the schedule has already submitted are unaffected."""
         await self.call(endpoints.remove_schedule(name))
@@ -368,7 +389,7 @@ class Client(PicklableClient):
 
 
 class Job(JobFields):
-    """A handle to a job; see `raftq.Job`."""
+    """A handle to a job; see `raftq.Job`. A property raises `NotFetched` if the handle lacks its data."""
 
     def __init__(self, client: Client, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         super().__init__(job_id, existed, fields)
@@ -376,8 +397,7 @@ class Job(JobFields):
 
     async def refresh(self) -> Self:
         """Reloads all fields."""
-        self.fields = await self._client.call(endpoints.job(self.id))
-        return self
+        return self.with_all_fields(await self._client.call(endpoints.job(self.id)))
 
     async def wait(self, timeout: float | None = None) -> Self:
         """Waits for the job to succeed.

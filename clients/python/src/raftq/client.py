@@ -25,7 +25,7 @@ from .errors import ApiError, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
 from .functions.chain import build_chain
-from .group import Group, JobArray, with_index
+from .group import Group, JobArray, array_specs
 from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .testing import FakeCluster, Handler
@@ -127,7 +127,7 @@ class Client(PicklableClient):
 
         Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
         """
-        encodable = serialize_spec(self._hooks.apply(spec))
+        encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
         self._reset_after_fork()
         if idempotency_key is None and self.fake_cluster is None and not self._batcher.is_reentered and is_mergeable(encodable):
             return self._submitted(self._batcher.submit(encodable, self.timeout))
@@ -153,7 +153,7 @@ class Client(PicklableClient):
 
         Commands read the index from `RAFTQ_INDEX`, and Python workers from `task.index`. Each batch of 10,000 is atomic.
         """
-        return self.submit_group((with_index(spec, index) for index in indexes), group=group)
+        return self.submit_group(array_specs(spec, indexes), group=group)
 
     def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
@@ -181,6 +181,14 @@ class Client(PicklableClient):
                 yield Job(self, row["id"], fields=row)
             if after is None:
                 return
+
+    def count(self, **query: object) -> int:
+        """Counts the jobs that match the filters of `jobs`, with one request per 1,000 jobs."""
+        total, after = self.call(endpoints.count_page(query, None))
+        while after is not None:
+            count, after = self.call(endpoints.count_page(query, after))
+            total += count
+        return total
 
     def kick_all(self, jobs: Iterable[Job | int]) -> None:
         """Requeues several jobs, given as objects or IDs, and preserves their dependency order.
@@ -261,6 +269,19 @@ class Client(PicklableClient):
         """Creates or replaces a schedule that submits `spec`, and returns the schedule."""
         return self.call(endpoints.set_schedule(name, spec, timing))
 
+    def pause_schedule(self, name: str) -> None:
+        """Stops a schedule from submitting jobs."""
+        self.call(endpoints.schedule_action(name, "pause"))
+
+    def resume_schedule(self, name: str) -> None:
+        """Resumes a paused schedule from the current time."""
+        self.call(endpoints.schedule_action(name, "resume"))
+
+    def run_schedule(self, name: str) -> Job:
+        """Submits a schedule's job now, and returns the job."""
+        submitted = self.call(endpoints.schedule_action(name, "run"))
+        return Job(self, submitted["id"], submitted.get("existed", False))
+
     def remove_schedule(self, name: str) -> None:
         """Removes a schedule. Jobs that the schedule has already submitted are unaffected."""
         self.call(endpoints.remove_schedule(name))
@@ -322,7 +343,10 @@ class Client(PicklableClient):
     def task(self, body: Callable[P, T], /) -> Function[P, T]: ...
 
     def task(self, name: Any = None, /, **options: Any) -> Any:
-        """Registers a function for `raftq-python worker`. The default `name` is `module:function`."""
+        """Registers a function for `raftq-python worker`. The default `name` is `module:function`.
+
+        With `kind`, the function serves the jobs of that kind from any language, and receives a job's payload as its argument.
+        """
         if callable(name):
             return self.functions.decorator(None, options)(name)
         return self.functions.decorator(name, options)
@@ -410,7 +434,7 @@ class Client(PicklableClient):
 
 
 class Job(JobFields):
-    """A handle to a job. Methods that change the job return the handle, and raise the errors in docs/reference/errors.md."""
+    """A handle to a job. A property fetches the job if the handle lacks its data, and a change returns the handle."""
 
     def __init__(self, client: Client, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         super().__init__(job_id, existed, fields)
@@ -418,8 +442,14 @@ class Job(JobFields):
 
     def refresh(self) -> Self:
         """Reloads all fields."""
-        self.fields = self.client.call(endpoints.job(self.id))
-        return self
+        return self.with_all_fields(self.client.call(endpoints.job(self.id)))
+
+    def _fetch_missing(self) -> bool:
+        self.with_all_fields({**self.fields, **self.client.call(endpoints.job(self.id))})
+        return True
+
+    def _rebuild(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
+        return self.client.functions.rebuild_result(op, data, is_typed=is_typed)
 
     def wait(self, timeout: float | None = None) -> Self:
         """Waits for the job to succeed.

@@ -257,6 +257,14 @@ class JobFailed(Error):
         return type(self), (self.job_id, self.fields)
 
 
+class ResultDiscarded(Error):
+    """The job succeeded, but the worker could not encode its result."""
+
+
+class NotFetched(Error):
+    """A handle of the asyncio client doesn't have the requested data. A property can't await, so it can't fetch the data."""
+
+
 class GroupFailed(Error):
     """No member of the awaited group can run, and a member has failed, was canceled or is on hold."""
 

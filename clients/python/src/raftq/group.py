@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import time
 import uuid
-from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Literal, cast
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
 from . import _endpoints as endpoints
 from ._transport.clock import now
 from ._transport.request import Request
-from .errors import GroupFailed
-from .job import JobWaiter
+from .errors import GroupFailed, NotFetched, NotFound
+from .job import JobFields, JobWaiter
 from .spec import INDEX_KEY, Depends, Final, Spec
 from .worker.slots import blocking_wait, current_loan
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, TypeVar
 
     from . import aio
     from .client import Client, Job
+
+    R = TypeVar("R", default=Any)
+else:
+    from typing import TypeVar
+
+    R = TypeVar("R")  # Only type checkers need the default, which requires Python 3.13.
 
 # The server's limit for one submission.
 JOBS_PER_REQUEST = 10_000
@@ -29,9 +37,15 @@ BLOCKED_POLL_S = 0.5
 
 Counts = dict[Literal["waiting", "running", "succeeded", "failed", "on_hold", "canceled"], int]
 
+#: The fields that the results of a group's members require.
+MEMBER_FIELDS = "id,status,version,replaced_by,ops"
+
 
 class GroupFields:
     """The last known state of a group. `fields` is empty until the group has been fetched."""
+
+    #: Whether the handle is from a submission without jobs, in which case the cluster may not know the group.
+    _is_empty = False
 
     def __init__(self, name: str, fields: dict[str, Any] | None = None) -> None:
         self.name = name
@@ -41,12 +55,15 @@ class GroupFields:
     @property
     def counts(self) -> Counts:
         """The number of members by status."""
-        counts: Counts = self.fields.get("counts", {})
+        if not self._has_fields():
+            raise NotFetched(f"cannot read the counts of group {self.name} before it is fetched: call `await group.refresh()`")
+        counts: Counts = self.fields["counts"]
         return counts
 
     @property
     def outcome(self) -> Final | None:
         """`success`, `error` or `canceled`, or `None` while the outcome is undecided."""
+        self._has_fields()
         return self.fields.get("outcome")
 
     def dependency(self, *outcomes: Final) -> Depends:
@@ -54,21 +71,48 @@ class GroupFields:
         return [f"group:{self.name}", list(outcomes)]
 
     def __repr__(self) -> str:
-        return f"<group {self.name} {self.outcome}>" if self.outcome else f"<group {self.name}>"
+        outcome = self.fields.get("outcome")
+        return f"<group {self.name} {outcome}>" if outcome else f"<group {self.name}>"
+
+    def _has_fields(self) -> bool:
+        """Fetches the fields if they are missing and that is possible without awaiting. Returns whether they are present."""
+        return bool(self.fields)
+
+    @contextmanager
+    def _allowing_empty(self) -> Iterator[None]:
+        """Treats a submission without jobs as a group that has succeeded."""
+        try:
+            yield
+        except NotFound:
+            if not self._is_empty:
+                raise
+            counts = dict.fromkeys(("waiting", "running", "succeeded", "failed", "on_hold", "canceled"), 0)
+            times = dict.fromkeys(("eta_ms", "started_at", "last_finished_at"))
+            self.fields = {"name": self.name, "total": 0, "counts": counts, "progress": 1.0, **times}
+            self.fields.update(outcome="success", settled=True)
 
 
-class Group(GroupFields):
-    """A handle to a group."""
+class Group(GroupFields, Generic[R]):
+    """A handle to a group whose jobs have results of type `R`. A property fetches its data if the handle lacks it."""
 
-    def __init__(self, client: Client, name: str, fields: dict[str, Any] | None = None, jobs: Iterable[Job] = ()) -> None:
+    def __init__(
+        self, client: Client, name: str, fields: dict[str, Any] | None = None, jobs: Iterable[Job] | None = None
+    ) -> None:
         super().__init__(name, fields)
         self._client = client
-        #: The jobs of the array that returned this handle, in submission order. `client.jobs(group=name)` lists all members.
-        self.jobs = list(jobs)
+        if jobs is not None:
+            self.jobs = list(jobs)
+            self._is_empty = not self.jobs
+
+    @functools.cached_property
+    def jobs(self) -> list[Job]:
+        """The jobs of the submission that returned this handle, or else the current members, in submission order."""
+        return self._members()
 
     def refresh(self) -> Self:
         """Reloads all fields. Raises `NotFound` if the group has no jobs."""
-        self.fields = self._client.call(endpoints.group(self.name))
+        with self._allowing_empty():
+            self.fields = self._client.call(endpoints.group(self.name))
         return self
 
     def wait(self, timeout: float | None = None) -> Self:
@@ -78,47 +122,124 @@ class Group(GroupFields):
         after `timeout` seconds.
         """
         waiter = GroupWaiter(self, timeout)
-        if not waiter.ended(self._client.call(waiter.call(), waiter.left)):
-            with blocking_wait(None):
-                while not waiter.ended(self._client.call(waiter.call(), waiter.left)):
-                    time.sleep(waiter.pause_s)
+        with self._allowing_empty():
+            if not waiter.ended(self._client.call(waiter.call(), waiter.left)):
+                with blocking_wait(None):
+                    while not waiter.ended(self._client.call(waiter.call(), waiter.left)):
+                        time.sleep(waiter.pause_s)
         return self
 
-    def results(self, timeout: float | None = None) -> list[Any]:
+    def results(self, timeout: float | None = None) -> list[R]:
         """Waits for each of `jobs`, and returns the results in order. Raises `JobFailed` for the first job that fails."""
         end = math.inf if timeout is None else now() + timeout
-        return [job.wait(max(end - now(), 0)).result for job in self.jobs]
+        jobs = self.jobs if "jobs" in vars(self) else self._members()
+        return [(job if _has_result(job) else job.wait(max(end - now(), 0))).result for job in jobs]
+
+    def _members(self) -> list[Job]:
+        from .client import Job  # noqa: PLC0415  The client imports this module.
+
+        listing = MemberListing(self.name)
+        while listing.call is not None:
+            listing.feed(self._client.call(listing.call))
+        return [Job(self._client, row["id"], fields=row) for row in listing.rows]
+
+    def _has_fields(self) -> bool:
+        return bool(self.fields or self.refresh().fields)
 
 
 class AsyncGroup(GroupFields):
-    """A handle to a group; see `raftq.Group`."""
+    """A handle to a group; see `raftq.Group`. `counts` and `jobs` raise `NotFetched` if the handle lacks their data."""
 
-    def __init__(self, client: aio.Client, name: str, fields: dict[str, Any] | None = None, jobs: Iterable[aio.Job] = ()) -> None:
+    def __init__(
+        self, client: aio.Client, name: str, fields: dict[str, Any] | None = None, jobs: Iterable[aio.Job] | None = None
+    ) -> None:
         super().__init__(name, fields)
         self._client = client
-        #: The jobs of the array that returned this handle, in submission order.
-        self.jobs = list(jobs)
+        if jobs is not None:
+            self.jobs = list(jobs)
+            self._is_empty = not self.jobs
+
+    @functools.cached_property
+    def jobs(self) -> list[aio.Job]:
+        """The jobs of the submission that returned this handle, in submission order."""
+        raise NotFetched(f"cannot read the jobs of group {self.name} from this handle: use `client.jobs(group=...)`")
 
     async def refresh(self) -> Self:
         """Reloads all fields. Raises `NotFound` if the group has no jobs."""
-        self.fields = await self._client.call(endpoints.group(self.name))
+        with self._allowing_empty():
+            self.fields = await self._client.call(endpoints.group(self.name))
         return self
 
     async def wait(self, timeout: float | None = None) -> Self:
         """Waits for all members to succeed; see `raftq.Group.wait`."""
         import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
 
-        waiter = GroupWaiter(self, timeout)
-        if not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
-            with current_loan.get()():
-                while not waiter.ended(await self._client.call(waiter.call(), waiter.left)):  # noqa: ASYNC110  Polls the server.
-                    await asyncio.sleep(waiter.pause_s)
+        waiter, call = GroupWaiter(self, timeout), self._client.call
+        with self._allowing_empty():
+            if not waiter.ended(await call(waiter.call(), waiter.left)):
+                with current_loan.get()():
+                    while not waiter.ended(await call(waiter.call(), waiter.left)):  # noqa: ASYNC110  Polls the server.
+                        await asyncio.sleep(waiter.pause_s)
         return self
 
     async def results(self, timeout: float | None = None) -> list[Any]:
-        """Waits for each of `jobs`, and returns the results in order. Raises `JobFailed` for the first job that fails."""
+        """Waits for each job, and returns the results in order; see `raftq.Group.results`."""
         end = math.inf if timeout is None else now() + timeout
-        return [(await job.wait(max(end - now(), 0))).result for job in self.jobs]
+        jobs = self.jobs if "jobs" in vars(self) else await self._members()
+        return [(job if _has_result(job) else await job.wait(max(end - now(), 0))).result for job in jobs]
+
+    async def _members(self) -> list[aio.Job]:
+        from .aio import Job  # noqa: PLC0415  The client imports this module.
+
+        listing = MemberListing(self.name)
+        while listing.call is not None:
+            listing.feed(await self._client.call(listing.call))
+        return [Job(self._client, row["id"], fields=row) for row in listing.rows]
+
+
+def _has_result(job: JobFields) -> bool:
+    ops = job.fields.get("ops")
+    return job.fields.get("status") == "success" and ops is not None and ops[-1].get("status") == "success"
+
+
+class MemberListing:
+    """Lists the jobs that a group currently counts. The client sends `call` and passes the result to `feed`, until it is `None`.
+
+    A reused name also has the jobs of earlier batches, so the members are the newest jobs, up to the group's total. A replaced
+    job is represented by its successor.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        #: The members, in submission order.
+        self.rows: list[dict[str, Any]] = []
+        self._steps = self._list()
+        self.call: Request[Any] | None = next(self._steps)
+
+    def feed(self, result: Any) -> None:
+        """Raises `NotFound` if members were deleted, because their results are gone."""
+        try:
+            self.call = self._steps.send(result)
+        except StopIteration:
+            self.call = None
+
+    def _list(self) -> Generator[Request[Any], Any, None]:
+        query = {"group": self._name, "archived": True, "order": "newest", "fields": MEMBER_FIELDS}
+        group = yield endpoints.group(self._name)
+        # A job that is submitted between the count and the first page would displace the oldest member.
+        while True:
+            total = group["total"]
+            rows, after = yield endpoints.page({**query, "limit": min(total, endpoints.PAGE)})
+            group = yield endpoints.group(self._name)
+            if group["total"] == total:
+                break
+        members = [row for row in rows if row.get("replaced_by") is None]
+        while after is not None and len(members) < total:
+            rows, after = yield endpoints.page({**query, "after": after})
+            members += (row for row in rows if row.get("replaced_by") is None)
+        self.rows = members[:total][::-1]
+        if len(self.rows) < total:
+            raise NotFound(f"cannot read group {self._name}: {total - len(self.rows)} of its {total} jobs were deleted")
 
 
 class GroupWaiter:
@@ -164,9 +285,8 @@ class JobArray:
     def __init__(self, specs: Iterable[Mapping[str, Any]], group: str | None) -> None:
         """The default group is the first group of the first spec, or else a generated name."""
         self._specs = list(specs)
-        if not self._specs:
-            raise ValueError("cannot submit an empty array: expected at least one index or item")
-        self.group: str = group or next(iter(self._specs[0].get("groups") or ()), f"array-{uuid.uuid4().hex[:8]}")
+        declared = self._specs[0].get("groups") if self._specs else None
+        self.group: str = group or next(iter(declared or ()), f"array-{uuid.uuid4().hex[:8]}")
 
     def batches(self) -> Iterator[list[Spec]]:
         """Yields the specs of each request."""
@@ -175,6 +295,13 @@ class JobArray:
 
     def _in_group(self, spec: Mapping[str, Any]) -> Spec:
         return cast("Spec", {**spec, "groups": list(dict.fromkeys([*(spec.get("groups") or ()), self.group]))})
+
+
+def array_specs(spec: Mapping[str, Any], indexes: Iterable[int]) -> list[dict[str, Any]]:
+    specs = [with_index(spec, index) for index in indexes]
+    if not specs:
+        raise ValueError("cannot submit an empty array: expected at least one index")
+    return specs
 
 
 def with_index(spec: Mapping[str, Any], index: int) -> dict[str, Any]:

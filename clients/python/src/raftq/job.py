@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _endpoints as endpoints
-from . import _legacy
+from . import _legacy, _results
 from ._transport.clock import now
 from ._transport.request import Request
-from .errors import JobFailed
+from .errors import JobFailed, NotFetched
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -21,6 +22,9 @@ SETTLED = ENDED | {"buried"}
 
 class JobFields:
     """The last known state of a job. `fields` is empty until the job has been fetched."""
+
+    #: Whether `fields` contains everything that the node reports, as opposed to a listing's selection.
+    _has_all_fields = False
 
     def __init__(self, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         self.id = job_id
@@ -39,45 +43,82 @@ class JobFields:
         self.limit_differences = submitted.result.get("limit_differences", [])
         return self
 
+    def with_all_fields(self, fields: dict[str, Any]) -> Self:
+        """Records a complete copy of the job."""
+        self.fields, self._has_all_fields = fields, True
+        return self
+
     @property
     def status(self) -> str | None:
+        """The last known status. `None` only in the asyncio client, until the job has been fetched."""
+        self._has("status")
         return self.fields.get("status")
 
     @property
     def suspended(self) -> str | None:
         """Why a buried job doesn't run: `failed`, `on_hold` or `unschedulable`. `None` for all other jobs."""
-        if self.status != "buried":
+        if self._field("status") != "buried":
             return None
+        if "held_by" not in self.fields:
+            self._field("suspended")
         return self.fields.get("suspended") or _legacy.suspension(self.fields)
 
     @property
     def wait_reasons(self) -> list[dict[str, Any]]:
         """What keeps the job from running. Each entry has a `code` for programs and a `message` for people."""
-        return self.fields.get("wait_reasons") or []
+        return self._field("wait_reasons") or []
 
     @property
     def signal(self) -> int | None:
         """The number of the signal that terminated the job's process."""
-        return self.fields.get("signal")
+        number: int | None = self._field("signal")
+        return number
 
     @property
     def result(self) -> Any:
-        """The result of the last op. Raises `JobFailed` if the job failed."""
-        if self.status in SETTLED and self.status != "success":
-            raise JobFailed(self.id, self.fields)
-        return self.results[-1] if self.results else None
+        """The result of the last op, or `None` if `status` shows that there is none yet.
+
+        Raises `ResultDiscarded` if the worker could not encode the result.
+        """
+        if "ops" not in self.fields and self._field("status") != "success":
+            return None
+        ops = self._field("ops")
+        return self._result_of(ops[-1]) if ops else None
 
     @property
     def results(self) -> list[Any]:
         """The result of each op."""
-        return [op["result"] for op in self.fields.get("ops", [])]
+        return [self._result_of(op) for op in self._field("ops") or ()]
 
     @property
     def version(self) -> int:
+        """The version in `fields`, or 0 if the job has not been fetched."""
         return int(self.fields.get("version", 0))
 
+    def _result_of(self, op: Mapping[str, Any]) -> Any:
+        data, is_typed = _results.unwrap(self.id, op["result"])
+        return self._rebuild(op, data, is_typed=is_typed) if op.get("status") == "success" else data
+
+    def _rebuild(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
+        """Rebuilds a result from its function's annotation. Only a client that has the function can do this."""
+        return data
+
+    def _field(self, name: str) -> Any:
+        """Returns a field, or `None` if the node is too old to have the field."""
+        if not self._has(name):
+            raise NotFetched(f"cannot read the {name} of job {self.id} before it is fetched: call `await job.refresh()` first")
+        return self.fields.get(name)
+
+    def _has(self, name: str) -> bool:
+        return name in self.fields or self._has_all_fields or self._fetch_missing()
+
+    def _fetch_missing(self) -> bool:
+        """Fetches all fields if that is possible without awaiting, and returns whether it was."""
+        return False
+
     def __repr__(self) -> str:
-        return f"<job {self.id} {self.status}>" if self.status else f"<job {self.id}>"
+        status = self.fields.get("status")
+        return f"<job {self.id} {status}>" if status else f"<job {self.id}>"
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, JobFields) and self.id == other.id
@@ -115,10 +156,12 @@ class JobWaiter:
     def ended(self, fields: dict[str, Any] | None) -> bool:
         """Returns whether the wait is over. Raises `JobFailed` if the job failed."""
         if fields is not None:
-            self._job.fields, self._since = fields, fields["version"]
-            if self._job.status in SETTLED:
-                _ = self._job.result
+            self._job.with_all_fields(fields)
+            self._since = fields["version"]
+            if fields["status"] == "success":
                 return True
+            if fields["status"] in SETTLED:
+                raise JobFailed(self._job.id, fields)
         self.is_late = now() >= self._end
         return self.is_late
 

@@ -110,6 +110,10 @@ class FunctionOptions(Options, Shorthands, Timing, total=False):
     expire_ms: int | timedelta
     unique_call: bool
     remove: bool
+    #: Only for the decorator: the plain kind that the function serves.
+    kind: str
+    #: Only for `using`: makes it safe to repeat the call.
+    idempotency_key: str
 
 
 class Work(TypedDict, total=False):

@@ -44,8 +44,9 @@ def is_mergeable(spec: Mapping[str, Any]) -> bool:
     """Returns whether a job means the same in a batch as on its own.
 
     Relative and group dependencies could refer to other callers' jobs in a batch, so only dependencies on IDs are allowed.
+    A cluster that doesn't support conflict policies yet rejects the entire request, which would fail the other callers too.
     """
-    if not REQUEST_FIELDS.isdisjoint(spec):
+    if not REQUEST_FIELDS.isdisjoint(spec) or spec.get("on_conflict") not in (None, "keep"):
         return False
     try:
         targets = [dependency[0] for part in (spec, *(spec.get("ops") or ())) for dependency in part.get("depends") or ()]

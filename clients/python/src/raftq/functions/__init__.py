@@ -24,18 +24,20 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overloa
 
 from .._legacy import UniqueCallSubmitter
 from .._transport.request import encoder
-from ..errors import NotFound
+from ..errors import NotFound, ResultDiscarded
 from ..job import SETTLED
 from ..spec import FunctionOptions, Spec
 from ..worker.coroutine_watch import CoroutineWatch
 from ..worker.lifespan import Lifespan
 from ..worker.middleware import A, Pipeline
-from ..worker.task import NEVER_RUNS, Fail, Task, is_generator_function
+from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
 from . import options as function_options
+from . import plain_kind
 from .naming import job_name, qualified_name, unimportable_reason
 from .redefinition import Definition
-from .routing import GENERIC_KIND, WorkerDirectory, kind_of
+from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
 from .schedules import FIELDS, schedule
+from .values import FunctionValues
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -98,6 +100,9 @@ class Function(Generic[P, T]):
         self.options: Mapping[str, Any] = function_options.validate(options)
         self.client = client
         self.body = body
+        self._values: FunctionValues = origin[0]._values if origin else FunctionValues(body, client.functions.plain)  # noqa: SLF001
+        if "kind" in self.options:
+            plain_kind.validate(self.options, self._signature)
         if self.options.keys() & set(FIELDS):
             self._check((), {})  # A schedule passes no arguments.
         self._origin = origin
@@ -110,7 +115,8 @@ class Function(Generic[P, T]):
     def delay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         """Submits a call, or raises `TypeError` if the arguments don't match the function's signature.
 
-        The arguments pass through JSON, so tuples arrive as lists and dictionary keys arrive as strings.
+        An argument that is valid JSON arrives as JSON, so a tuple arrives as a list. Other arguments, such as dataclasses, are
+        rebuilt from their annotations. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
         spec = self.spec(*args, **kwargs)
         # A call that must not run twice is never retried implicitly, even after an ordinary failure.
@@ -122,32 +128,39 @@ class Function(Generic[P, T]):
         """Calls `delay` without blocking the event loop."""
         return await _in_submit_thread(functools.partial(self.delay, *args, **kwargs))
 
-    def map(self, items: Iterable[Any], /, *, group: str | None = None) -> Group:
+    def map(self, items: Iterable[Any], /, *, group: str | None = None) -> Group[T]:
         """Submits one call per item, with the item as the only argument, and returns the group of these jobs."""
+        if "idempotency_key" in self.options:
+            raise TypeError("cannot use one idempotency_key for several calls: use unique_call=True instead")
         spec: Callable[..., Spec] = self.spec
         return self.client.submit_group(map(spec, items), group=group)
 
-    async def amap(self, items: Iterable[Any], /, *, group: str | None = None) -> Group:
+    async def amap(self, items: Iterable[Any], /, *, group: str | None = None) -> Group[T]:
         """Calls `map` without blocking the event loop. Pass the group's name to `aio.Client.group` to await the group."""
         return await _in_submit_thread(functools.partial(self.map, items, group=group))
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
+        if "kind" in self.options:
+            return cast("Spec", self._plain_spec(args, kwargs))
         self._check_name()
         self._check(args, kwargs)
-        kind = self.client.functions.workers.kind_for(self.name, self.options.get("queue", "default"))
+        if self.options.get("idempotency_key") is None:
+            kind = self.client.functions.workers.kind_for(self.name, self.options.get("queue", "default"))
+        else:
+            kind = kind_of(self.name)  # The running workers can change between tries, but the bytes must not.
         spec = self._spec(kind, args, kwargs)
-        function_options.write_expiry(self.options, spec["args"])
+        function_options.write_expiry(self.options, spec["args"], self.options)
         if self.options.get("unique_call") or self.options.get("on_conflict"):
             spec.setdefault("unique", function_options.key_of(self._signature, spec["args"]))
         return cast("Spec", spec)
 
-    def call_after(self) -> dict[str, Any]:
-        """Returns the invocation for a chain step, which receives the previous step's result."""
+    def call_after(self, job: Mapping[str, Any] | None = None) -> dict[str, Any]:
+        """Returns the invocation for a step of the chain `job`, which receives the previous step's result."""
         self._check_name()
         self._check((None,), {})
         call = {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
-        function_options.write_expiry(self.options, call)
+        function_options.write_expiry(self.options, call, job)
         return call
 
     @property
@@ -156,21 +169,39 @@ class Function(Generic[P, T]):
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
-        return schedule(when, self._spec(GENERIC_KIND, (), {}))
+        return schedule(when, self._job_options() if "kind" in self.options else self._spec(GENERIC_KIND, (), {}))
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
-        call: dict[str, Any] = {"function": self.name, **self.client.functions.plain({"args": args, "kwargs": kwargs})}
-        options = {"name": job_name(self.name), **self.options}
-        function_options.write(options, call)
-        for name in (*function_options.CLIENT_OPTIONS, *FIELDS):
-            options.pop(name, None)
-        return {**options, "kind": kind, "args": call}
+        call: dict[str, Any] = {"function": self.name, **self._values.encode_call(args, kwargs)}
+        function_options.write(self.options, call)
+        return {"name": job_name(self.name), **self._job_options(), "kind": kind, "args": call}
+
+    def _plain_spec(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        self._check(args, kwargs)
+        spec = {**self._job_options(), "args": plain_kind.payload_of(self._values, self._signature, args, kwargs)}
+        if self.options.get("unique_call") or self.options.get("on_conflict"):
+            call = {"function": spec["kind"], "args": [spec["args"]], "kwargs": {}}
+            spec.setdefault("unique", function_options.key_of(None, call))
+        return spec
+
+    def _job_options(self) -> dict[str, Any]:
+        return {name: value for name, value in self.options.items() if name not in (*function_options.CLIENT_OPTIONS, *FIELDS)}
+
+    def _arguments(self, call: function_options.Invocation, task: Task) -> tuple[list[Any], dict[str, Any]]:
+        """Returns the arguments for a claimed job. Fails the job permanently if they don't match their annotations."""
+        try:
+            if task.kind == self.options.get("kind"):
+                return plain_kind.arguments(self._values, self._signature, task), {}
+            return self._values.decode_call(call, task)
+        except (TypeError, ResultDiscarded) as error:
+            raise Fail("invalid_args", f"{self.name}: {error}", retryable=False) from error
 
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
         """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
-        if "retry_on" in options:
-            raise TypeError("cannot set retry_on for one call: declare it in the decorator, as in @client.task(retry_on=...)")
+        for name in ("retry_on", "kind", *(plain_kind.PER_CALL if "kind" in self.options else ())):
+            if name in options:
+                raise TypeError(f"cannot set {name} for one call: declare it in the decorator, as in @client.task({name}=...)")
         return type(self)(self.client, self.name, self.body, {**self.options, **options}, (self, options))
 
     @functools.cached_property
@@ -230,7 +261,10 @@ class Pending(Generic[T]):
         self.job = job
 
     def get(self, timeout: float | None = None) -> T:
-        """Waits for the result. Raises `JobFailed` if the job fails, and `TimeoutError` after `timeout` seconds."""
+        """Waits for the result. Raises `JobFailed` if the job fails, and `TimeoutError` after `timeout` seconds.
+
+        Raises `ResultDiscarded` if the function succeeded, but its result could not be encoded.
+        """
         result: T = self.job.wait(timeout).result
         return result
 
@@ -267,9 +301,10 @@ class FunctionRegistry:
         self._client = client
         self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
-        self._encodes = encode is not None
         self._aio: aio.Client | None = None
         self._known: dict[str, Function[..., Any]] = {}
+        #: The names of the functions that serve plain kinds, by kind.
+        self._plain_kinds: dict[str, str] = {}
         self._definitions: dict[str, Definition] = {}
         self._shadowed: list[Callable[..., Any]] = []
         self.pipeline = Pipeline()
@@ -278,14 +313,22 @@ class FunctionRegistry:
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
         """Returns a decorator that registers a function as `name`, or as `module:function` by default."""
+        if "idempotency_key" in options:
+            raise TypeError("cannot give all calls one idempotency_key: set it per call, as in f.using(idempotency_key=...)")
 
         def decorate(body: Callable[..., Any]) -> Any:
             if is_generator_function(body):
                 raise TypeError(f"{name or qualified_name(body)} {NEVER_RUNS}")
             kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
             function: Function[..., Any] = kind(self._client, name or qualified_name(body), body, options)
+            served_by = self._plain_kinds.get(options.get("kind", ""), function.name)
+            if served_by != function.name:
+                raise ValueError(f"cannot register {function.name}: {served_by} already serves the kind {options['kind']}")
             self._define(function.name, Definition(body))
             self._known[function.name] = function
+            self._plain_kinds = {kind: owner for kind, owner in self._plain_kinds.items() if owner != function.name}
+            if "kind" in options:
+                self._plain_kinds[options["kind"]] = function.name
             _clients.add(self._client)
             return function
 
@@ -321,7 +364,7 @@ class FunctionRegistry:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
 
-        return (await aio.Job(self._aio_client(), job.id).wait(timeout)).result
+        return job.with_all_fields((await aio.Job(self._aio_client(), job.id).wait(timeout)).fields).result
 
     def _aio_client(self) -> aio.Client:
         from .. import aio  # noqa: PLC0415
@@ -338,6 +381,19 @@ class FunctionRegistry:
         """Returns whether a job with these arguments calls a registered function."""
         return isinstance(args, dict) and args.get("function") in self._known
 
+    def find(self, kind: str, args: Any) -> Function[..., Any] | None:
+        """Returns the registered function that serves an op."""
+        if kind in self._plain_kinds:
+            return self._known[self._plain_kinds[kind]]
+        return self._known.get(str(args.get("function"))) if is_function_kind(kind) and isinstance(args, dict) else None
+
+    def rebuild_result(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
+        """Rebuilds the result of an op from its JSON form. Returns that form if the op's function is not registered."""
+        function = self.find(op.get("kind", ""), op.get("args"))
+        if function is None or not (is_typed or op["kind"] in self._plain_kinds):
+            return data
+        return function._values.decode_result(data)  # noqa: SLF001
+
     @property
     def queues(self) -> list[str]:
         """The queues that the functions use."""
@@ -348,13 +404,18 @@ class FunctionRegistry:
         """The job kinds that a worker claims for these functions."""
         if len(self._known) > FUNCTIONS_MAX:
             raise ValueError(f"a worker runs at most {FUNCTIONS_MAX} functions; divide the modules among several workers")
-        return [GENERIC_KIND, *sorted(map(kind_of, self._known))]
+        return [GENERIC_KIND, *sorted(function.options.get("kind", kind_of(name)) for name, function in self._known.items())]
 
     @property
     def limits(self) -> dict[str, float]:
         """The time limit in seconds of each function that declares a limit."""
         limits = {name: function.options.get("timeout_s") for name, function in self._known.items()}
         return {name: limit for name, limit in limits.items() if limit is not None}
+
+    @property
+    def kind_limits(self) -> dict[str, float | None]:
+        """The time limit in seconds of each plain kind."""
+        return {kind: self._known[name].options.get("timeout_s") for kind, name in self._plain_kinds.items()}
 
     @property
     def blocking_limits(self) -> list[str]:
@@ -376,29 +437,22 @@ class FunctionRegistry:
         return self._run(task, CoroutineWatch)
 
     def _run(self, task: Task, new_watch: type[CoroutineWatch] | None) -> Any:
-        call = task.args if isinstance(task.args, dict) else {}
-        name = str(call.get("function"))
+        # The payload of a plain kind is application data, whatever keys it has.
+        call = task.args if isinstance(task.args, dict) and task.kind not in self._plain_kinds else {}
+        name = self._plain_kinds.get(task.kind) or str(call.get("function"))
         function = self._known.get(name)
         if function is None:
             return self._defer_unknown(task, name)
-        function_options.reject_expired(call)
+        function_options.reject_expired(call, task.job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
         watch = new_watch(task, function_options.time_limit(call, function.options.get("timeout_s"))) if new_watch else None
         before = _running.set(task)
         try:
             self.pipeline.run(functools.partial(_invoke, function, call), task, watch)
             task.is_removed = bool(call.get("remove", function.options.get("remove")))
-            return self._encoded(task.result, call) if self._encodes or "hands_on" in call else task.result
+            return _stored_result(function, call, task)
         finally:
             _running.reset(before)
-
-    def _encoded(self, result: Any, call: Mapping[str, Any]) -> Any:
-        try:
-            return self.plain(result)
-        except Exception as error:
-            if "hands_on" in call:  # The next chain step must not run without this result.
-                raise Fail("result", f"cannot pass this result to the next function: {error}", retryable=False) from error
-            return result  # The task logs the serialization error.
 
     def _defer_unknown(self, task: Task, name: str) -> None:
         """Releases or fails a job whose function is not registered here.
@@ -415,11 +469,26 @@ class FunctionRegistry:
 
 
 def _invoke(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
-    result = function.body(*function_options.arguments(call, task), **call.get("kwargs", {}))
+    args, kwargs = function._arguments(call, task)  # noqa: SLF001
+    result = function.body(*args, **kwargs)
     # A decorator can hide a generator function. A decorator that consumes the generator is fine.
     if isinstance(result, (GeneratorType, AsyncGeneratorType)) and is_generator_function(inspect.unwrap(function.body)):
         raise Fail("TypeError", f"{function.name} {NEVER_RUNS}", retryable=False)
     return result
+
+
+def _stored_result(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
+    if task.ended:  # The function has reported its own outcome.
+        return None
+    values = function._values  # noqa: SLF001
+    try:
+        if task.kind == function.options.get("kind"):
+            return values.encode_unmarked_result(task.result)
+        return None if task.result is None else values.encode_result(task.result)
+    except Exception as error:
+        if "hands_on" in call:  # The next chain step must not run without this result.
+            raise Fail("result", f"cannot pass this result to the next function: {error}", retryable=False) from error
+        return discard_result(task, error)
 
 
 async def _in_submit_thread(call: Callable[[], T]) -> T:

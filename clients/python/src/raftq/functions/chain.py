@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import options as function_options
 from .naming import job_name
-from .routing import kind_of
+from .routing import GENERIC_KIND, is_function_kind, kind_of
 from .schedules import FIELDS
 
 if TYPE_CHECKING:
@@ -36,8 +36,10 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
 
     Raises `ValueError` if a later function declares a job option that the chain can't honor.
     """
+    if not is_function_kind(first.get("kind", GENERIC_KIND)) or any("kind" in function.options for function in others):
+        raise ValueError("cannot chain a job of a plain kind: it has no place for a previous result; use `depends` instead")
     job = {name: value for name, value in first.items() if name not in ("kind", "args")}
-    calls = [first["args"], *(function.call_after() for function in others)]
+    calls = [first["args"], *(function.call_after(job) for function in others)]
     names = [call["function"] for call in calls]
     for function in others:
         _check_options(function, job, names[0])

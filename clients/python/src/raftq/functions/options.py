@@ -27,7 +27,7 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     unknown = unknown_field(options, FunctionOptions, Spec)
     if unknown is not None:
         # The function remains usable locally and in a worker, and a newer cluster might know the option.
-        warnings.warn(f"the cluster may reject the option {unknown[0]}: {unknown[1]}", stacklevel=_caller_level())
+        warnings.warn(f"the cluster may reject the option {unknown[0]}: {unknown[1]}", stacklevel=caller_level())
     own = expand_shorthands(copy.deepcopy(times_to_ms(options)))
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
@@ -43,7 +43,7 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     return own
 
 
-def _caller_level() -> int:
+def caller_level() -> int:
     """Returns the `stacklevel` that attributes a warning to the first frame outside this package."""
     frames = enumerate(traceback.walk_stack(inspect.currentframe()))
     return next((level for level, (frame, _) in frames if not frame.f_code.co_filename.startswith(PACKAGE)), 1)
@@ -56,10 +56,17 @@ def write(options: Mapping[str, Any], call: Invocation) -> None:
             call[name] = options[name]
 
 
-def write_expiry(options: Mapping[str, Any], call: Invocation) -> None:
-    """Adds the expiry time to an invocation that is being submitted now."""
-    if options.get("expire_ms") is not None:
+def write_expiry(options: Mapping[str, Any], call: Invocation, job: Mapping[str, Any] | None = None) -> None:
+    """Adds the expiry time to an invocation that is being submitted now, as part of `job`."""
+    if options.get("expire_ms") is None:
+        return
+    if job is None or job.get("idempotency_key") is None:
         call["expires_at"] = round(time.time() * 1000) + options["expire_ms"]
+        return
+    # Every try of a key must have the same bytes, so the time is relative to the job's `scheduled_at`.
+    if job.get("run_at_ms") is not None:
+        raise ValueError("cannot combine expire_ms, run_at_ms and idempotency_key: use delay_ms, or a `unique` key")
+    call["expires_after_ms"] = options["expire_ms"] - (job.get("delay_ms") or 0)
 
 
 class CallKey(str):
@@ -98,7 +105,8 @@ def time_limit(call: Invocation, declared: float | None) -> float:
     return limit if isinstance(limit, (int, float)) else math.inf
 
 
-def reject_expired(call: Invocation) -> None:
+def reject_expired(call: Invocation, scheduled_at: float | None = None) -> None:
     """Raises `Fail` if the invocation has expired."""
-    if time.time() * 1000 > call.get("expires_at", float("inf")):
+    relative = (scheduled_at or math.inf) + call.get("expires_after_ms", math.inf)
+    if time.time() * 1000 > call.get("expires_at", relative):
         raise Fail("expired", "the function did not start within its expire_ms; submit a new call", retryable=False)

@@ -35,6 +35,11 @@ def kind_of(function: str) -> str:
     return f"{GENERIC_KIND}:{hashlib.sha256(function.encode()).hexdigest()}"
 
 
+def is_function_kind(kind: str) -> bool:
+    """Returns whether the `args` of this kind is an invocation, which names its function."""
+    return kind.partition(":")[0] == GENERIC_KIND
+
+
 class WorkerDirectory:
     """A cache of the registered function workers."""
 

@@ -50,7 +50,9 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
 
 
 def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
-    definition = wanted if _legacy.keeps_schedule_intervals(client) else _legacy.changed_schedule(client, name, wanted)
+    # The fallback for older clusters stores a hash in the invocation, which a plain kind doesn't have.
+    is_direct = "args" not in wanted["spec"] or _legacy.keeps_schedule_intervals(client)
+    definition = wanted if is_direct else _legacy.changed_schedule(client, name, wanted)
     if definition is not None:
         client.request("PUT", f"/v1/schedules/{segment(name)}", definition)
         log.info("defined the schedule for %s", name)

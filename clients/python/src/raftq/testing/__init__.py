@@ -2,7 +2,7 @@
 
 The fake supports submitting, awaiting and fetching jobs. Arguments and results pass through JSON, as they do in production.
 The fake also applies conflict policies, `max_fails` and dependencies on the outcomes of groups. Delays, limits, resources,
-schedules and other dependencies are recorded but have no effect.
+schedules and other dependencies are recorded but have no effect, and cause an `IgnoredOptionWarning`. To test those, use `Node`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from ..job import ENDED, SETTLED
 from ..spec import Spec, unknown_field
 from ..worker.middleware import Pipeline
 from ..worker.task import Task, invoke_handler
-from . import conflicts, groups
+from . import conflicts, groups, ignored
+from .ignored import IgnoredOptionWarning as IgnoredOptionWarning
 from .node import Node as Node
 from .settings import FakeSettings
 
@@ -36,7 +37,7 @@ Handler = Callable[[Task], object]
 
 #: The fields of a job whose spec doesn't set them.
 DEFAULTS: Fields = {
-    **dict.fromkeys(("name", "meta", "checkpoint", "progress", "fail_reason", "suspended", "signal")),
+    **dict.fromkeys(("name", "meta", "checkpoint", "progress", "fail_reason", "suspended", "signal", "ended_at")),
     "queue": "default",
     "status": "queued",
     "rerun_on_loss": True,
@@ -87,11 +88,13 @@ class FakeCluster:
         if call.method == "POST" and route == "jobs":
             found = self._action_response(rest, body)
         elif call.method == "GET" and route == "jobs":
-            found = self._job_response(int(rest[0]), rest[1:], query) if rest else _worker_jobs(query)
+            found = self._job_response(int(rest[0]), rest[1:], query) if rest else self._list_jobs(parse_qs(query))
         elif call.method == "GET" and route == "groups":
             found = self._awaited_group(rest[0], query) if rest else self._list_groups(parse_qs(query))
         else:
             found = self._settings.respond(call.method, route, rest, body)
+            if self._run and call.method == "PUT" and route in ignored.SETTINGS:
+                ignored.warn(ignored.SETTINGS[route])
         if found is None:
             raise NotImplementedError(f"cannot send {call.method} {path} in test mode: this request needs a cluster")
         return found
@@ -113,7 +116,8 @@ class FakeCluster:
         """Records a job, and runs the job if running is enabled."""
         ops = spec.get("ops") or [{name: spec[name] for name in ("kind", "args", "body") if name in spec}]
         ops = [{"kind": "body", "result": None, "attempts": 0, "history": [], **op} for op in ops]
-        fields = {**DEFAULTS, **spec, "ops": ops, "log": [], "scheduled_at": _start_time(spec)}
+        fields = {**DEFAULTS, **spec, "ops": ops, "log": [], "wait_reasons": [], "scheduled_at": _start_time(spec)}
+        fields["on_failure"] = spec.get("on_failure") or ("error" if len(ops) > 1 else "bury")
         with self._lock:
             stored = self._stored if spec.get("unique") else []
             holder, outcome = conflicts.resolve(stored, {**spec, "on_conflict": "skip_succeeded"} if once else spec)
@@ -187,6 +191,7 @@ class FakeCluster:
         handlers = [self._handler(op) for op in fields["ops"]]
         if not self._run or None in handlers:
             return
+        ignored.warn_of_options(fields, self._functions)
         # Jobs run during their submission, so the failures that would have put this job on hold have already happened.
         if fields.get("max_fails") and "held_by" not in fields and groups.has_too_many_failures(fields, self._stored):
             fields.update(status="buried", suspended="on_hold", held_by=["on hold"])
@@ -198,7 +203,20 @@ class FakeCluster:
     def _handler(self, op: Fields) -> Handler | None:
         if op["kind"] in self._handlers:
             return partial(Pipeline().run, self._handlers[op["kind"]])
-        return self._functions.run if self._functions.knows(op.get("args")) else None
+        return None if self._functions.find(op["kind"], op.get("args")) is None else self._functions.run
+
+    def _list_jobs(self, query: dict[str, list[str]]) -> Fields:
+        """Returns a single page. A worker's list is always empty, because jobs run without workers."""
+        select: Fields = {name: values[0] for name, values in query.items() if name not in ("fields", "limit", "archived")}
+        order = select.pop("order", "id")
+        if order not in ("id", "newest"):
+            raise NotImplementedError(f"cannot list jobs by {order} in test mode: this order needs a cluster")
+        if "ids" in select:
+            select["ids"] = [int(number) for number in select["ids"].split(",")]
+        if "status" in select:
+            select["status"] = select["status"].replace("failed", "buried,error").split(",")
+        jobs = [] if "worker" in select else [job for job in self._stored if _matches(job, select)]
+        return {"jobs": jobs[::-1] if order == "newest" else jobs, "next": None}
 
     def _group_response(self, name: str) -> Fields:
         members = groups.members(self._stored, name)
@@ -227,7 +245,7 @@ class FakeCluster:
             return {"job": fields}
         if what == ["log"]:
             return {"log": fields["log"] if query.startswith("after=0&") else []}
-        return fields
+        return None if what else fields
 
 
 def _start_time(spec: Fields) -> int:
@@ -252,11 +270,6 @@ def _matches(job: Fields, select: Fields) -> bool:
         if set(values).isdisjoint(wanted if isinstance(wanted, list) else [wanted]):
             return False
     return True
-
-
-def _worker_jobs(query: str) -> Fields | None:
-    """Lists a worker's jobs. The list is always empty, because jobs run without workers."""
-    return {"jobs": [], "next": None} if "worker" in parse_qs(query) else None
 
 
 def _validate(spec: Fields) -> Fields | None:
@@ -304,14 +317,19 @@ class FakeExecution:
         """Applies an attempt's outcome to the job, as the cluster would."""
         if reported.get("outcome") == "success":
             self._fields["status"], self._op["result"] = "success", reported.get("result")
+            self._fields["fail_reason"] = None
             for spec in reported.get("jobs", ()):
                 self._cluster.submit(spec)
-        elif reported["do"] != "release":
+        elif reported["do"] == "release":
+            if not self._fields["rerun_on_loss"]:  # The job has started, so a cluster treats it as lost.
+                self._end({"do": "finish", "fail_reason": "lost_contact", "retryable": False})
+        else:
             reason = self._fields["fail_reason"] = reported.get("fail_reason") or reported.get("reason") or "buried"
             self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
             is_last = reported["do"] == "bury" or not reported.get("retryable", True)
             if is_last or self._op["attempts"] > self._retries_end:
-                self._fields["status"] = {"error": "error"}.get(self._fields.get("on_failure", ""), "buried")
+                is_error = self._fields["on_failure"] == "error" and reported["do"] != "bury"
+                self._fields["status"] = "error" if is_error else "buried"
                 if self._fields["status"] == "buried":
                     self._fields["suspended"] = "on_hold" if reported["do"] == "bury" else "failed"
                 self._fields["held_by"] = ["on hold" if reported["do"] == "bury" else f"buried; {reason}"]

@@ -35,12 +35,15 @@ def describe(name: str, jobs: list[Fields]) -> Fields:
     }
 
 
+def is_outcome_dependency(entry: Any) -> bool:
+    """Returns whether an entry of `depends` names outcomes of a group, which is the only supported dependency."""
+    return len(entry) > 1 and isinstance(entry[0], str) and entry[0].startswith("group:") and bool(entry[1])
+
+
 def status_by_outcomes(job: Fields, jobs: list[Fields]) -> str:
     """Returns `queued`, `blocked` or `canceled`, according to the job's dependencies on the outcomes of groups."""
     status = "queued"
-    for target, accepted, *_ in (entry for entry in job.get("depends") or () if len(entry) > 1):
-        if not (isinstance(target, str) and target.startswith("group:") and accepted):
-            continue
+    for target, accepted, *_ in filter(is_outcome_dependency, job.get("depends") or ()):
         earlier = [member for member in members(jobs, target.removeprefix("group:")) if member["id"] < job["id"]]
         outcome = describe(target, earlier)["outcome"]
         if outcome in accepted:

@@ -16,6 +16,7 @@ from datetime import datetime, timedelta, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Union
 
+from .. import _results
 from .._transport.clock import now
 from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
@@ -343,10 +344,7 @@ class Task:
         try:
             self.succeed(self.result, remove=self.is_removed)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
-            # The work is done, and reporting a failure would repeat it.
-            log.warning("job %s succeeded, but its result is not valid JSON and was discarded: %s", self.id, cause)
-            self.log(f"the result is not valid JSON and was discarded: {cause}")
-            self.succeed(remove=self.is_removed)
+            self.succeed(discard_result(self, cause), remove=self.is_removed)
 
     def _fail(self, error: BaseException) -> None:
         if isinstance(error, Fail):
@@ -439,6 +437,13 @@ def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
         raise Fail("SystemExit", why, retryable=isinstance(error, task.retry_on)) from None
     except GeneratorExit as error:
         raise Fail("GeneratorExit", format_traceback(error), retryable=isinstance(error, task.retry_on)) from None
+
+
+def discard_result(task: Task, cause: Exception) -> object:
+    """Returns the marker to store for a result that can't be encoded. Failing the job would repeat work that is done."""
+    log.warning("job %s succeeded, but its result is not valid JSON and was discarded: %s", task.id, cause)
+    task.log(f"the result is not valid JSON and was discarded: {cause}")
+    return _results.discarded(_head(str(cause), MESSAGE_BYTES_MAX))
 
 
 def is_generator_function(function: object) -> bool:

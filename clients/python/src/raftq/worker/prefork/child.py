@@ -254,7 +254,7 @@ def main() -> None:
     log_setup.set_default_levels()
     functions = client.functions
     found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
-    found["schedules"] = functions.schedules
+    found.update(schedules=functions.schedules, kind_limits=functions.kind_limits)
     _serve(channel, functions, found)
 
 

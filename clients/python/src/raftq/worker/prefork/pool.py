@@ -280,6 +280,8 @@ class ProcessPool:
 
     def limit_s(self, task: Task) -> float:
         """Returns the function's time limit, from the invocation or else from the decorator."""
+        if task.kind in self.found["kind_limits"]:
+            return time_limit({}, self.found["kind_limits"][task.kind])
         call = task.args if isinstance(task.args, dict) else {}
         return time_limit(call, self.found["limits"].get(str(call.get("function"))))
 

@@ -1,0 +1,156 @@
+"""Selects the converter for an annotation."""
+
+from __future__ import annotations
+
+import collections
+import collections.abc
+import dataclasses
+import enum
+import inspect
+import sys
+import types
+import typing
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, literal
+from .containers import Deferred, Dictionary, Field, FixedTuple, Items, Model, Nullable, OneOf, Record
+
+#: The converters that replace the type variables of a generic class or alias.
+Variables = Mapping[Any, Converter]
+
+UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
+#: These qualifiers are matched by name, because `typing_extensions` has its own versions.
+QUALIFIERS = ("Annotated", "Final", "Required", "NotRequired", "ReadOnly")
+MAPPINGS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+#: The class to build for each kind of collection.
+COLLECTIONS: dict[Any, Callable[[list[Any]], Any]] = {
+    **{kind: kind for kind in (list, tuple, set, frozenset, collections.deque)},
+    **dict.fromkeys((collections.abc.Set, collections.abc.MutableSet), set),
+    **dict.fromkeys((collections.abc.Sequence, collections.abc.MutableSequence), list),
+    **dict.fromkeys((collections.abc.Collection, collections.abc.Iterable), list),
+}
+#: In a union, these members accept the JSON form of more specific types, so they are tried last.
+GENERAL = (int, float, str, list, dict)
+
+
+def converter_for(annotation: Any, namespace: dict[str, Any], variables: Variables | None = None) -> Converter:
+    """Evaluates one annotation in `namespace`. A name that exists only for type checkers doesn't affect other annotations."""
+    if annotation is inspect.Parameter.empty:
+        return Untyped()
+    try:
+        evaluated = _evaluate(annotation, namespace)
+    except Exception as error:  # noqa: BLE001  An annotation can be any expression.
+        return Unresolved(annotation, error)
+    return _select(evaluated, namespace, variables or {})
+
+
+def _evaluate(annotation: Any, namespace: dict[str, Any]) -> Any:
+    holder = types.SimpleNamespace(__annotations__={"value": annotation})
+    # Separate locals disable the cache of forward references, which all modules share.
+    return typing.get_type_hints(holder, namespace, {}, include_extras=True)["value"]
+
+
+def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) -> Converter:  # noqa: C901, PLR0911
+    def select(inner: Any) -> Converter:
+        return _select(inner, namespace, variables)
+
+    origin, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    if origin is None:
+        return SCALARS[type(None)]
+    if isinstance(origin, (str, typing.ForwardRef)):  # A recursive alias refers to itself.
+        return Deferred(lambda: converter_for(origin, namespace, variables))
+    if isinstance(origin, typing.TypeVar):
+        return variables.get(origin, Untyped())
+    if arguments and _name_of(origin) in QUALIFIERS and origin.__module__.startswith("typing"):
+        return select(arguments[0])
+    if origin in UNIONS:
+        members = sorted((one for one in arguments if one is not type(None)), key=_generality)
+        union = select(members[0]) if len(members) == 1 else OneOf(sorted(map(select, members), key=_is_untyped))
+        return union if len(members) == len(arguments) else Nullable(union)
+    if _name_of(origin) == "Literal" and origin.__module__.startswith("typing"):
+        return literal(arguments)
+    if hasattr(origin, "__supertype__"):  # `NewType`
+        return select(origin.__supertype__)
+    if type(origin).__name__ == "TypeAliasType":
+        bound = dict(zip(origin.__type_params__, map(select, arguments)))
+        return Deferred(lambda: converter_for(origin.__value__, _namespace_of(origin), bound))
+    if not isinstance(origin, type) or origin in (Any, object):
+        return Untyped()
+    if origin is tuple and arguments and arguments[-1] is not ...:
+        return FixedTuple([select(one) for one in arguments], tuple)
+    if origin in COLLECTIONS:
+        return Items(select(arguments[0]) if arguments else Untyped(), COLLECTIONS[origin])
+    if origin in MAPPINGS:
+        return Dictionary(*map(select, arguments)) if len(arguments) == 2 else Dictionary(Untyped(), Untyped())
+    return _for_class(origin, dict(zip(getattr(origin, "__parameters__", ()), map(select, arguments))))
+
+
+def _for_class(kind: Any, variables: Variables) -> Converter:  # noqa: PLR0911
+    if kind in SCALARS:
+        return SCALARS[kind]
+    if issubclass(kind, enum.Enum):
+        return enumeration(kind)
+    if hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump"):
+        return Model(kind)
+    if hasattr(kind, "__dataclass_fields__"):
+        return Record(kind, lambda: _dataclass_fields(kind, variables))
+    if hasattr(kind, "__required_keys__"):
+        return Record(kind, lambda: _typed_dict_fields(kind, variables))
+    if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+        named: Any = kind
+        return Deferred(lambda: FixedTuple([_member(named, name, variables) for name in named._fields], named._make))
+    return Untyped("use a dataclass or a pydantic model, or pass `encode` to the client")
+
+
+def _dataclass_fields(kind: Any, variables: Variables) -> dict[str, Field]:
+    fields = {}
+    for field in dataclasses.fields(kind):
+        converter = _member(kind, field.name, variables)
+        has_default = field.default is not dataclasses.MISSING or field.default_factory is not dataclasses.MISSING
+        fields[field.name] = Field(Nullable(converter) if field.default is None else converter, field.init and not has_default)
+    return fields
+
+
+def _typed_dict_fields(kind: Any, variables: Variables) -> dict[str, Field]:
+    fields = {}
+    for name, annotation in kind.__annotations__.items():
+        # `__required_keys__` ignores the qualifiers in postponed annotations.
+        is_required = name in kind.__required_keys__ and "NotRequired[" not in getattr(annotation, "__forward_arg__", "")
+        fields[name] = Field(converter_for(annotation, _namespace_of(kind), variables), is_required)
+    return fields
+
+
+def _member(kind: type, name: str, variables: Variables) -> Converter:
+    """Returns the converter for an attribute, whose annotation may be in a base class from another module."""
+    for owner in kind.__mro__:
+        annotations = _own_annotations(owner)
+        if name in annotations:
+            nested = {key: value for key, value in vars(owner).items() if isinstance(value, type)}
+            parameters = {parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())}
+            namespace = {**_namespace_of(owner), owner.__name__: owner, **nested, **parameters}
+            return converter_for(annotations[name], namespace, variables)
+    return Untyped()
+
+
+def _own_annotations(kind: type) -> Mapping[str, Any]:
+    if hasattr(inspect, "get_annotations"):
+        return inspect.get_annotations(kind)
+    annotations: Mapping[str, Any] = vars(kind).get("__annotations__", {})  # Python 3.9
+    return annotations
+
+
+def _namespace_of(definition: Any) -> dict[str, Any]:
+    return getattr(sys.modules.get(definition.__module__), "__dict__", {})
+
+
+def _name_of(form: Any) -> object:
+    return getattr(form, "__name__", None) or getattr(form, "_name", None)
+
+
+def _is_untyped(converter: Converter) -> bool:
+    return isinstance(converter, Untyped)
+
+
+def _generality(member: Any) -> int:
+    return GENERAL.index(member) if member in GENERAL else -1

@@ -1,0 +1,95 @@
+"""Test mode gives the same results as a real node, or warns that it doesn't."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from cluster import binary
+
+import raftq
+from raftq.testing import IgnoredOptionWarning, Node
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Node]:
+    with Node(binary()) as node:
+        yield node
+
+
+def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str, Any]:
+    quick = act.using(backoff={"base_ms": 1, "cap_ms": 1})
+    calls = {
+        "failure": act.delay("fail"),
+        "failure as error": act.using(on_failure="error").delay("fail"),
+        "failed chain": client.chain(act.spec("fail"), act),
+        "hold": act.using(on_failure="error").delay("bury"),
+        "success after retry": quick.using(retries=1).delay("flaky"),
+        "snooze at most once": act.using(rerun_on_loss=False).delay("snooze"),
+    }
+    found: dict[str, Any] = {}
+    for name, pending in calls.items():
+        with contextlib.suppress(raftq.JobFailed):
+            pending.get(60)
+        found[name] = (pending.job.status, pending.job.suspended, pending.job.fields["fail_reason"])
+    found["retry of a success"] = calls["success after retry"].job.retry().status
+    found["other kind"] = client.submit(kind="other", args={"function": "act", "args": ["fail"]}).status
+    found["listing"] = [job.id for job in client.jobs(status="failed", order="newest")], client.count(queue="default")
+    return found
+
+
+@pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
+def test_fake_and_node_agree(node: Node) -> None:
+    client = raftq.Client("127.0.0.1:1")
+
+    @client.task("act")
+    def act(how: str) -> None:
+        task = raftq.current_task()
+        if how == "bury":
+            task.bury("by the function")
+        elif how == "snooze":
+            raise raftq.Snooze(0)
+        elif how == "fail" or task.attempt == 1:
+            raise ValueError
+
+    with client.testing():
+        simulated = outcomes(client, act)
+    with node.worker(client):
+        assert simulated == outcomes(client, act)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"delay_ms": 1000},
+        {"limits": ["smtp:1"]},
+        {"timeout_s": 1},
+        {"depends": [(1, ["success"])]},
+        {"depends": [("group:g", [])]},
+    ],
+    ids=lambda options: next(iter(options)),
+)
+def test_ignored_option_warns_at_caller(options: dict[str, Any]) -> None:
+    client = raftq.Client("127.0.0.1:1")
+    function = client.task("one")(lambda: 1).using(**options)
+    with client.testing(), pytest.warns(IgnoredOptionWarning, match=f"ignores the option {next(iter(options))}") as caught:
+        assert function.delay().get() == 1
+    assert [warning.filename for warning in caught] == [__file__]
+
+
+def test_ignored_setting_warns() -> None:
+    client = raftq.Client("127.0.0.1:1")
+    with client.testing(), pytest.warns(IgnoredOptionWarning, match="queue settings"):
+        client.pause("mail")
+
+
+@pytest.mark.filterwarnings("error")
+def test_recorded_or_supported_option_does_not_warn() -> None:
+    client = raftq.Client("127.0.0.1:1")
+    function = client.task("one", retries=1, unique_call=True)(lambda: 1)
+    with client.testing(run=False):
+        assert function.using(delay_ms=1000).delay().status == "queued"
+    with client.testing():
+        assert function.using(depends=[("group:g", ["success"])]).delay().get() == 1

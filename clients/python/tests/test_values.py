@@ -1,0 +1,273 @@
+"""Arguments and results that are rebuilt from annotations, and the values that still travel as plain JSON."""
+
+from __future__ import annotations
+
+import enum
+import functools
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from typing import TYPE_CHECKING, Annotated, Any, Generic, Literal, NamedTuple, NewType, Optional, TypedDict, TypeVar, Union
+from uuid import UUID
+
+import pydantic
+import pytest
+
+import raftq
+
+if TYPE_CHECKING:
+    from fractions import Fraction
+
+T = TypeVar("T")
+ID = UUID(int=7)
+NOON = datetime(2026, 1, 2, 12, 0, 0, 500, timezone(timedelta(hours=2)))
+UserId = NewType("UserId", UUID)
+
+
+class Color(enum.Enum):
+    RED = 1
+
+
+class Size(str, enum.Enum):
+    LARGE = "large"
+
+
+@dataclass(frozen=True)
+class Line:
+    price: Decimal
+    size: Size = Size.LARGE
+
+
+@dataclass
+class Order:
+    id: UUID
+    lines: list[Line]
+    parent: Optional[Order] = None  # noqa: UP045  Python 3.9 can't evaluate `|`.
+    total: int = field(init=False, default=0)
+
+
+@dataclass
+class RushOrder(Order):
+    pass
+
+
+@dataclass
+class Box(Generic[T]):
+    item: T
+
+
+@dataclass
+class Cat:
+    name: str
+
+
+@dataclass
+class Dog:
+    name: str
+
+
+@dataclass
+class Fish:
+    name: str
+    kind: Literal["fish"] = "fish"
+
+
+class Span(NamedTuple):
+    start: date
+    days: int
+
+
+class Event(TypedDict):
+    at: datetime
+
+
+class Invoice(pydantic.BaseModel):
+    number: int = pydantic.Field(alias="Number")
+    due: date
+    note: str = pydantic.Field("", serialization_alias="Note")
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+class Reading(pydantic.BaseModel):
+    value: Optional[float]  # noqa: UP045
+
+
+class Team(pydantic.BaseModel):
+    id: UUID
+    shifts: list[set[int]]
+
+
+INVOICE = Invoice(Number=1, due=date(2026, 1, 2), note="urgent")
+ORDER = Order(ID, [Line(Decimal("1.10"))], Order(ID, []))
+ORDER.total = 3
+
+
+@pytest.fixture
+def client() -> Iterator[raftq.Client]:
+    client = raftq.Client("127.0.0.1:1")
+    with client.testing():
+        yield client
+
+
+def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: Any) -> Any:
+    def echo(value: Any) -> Any:
+        seen.append(value)
+        return value
+
+    echo.__annotations__ = {"value": annotation, "return": annotation}
+    return client.task("echo", **options)(echo)
+
+
+@pytest.mark.parametrize("options", [{}, {"kind": "echo"}], ids=["function", "kind"])
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (UUID, ID),
+        (UserId, ID),
+        (datetime, NOON),
+        (time, time(1, 2)),
+        (timedelta, timedelta(days=1, microseconds=1)),
+        (Decimal, Decimal("0.10")),
+        (Color, Color.RED),
+        ("Order", ORDER),
+        (Box[date], Box(date(2026, 1, 2))),
+        (Span, Span(date(2026, 1, 2), 3)),
+        (Event, {"at": NOON}),
+        (Invoice, INVOICE),
+        (Optional[Team], Team(id=ID, shifts=[{1}])),
+        ("list[tuple[Invoice, Color]]", [(INVOICE, Color.RED)]),
+        (Mapping[UUID, Sequence[Optional[date]]], {ID: [None, date(2026, 1, 2)]}),
+        (dict[int, UUID], {1: ID}),
+        (frozenset[str], frozenset("abc")),
+        (Annotated[Optional[UUID], "documentation"], ID),
+        (Union[str, date, datetime], NOON),
+        (Union[Cat, Fish], Fish("Bubbles")),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_value_makes_round_trip(client: raftq.Client, annotation: Any, value: Any, options: dict[str, str]) -> None:
+    seen: list[Any] = []
+    echo = echo_of(client, annotation, seen, **options)
+    result = echo.delay(value).get()
+    assert [repr(one) for one in (*seen, result)] == [repr(value)] * 2 or isinstance(value, frozenset)
+    assert (seen, result, type(result)) == ([value], value, type(value))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "message"),
+    [
+        (Any, ID, "declare its type"),
+        (Order, Order(ID, [Line(1.5)]), r"lines\[0\].price: expected Decimal, not float"),  # type: ignore[arg-type]
+        (Order, RushOrder(ID, []), "expected Order, not RushOrder"),
+        (date, NOON, "expected date, not datetime"),
+        (Union[Cat, Dog], Dog("Rex"), "this Dog would be rebuilt as Cat"),
+        (Login, Login(password=pydantic.SecretStr("swordfish")), "secrets"),
+        (Reading, Reading(value=math.nan), "JSON"),
+        ("Fraction", ID, "cannot evaluate the annotation 'Fraction'"),
+    ],
+)
+def test_value_that_would_change_is_rejected(client: raftq.Client, annotation: Any, value: Any, message: str) -> None:
+    with pytest.raises((TypeError, ValueError), match=message):
+        echo_of(client, annotation, []).delay(value)
+
+    def produce() -> Any:
+        return value
+
+    produce.__annotations__ = {"return": annotation}
+    pending = client.task("produce", retries=1)(produce).delay()
+    assert (pending.job.wait().status, pending.job.fields["ops"][0]["attempts"]) == ("success", 1)
+    with pytest.raises(raftq.ResultDiscarded, match=message):
+        pending.get()
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "received"),
+    [(UUID, str(ID), str(ID)), (Cat, {"name": "Tom"}, {"name": "Tom"}), (tuple[int], (1,), [1]), (Size, Size.LARGE, "large")],
+)
+def test_valid_json_is_not_rebuilt(client: raftq.Client, annotation: Any, value: Any, received: Any) -> None:
+    seen: list[Any] = []
+    pending = echo_of(client, annotation, seen).delay(value)
+    assert repr([*seen, pending.get()]) == repr([received] * 2)
+    assert pending.job.fields["args"] == {"function": "echo", "args": [received], "kwargs": {}}
+
+
+def test_client_with_encode_is_not_rebuilt() -> None:
+    client = raftq.Client("127.0.0.1:1", encode=str)
+    seen: list[Any] = []
+    with client.testing():
+        assert [echo_of(client, UUID, seen).delay(ID).get()] == seen == [str(ID)]
+
+
+def test_each_argument_uses_its_own_annotation(client: raftq.Client) -> None:
+    def forwarding(body: Callable[..., T]) -> Callable[..., T]:
+        return functools.wraps(body)(lambda *args, **kwargs: body(*args, **kwargs))  # noqa: PLW0108
+
+    @client.task(unique_call=True)
+    @forwarding
+    async def describe(unresolved: Fraction, text: UUID, *days: date, color: Color, **more: Decimal) -> str:
+        return repr([unresolved, text, days, color, more])
+
+    day = date(2026, 1, 2)
+    result: Any = describe.delay(1, "as text", day, day, color=Color.RED, price=Decimal(1)).get()
+    assert result == repr([1, "as text", (day, day), Color.RED, {"price": Decimal(1)}])
+
+
+def test_set_has_stable_encoding(client: raftq.Client) -> None:
+    assert echo_of(client, set[int], []).spec({8, 0, 16})["args"]["args"] == [[0, 16, 8]]
+    (team,) = echo_of(client, Team, []).spec(Team(id=ID, shifts=[{8, 0, 16}]))["args"]["args"]
+    assert team["shifts"] == [[0, 16, 8]]
+
+
+def test_chain_and_group_rebuild_results(client: raftq.Client) -> None:
+    @client.task
+    def load(number: int) -> Invoice:
+        return Invoice(Number=number, due=date(2026, 1, number), note="")
+
+    @client.task
+    def due(invoice: Invoice) -> date:
+        return invoice.due
+
+    assert client.chain(load.spec(2), due).get() == date(2026, 1, 2)
+    load.map([1, 2], group="invoices")
+    assert [invoice.number for invoice in client.group("invoices").results()] == [1, 2]
+
+
+def test_plain_kind_exchanges_bare_payloads(client: raftq.Client) -> None:
+    @client.task(kind="remind", retries=2)
+    def remind(event: Event) -> Line:
+        return Line(Decimal(event["at"].microsecond))
+
+    assert remind.spec(event={"at": NOON}) == {"kind": "remind", "retries": 2, "args": {"at": NOON.isoformat()}}
+    # A payload's keys have no meaning for the worker, and other languages write times with nanoseconds.
+    job = client.submit(kind="remind", args={"at": "2026-01-02T03:04:05.123456789Z", "function": "x", "expires_at": 0})
+    assert job.wait().fields["ops"][0]["result"] == {"price": "123456", "size": "large"}
+    assert job.result == Line(Decimal(123456))
+    with pytest.raises(raftq.JobFailed, match="at: expected datetime, not int") as raised:
+        client.submit(kind="remind", args={"at": 5}, retries=2).wait()
+    assert (raised.value.reason, raised.value.fields["ops"][0]["attempts"]) == ("invalid_args", 1)
+
+
+def test_plain_kind_accepts_body_or_no_payload(client: raftq.Client) -> None:
+    client.task("greet", kind="body")(lambda name="nobody": f"hello {name}")
+    tick = client.task("tick", kind="tick", every_ms=1000)(lambda: "tock")
+    assert [client.submit(body="ann").result, client.submit(kind="body").result] == ["hello ann", "hello nobody"]
+    assert (tick.delay().get(), tick.schedule) == ("tock", {"every_ms": 1000, "spec": {"kind": "tick"}})
+
+
+def test_plain_kind_with_unsupported_use_raises(client: raftq.Client) -> None:
+    mail = client.task("mail", kind="mail")(lambda payload: None)
+    with pytest.raises(ValueError, match="mail already serves the kind mail"):
+        client.task("other", kind="mail")(lambda payload: None)
+    with pytest.raises(TypeError, match="expected one parameter"):
+        client.task("pair", kind="pair")(lambda first, second: None)
+    with pytest.raises(ValueError, match="invalid kind 'exec'"):
+        client.task("exec", kind="exec")(lambda payload: None)
+    with pytest.raises(TypeError, match="cannot set timeout_s for one call"):
+        mail.using(timeout_s=1)
+    with pytest.raises(ValueError, match="cannot chain"):
+        client.chain(mail.spec(1), mail)
