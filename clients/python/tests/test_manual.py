@@ -31,9 +31,6 @@ FILES = [
     "half.py",
     "tracing.py",
     "test_tasks.py",
-    "shop/worker.py",
-    "shop/tasks.py",
-    "shop/views.py",
     "web.py",
     "board.py",
 ]
@@ -51,22 +48,6 @@ from opentelemetry import context, propagate
 from traced import trace_id
 context.attach(propagate.extract({"traceparent": "00-" + "ab" * 16 + "-" + "cd" * 8 + "-01"}))
 print(trace_id.delay().get(60))
-"""
-DJANGO = """
-SECRET_KEY = "secret"
-INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite3"}}
-USE_TZ = True
-"""
-SIGN_UP = """
-import django; django.setup()
-from django.core.management import call_command
-call_command("migrate", verbosity=0)
-from shop.tasks import client, welcome
-from shop.views import sign_up
-sign_up("ann")
-(job,) = client.jobs(queue="shop")
-print(job.wait(60).result)
 """
 REQUEST = """
 import asyncio, web
@@ -92,11 +73,8 @@ def manual(tmp_path: pathlib.Path) -> pathlib.Path:
     """A directory that contains the examples."""
     programs = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     assert len(programs) == len(FILES)
-    (tmp_path / "shop").mkdir()
     for name, program in zip(FILES, programs):
         (tmp_path / name).write_text(program)
-    (tmp_path / "shop/__init__.py").touch()
-    (tmp_path / "shop/settings.py").write_text(DJANGO)
     return tmp_path
 
 
@@ -104,7 +82,7 @@ def manual(tmp_path: pathlib.Path) -> pathlib.Path:
 def environment(cluster: Cluster, manual: pathlib.Path) -> dict[str, str]:
     """The environment for programs that use the test cluster."""
     paths = os.pathsep.join([str(manual), str(PACKAGE / "src"), os.environ.get("PYTHONPATH", "")])
-    return {**os.environ, "RAFTQ_SERVER": cluster.servers, "PYTHONPATH": paths, "DJANGO_SETTINGS_MODULE": "shop.settings"}
+    return {**os.environ, "RAFTQ_SERVER": cluster.servers, "PYTHONPATH": paths}
 
 
 @pytest.fixture
@@ -193,13 +171,6 @@ with numbers.client.testing() as jobs:
     assert printed == ["job 1, half:half: attempt 1", "returned 2", "2", "job 2, half:half: attempt 1", "bad value 1"]
 
 
-def test_functions_use_django(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
-    pytest.importorskip("django")
-    with start("-m", "raftq", "worker", "shop.worker") as process:
-        assert run(sys.executable, "-c", SIGN_UP, cwd=manual, env=environment) == "welcome, ann\n"
-        end(process)
-
-
 def test_fastapi_calls_functions(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
     pytest.importorskip("fastapi")
     with start("-m", "raftq", "worker", "tasks") as process:
@@ -208,11 +179,10 @@ def test_fastapi_calls_functions(manual: pathlib.Path, environment: dict[str, st
 
 
 def test_programs_of_the_manual_are_typed(manual: pathlib.Path) -> None:
-    for package in ("mypy", "django", "fastapi", "opentelemetry.propagate"):
+    for package in ("mypy", "fastapi", "opentelemetry.propagate"):
         pytest.importorskip(package)
     environment = {**os.environ, "MYPYPATH": str(PACKAGE / "src")}
-    # Django has no type annotations.
-    options = ["--config-file", "", "--cache-dir", str(manual / "cache"), "--disable-error-code", "import-untyped"]
+    options = ["--config-file", "", "--cache-dir", str(manual / "cache")]
     run(sys.executable, "-m", "mypy", "--strict", *options, *FILES[:-1], cwd=manual, env=environment)
 
 

@@ -39,6 +39,9 @@ class Pipeline:
             raise TypeError(f"cannot use {hook!r} as middleware: it has no `yield`; add a `yield` where the job should run")
         self._hooks.append(as_context_manager(hook))
 
+    def add_outermost(self, hook: Callable[[Task], Any]) -> None:
+        self._hooks.insert(0, as_context_manager(hook))
+
     def run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None = None) -> Any:
         """Calls `handle` and returns the result. Changes to context variables don't leak into the next job.
 

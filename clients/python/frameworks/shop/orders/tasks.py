@@ -1,0 +1,74 @@
+import asyncio
+import os
+import sys
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+from django.dispatch import receiver
+from django.tasks import TaskContext, TaskResult, task
+from django.tasks.signals import task_finished
+
+from .models import Event, Order
+
+
+class OutOfStock(Exception):
+    pass
+
+
+@task
+def read(order: int) -> list[Any]:
+    return [Order.objects.get(pk=order).item, os.getpid()]
+
+
+@task
+async def read_async(order: int) -> list[Any]:
+    return [(await Order.objects.aget(pk=order)).item, os.getpid()]
+
+
+@task
+def read_in_own_loop(order: int) -> list[Any]:
+    return asyncio.run(read_async.acall(order))
+
+
+@task
+def pooled_connection() -> int:
+    with connections["pooled"].cursor() as cursor:
+        return cursor.execute("SELECT pg_backend_pid()").fetchone()[0]
+
+
+@task
+async def pooled_connection_async() -> int:
+    return await sync_to_async(pooled_connection.func)()
+
+
+@task(backend="immediate", queue_name="inline")
+def echo(value: Any) -> Any:
+    return value
+
+
+@task
+def misbehave(how: str) -> str:
+    if how == "exit":
+        sys.exit(3)
+    if how == "binary message":
+        raise ValueError("\0\ud800" * 10_000)
+    return "x" * 20_000_000
+
+
+@task(takes_context=True)
+def reserve(context: TaskContext, *, failures: int) -> list[Any]:
+    if context.attempt <= failures:
+        raise OutOfStock(f"attempt {context.attempt}")
+    return [context.task_result.id, context.attempt]
+
+
+@task
+def return_a_set() -> set[int]:
+    return {1}
+
+
+@receiver(task_finished)
+def record(task_result: TaskResult, **_: object) -> None:
+    if task_result.task.name == "reserve":
+        Event.objects.create(task_id=task_result.id, status=task_result.status)

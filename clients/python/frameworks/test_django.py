@@ -1,0 +1,185 @@
+"""A Django project that uses only `django.tasks`. This process plays the web server."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+import sys
+import uuid
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, suppress
+from datetime import timedelta
+from importlib import import_module
+from typing import Any
+
+import django
+import pytest
+from conftest import HERE, Postgres, eventually, running
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import CommandError, call_command
+from django.db import connections, transaction
+from django.tasks import TaskResultStatus, default_task_backend
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.utils import timezone
+
+import raftq
+from raftq.django import get_client
+from raftq.django.backend import RaftqBackend
+
+MANAGE = str(HERE / "shop/manage.py")
+
+
+@pytest.fixture(scope="module")
+def tasks(environment: None) -> Iterator[Any]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(HERE / "shop")
+        patch.setenv("DJANGO_SETTINGS_MODULE", "shop_settings")
+        django.setup()
+        call_command("migrate", run_syncdb=True, verbosity=0)
+        yield import_module("orders.tasks")
+        connections.close_all()
+
+
+def worker(*options: str) -> AbstractContextManager[subprocess.Popen[bytes]]:
+    """Starts the worker outside the project's directory, as a service manager might."""
+    return running(MANAGE, "raftq_worker", "--slots", "1", *options, env={**os.environ, "PGAPPNAME": "worker"})
+
+
+def finished(result: Any) -> Any:
+    eventually(lambda: result.refresh() or result.is_finished)
+    return result
+
+
+def job_of(result: Any) -> raftq.Job:
+    (job,) = get_client().jobs(unique=f"django:{result.id}")
+    return job.refresh()
+
+
+def exists(result: Any) -> bool:
+    with suppress(TaskResultDoesNotExist):
+        return bool(default_task_backend.get_result(result.id))
+    return False
+
+
+@pytest.mark.parametrize("mode", [[], ["--threads"]], ids=["processes", "threads"])
+def test_tasks_after_all_connections_are_closed_recover_without_restart(tasks: Any, postgres: Postgres, mode: list[str]) -> None:
+    order = tasks.Order.objects.create(item="tea").pk
+    readers = [tasks.read, tasks.read_async, tasks.read_in_own_loop]
+    with worker(*mode) as process:
+        before = [finished(task.enqueue(order)).return_value for task in readers]
+        assert postgres.close_all_connections() >= 2
+        connections.close_all()
+        # Like a request, the first job discovers that the persistent connection is dead.
+        assert finished(tasks.read.enqueue(order)).errors[0].exception_class is django.db.OperationalError
+        after = [finished(task.enqueue(order)).return_value for task in readers * 2]
+        eventually(lambda: postgres.connections("worker") == 1)
+    assert before[0][0] == "tea"
+    assert before + after == [before[0]] * 9
+    assert process.returncode == 0
+
+
+def test_pooled_connection_is_reused_and_replaced_after_it_is_closed(tasks: Any, postgres: Postgres) -> None:
+    """The pool has one connection, so a job that kept the connection would block the next job."""
+    queries = [tasks.pooled_connection, tasks.pooled_connection_async] * 2
+    with worker():
+        (before,) = {finished(task.enqueue()).return_value for task in queries}
+        postgres.close_all_connections()
+        connections.close_all()
+        (after,) = {finished(task.enqueue()).return_value for task in queries}
+    assert before != after
+    eventually(lambda: postgres.connections("pool") == 0)
+
+
+def test_worker_after_misbehaving_tasks_runs_task_of_another_backend(tasks: Any) -> None:
+    value = {"text": "\0\U0001f600", "number": 2**70}
+    with worker():
+        failures = [finished(tasks.misbehave.enqueue(how)) for how in ("exit", "binary message", "huge result")]
+        assert finished(tasks.echo.using(backend="default", queue_name="default").enqueue(value)).return_value == value
+        workers = get_client().request("GET", "/v1/workers")["workers"]
+    assert [(result.status, len(result.errors)) for result in failures] == [(TaskResultStatus.FAILED, 1)] * 3
+    served = {queue for one in workers for queue in one.get("metadata", {}).get("queues", ())}
+    assert served == {"default", "idle", "urgent"}
+
+
+def test_worker_reports_results_and_errors_through_djangos_api(tasks: Any) -> None:
+    greet = import_module("orders.urls").greet
+    with worker():
+        greeting = finished(asyncio.run(greet.using(queue_name="urgent").aenqueue(name="ann")))
+        reserved = finished(tasks.reserve.using(run_after=timezone.now()).enqueue(failures=0))
+        failed = finished(tasks.reserve.enqueue(failures=1))
+        unstorable = finished(tasks.return_a_set.enqueue())
+
+    fetched = asyncio.run(greet.aget_result(greeting.id))
+    assert (fetched.return_value, fetched.kwargs, fetched.task.queue_name) == ("hello, ann", {"name": "ann"}, "urgent")
+    assert fetched.enqueued_at <= fetched.started_at <= fetched.last_attempted_at <= fetched.finished_at
+    assert (fetched.attempts, fetched.errors) == (1, [])
+    assert reserved.return_value == [reserved.id, 1]
+    assert (failed.status, failed.errors[0].exception_class) == (TaskResultStatus.FAILED, tasks.OutOfStock)
+    assert "OutOfStock: attempt 1" in failed.errors[0].traceback
+    assert failed.finished_at is not None
+    assert unstorable.errors[0].exception_class is TypeError
+    assert [tasks.Event.objects.get(task_id=one.id).status for one in (reserved, failed)] == ["SUCCESSFUL", "FAILED"]
+
+
+def test_backend_with_retries_counts_attempts_and_finishes_once(tasks: Any) -> None:
+    reserve = tasks.reserve.using(backend="retrying")
+    with transaction.atomic():
+        recovered, failed = reserve.enqueue(failures=1), reserve.enqueue(failures=2)
+        assert exists(recovered)
+    with worker("--backend", "retrying", "--threads"):
+        assert finished(recovered).return_value == [recovered.id, 2]
+        assert (finished(failed).status, failed.attempts, len(failed.errors)) == (TaskResultStatus.FAILED, 2, 2)
+    assert [tasks.Event.objects.get(task_id=one.id).status for one in (recovered, failed)] == ["SUCCESSFUL", "FAILED"]
+
+
+def test_enqueue_in_transaction_submits_only_after_every_commit(tasks: Any) -> None:
+    read = tasks.read.using(queue_name="idle")
+    with transaction.atomic():
+        with transaction.atomic(using="audit"):
+            committed = read.enqueue(1)
+        assert not exists(committed)
+        with suppress(ZeroDivisionError), transaction.atomic():
+            savepoint = read.enqueue(2)
+            raise ZeroDivisionError
+        with suppress(ZeroDivisionError), transaction.atomic(using="audit"):
+            other_database = read.enqueue(3)
+            raise ZeroDivisionError
+        with pytest.raises(ValueError, match="JSON"):
+            read.enqueue(float("nan"))
+    assert [exists(result) for result in (committed, savepoint, other_database)] == [True, False, False]
+    job_of(committed).delete()
+
+
+def test_waiting_task_has_djangos_priority_start_time_and_status(tasks: Any) -> None:
+    start = (timezone.now() + timedelta(days=1)).replace(microsecond=0)
+    result = tasks.read.using(priority=50, run_after=start).enqueue(1)
+    job = job_of(result)
+    assert (job.status, job.fields["priority"], job.fields["ready_at"]) == ("delayed", -50, start.timestamp() * 1000)
+    job.bury()
+    fetched = tasks.read.get_result(result.id)
+    assert (fetched.status, fetched.task.priority, fetched.task.run_after) == (TaskResultStatus.READY, 50, start)
+    job.cancel()
+    assert finished(result).errors[0].exception_class is raftq.JobFailed
+
+
+@pytest.mark.parametrize("result_id", ["", "7", uuid.UUID(int=0).hex])
+def test_get_result_with_unknown_id_raises(tasks: Any, result_id: str) -> None:
+    with pytest.raises(TaskResultDoesNotExist):
+        tasks.read.get_result(result_id)
+
+
+@pytest.mark.parametrize("options", [{"SERVER": "a:1"}, {"SERVERS": "a"}, {"JOB": {"unique": "x"}}, {"JOB": {"timeout_s": 0}}])
+def test_backend_with_invalid_option_is_improperly_configured(options: dict[str, Any]) -> None:
+    with pytest.raises(ImproperlyConfigured, match=r"invalid TASKS\['mail'\]"):
+        RaftqBackend("mail", {"OPTIONS": options})
+
+
+def test_worker_with_unknown_backend_explains_the_error(tasks: Any) -> None:
+    done = subprocess.run([sys.executable, MANAGE, "raftq_worker", "--backend", "x"], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (2, "cannot find the backend 'x' in the TASKS setting\n")
+
+
+def test_worker_with_call_command_leaves_the_caller_running(tasks: Any) -> None:
+    with pytest.raises(CommandError, match="would replace this process"):
+        call_command("raftq_worker")

@@ -1,0 +1,12 @@
+"""Django support: a backend for `django.tasks`, the `raftq_worker` command, and submission on commit.
+
+    INSTALLED_APPS = [..., "raftq.django"]
+    TASKS = {"default": {"BACKEND": "raftq.django.backend.RaftqBackend"}}
+
+Only the backend requires Django 6. The other parts also work with the functions of `@client.task` in Django 5.2.
+"""
+
+from ._commit import delay_on_commit
+from ._settings import get_client
+
+__all__ = ["delay_on_commit", "get_client"]

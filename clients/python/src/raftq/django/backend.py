@@ -1,0 +1,112 @@
+"""The backend for `django.tasks`, which requires Django 6."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.tasks.signals import task_enqueued
+from django.utils import timezone
+from django.utils.json import normalize_json
+
+from ..errors import NotFound
+from ..functions import options as function_options
+from ..functions.naming import job_name
+from ..functions.routing import kind_of
+from ._commit import after_commit
+from ._discovery import defined_tasks, import_project
+from ._results import new_result, update, update_from_job
+from ._settings import parse_options
+
+__all__ = ["RaftqBackend"]
+
+#: Precedes a result's ID in the job's unique key. The job ID can't serve as that ID, because it is unknown before the commit.
+KEY_PREFIX = "django:"
+
+
+class RaftqBackend(BaseTaskBackend):
+    """Stores each enqueued task as a job. `manage.py raftq_worker` runs the jobs."""
+
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
+        super().__init__(alias, params)
+        self._options = parse_options(alias, self.options)
+
+    def validate_task(self, task: Any) -> None:
+        """Also records the task, because this is the only hook that Django calls when a task is defined."""
+        super().validate_task(task)
+        defined_tasks.setdefault(task.module_path, task)
+
+    def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Submits the task. In a transaction, the submission happens on commit, unless `ENQUEUE_ON_COMMIT` is false."""
+        self.validate_task(task)
+        client = self._options.client
+        run_after = task.run_after and task.run_after.isoformat()
+        call = {
+            "function": task.module_path,
+            # Invalid arguments must raise now, while the transaction can still roll back.
+            **client.functions.plain(normalize_json({"args": args, "kwargs": kwargs})),
+            "django": {"id": uuid.uuid4().hex, "run_after": run_after},
+        }
+        spec, result = self._spec(task, call), new_result(task, call)
+
+        def submit() -> None:
+            client.submit(**spec)
+            update(result, enqueued_at=timezone.now())
+            task_enqueued.send(type(self), task_result=result)
+
+        if self._options.enqueue_on_commit:
+            after_commit(submit)
+        else:
+            submit()
+        return result
+
+    def get_result(self, result_id: str) -> Any:
+        """Raises `TaskResultDoesNotExist` before the transaction has committed, and after raftq has deleted the job."""
+        try:
+            key = KEY_PREFIX + uuid.UUID(str(result_id)).hex
+            job = next(self._options.client.jobs(unique=key, archived=True, fields="id")).refresh()
+        except (ValueError, StopIteration, NotFound):
+            raise TaskResultDoesNotExist(result_id) from None
+        result = self._restore_result(job.fields["ops"][0]["args"], job.fields)
+        update_from_job(result, job)
+        return result
+
+    def _restore_result(self, call: Mapping[str, Any], job: Mapping[str, Any]) -> Any:
+        """Returns the result as it was when `call` was enqueued."""
+        if call["function"] not in defined_tasks:
+            import_project()
+        if call["function"] not in defined_tasks:
+            raise TaskResultDoesNotExist(f"cannot find the task {call['function']}: import its module first")
+        run_after = call["django"]["run_after"]
+        # An operator can move a job to a priority or a queue that Django would reject.
+        task = defined_tasks[call["function"]].using(
+            backend=self.alias,
+            priority=max(-100, min(-job["priority"], 100)),
+            queue_name=job["queue"] if not self.queues or job["queue"] in self.queues else None,
+            run_after=run_after and datetime.fromisoformat(run_after),
+        )
+        return new_result(task, call)
+
+    def _spec(self, task: Any, call: dict[str, Any]) -> dict[str, Any]:
+        function_options.write(self._options.job, call)
+        spec = {name: value for name, value in self._options.job.items() if name not in function_options.CLIENT_OPTIONS}
+        spec.update(
+            kind=kind_of(task.module_path),
+            args=call,
+            name=job_name(task.module_path),
+            unique=KEY_PREFIX + call["django"]["id"],
+            queue=task.queue_name,
+            priority=-int(task.priority),  # Django runs higher values first, and raftq runs lower values first.
+        )
+        if task.run_after is not None:
+            spec["run_at_ms"] = task.run_after
+        return spec
