@@ -25,7 +25,7 @@ def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str,
         "failure": act.delay("fail"),
         "failure as error": act.using(on_failure="error").delay("fail"),
         "failed chain": client.chain(act.spec("fail"), act),
-        "hold": act.using(on_failure="error").delay("bury"),
+        "buried by the function": act.using(on_failure="error").delay("bury"),
         "success after retry": quick.using(retries=1).delay("flaky"),
         "snooze at most once": act.using(rerun_on_loss=False).delay("snooze"),
     }

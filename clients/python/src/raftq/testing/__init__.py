@@ -324,15 +324,15 @@ class FakeExecution:
             if not self._fields["rerun_on_loss"]:  # The job has started, so a cluster treats it as lost.
                 self._end({"do": "finish", "fail_reason": "lost_contact", "retryable": False})
         else:
-            reason = self._fields["fail_reason"] = reported.get("fail_reason") or reported.get("reason") or "buried"
+            reason = self._fields["fail_reason"] = reported.get("fail_reason") or "buried"
             self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
             is_last = reported["do"] == "bury" or not reported.get("retryable", True)
             if is_last or self._op["attempts"] > self._retries_end:
                 is_error = self._fields["on_failure"] == "error" and reported["do"] != "bury"
                 self._fields["status"] = "error" if is_error else "buried"
                 if self._fields["status"] == "buried":
-                    self._fields["suspended"] = "on_hold" if reported["do"] == "bury" else "failed"
-                self._fields["held_by"] = ["on hold" if reported["do"] == "bury" else f"buried; {reason}"]
+                    self._fields["suspended"] = "failed"
+                self._fields["held_by"] = [f"buried; {reason}"]
 
     def end(self, task: Task, item: bytes) -> None:
         self.news(task)
