@@ -1,5 +1,6 @@
 """Workflows that the real Snakemake runs on a real cluster."""
 
+import shutil
 import signal
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -33,6 +34,8 @@ def test_workflow_with_killed_leader_runs_each_job_once(workflow: Workflow) -> N
 
         rule part:
             output: "part{n}"
+            log: "part{n}.log"
+            priority: 50
             threads: 2
             resources: mem_mb=300, runtime=5, raftq_queue="large"
             shell:
@@ -54,6 +57,9 @@ def test_workflow_with_killed_leader_runs_each_job_once(workflow: Workflow) -> N
     jobs = workflow.jobs()
     assert [(job["name"], job["queue"]) for job in jobs] == [("part", "large"), ("part", "large"), ("combine", "default")]
     assert {"cores": 2, "ram_mb": 300, "time_s": 300}.items() <= jobs[0]["needs"].items()
+    assert [job["priority"] for job in jobs] == [-50, -50, 0]
+    assert {"wildcards": {"n": "2"}, "log": ["part2.log"]} in [job["meta"] for job in jobs]
+    assert not list(workflow.directory.glob(".snakemake/*/raftq/*"))
     assert len({tuple(job["groups"]) for job in jobs}) == 1
     assert [len(request.jobs) for request in distinct(workflow.proxy.requests(is_submission))] == [2, 1]
 
@@ -67,7 +73,7 @@ def test_workflow_with_failing_jobs_shows_each_cause(workflow: Workflow) -> None
 
         rule single:
             output: "single"
-            shell: "echo bad input in line $((40 + 2)) >&2; exit 3"
+            shell: "echo bad input in line $((40 + 2)) >&2; echo partial > {output}; kill -KILL $PPID"
 
         rule first:
             output: "first"
@@ -100,6 +106,8 @@ def test_workflow_with_failing_jobs_shows_each_cause(workflow: Workflow) -> None
     assert "cannot submit train: invalid gpu 'many'" in log
     assert "cannot submit misroute: " in log
     assert [job["status"] for job in workflow.jobs()] == ["error", "error"]
+    assert not (workflow.directory / "single").exists()
+    assert sorted(member["rule"] for job in workflow.jobs() for member in job["meta"].get("jobs", ())) == ["first", "grouped"]
 
 
 def test_workflow_with_gpu_rule_gets_devices(workflow: Workflow) -> None:
@@ -109,9 +117,12 @@ def test_workflow_with_gpu_rule_gets_devices(workflow: Workflow) -> None:
             output: "devices"
             resources: gpu=2
             shell: "echo $CUDA_VISIBLE_DEVICES > {output}"
-        """
+        """,
+        "--prioritize",
+        "devices",
     )
     assert workflow.wait() == 0
+    assert workflow.jobs()[0]["priority"] == -1_000_000_000
     assert (workflow.directory / "devices").read_text() == "3,5\n"
     assert [job["resources"] for job in workflow.jobs()] == [{"gpu": 2}]
 
@@ -170,7 +181,41 @@ def test_interrupt_during_status_check_cancels_running_job(workflow: Workflow) -
     assert workflow.wait() != 0
 
 
-def test_workflow_with_tls_and_submit_token_can_check_and_cancel(tmp_path: Path) -> None:
+def test_run_after_lost_terminal_and_failover_stops_only_the_dead_runs_job_first(workflow: Workflow) -> None:
+    # The first job ignores SIGTERM, so it keeps writing for several seconds after the cancellation.
+    snakefile = """
+        rule rows:
+            output: "rows"
+            shell: "trap '' TERM; [ -e started ] || while touch started; do echo old >> rows; sleep 0.1; done; echo new >> rows"
+
+        rule other:
+            output: "other"
+            shell: "touch other-started; until [ -e release ]; do sleep 0.1; done; touch {output}"
+        """
+    with closing(Workflow(workflow.cluster, workflow.directory, "live.log")) as live:
+        workflow.start(snakefile)
+        workflow.wait_for_file("started")
+        live.start(snakefile, "other")
+        live.wait_for_file("other-started")
+        (old,) = workflow.jobs()
+        workflow.process.send_signal(signal.SIGHUP)
+        assert workflow.wait() == -signal.SIGHUP
+
+        workflow.start(snakefile, "--nolock", "--rerun-incomplete")
+        until("the cancellation", lambda: workflow.cluster.request("GET", f"/v1/jobs/{old['id']}")["status"] != "running")
+        workflow.cluster.kill(workflow.cluster.leader())
+        assert workflow.wait() == 0
+        (workflow.directory / "release").touch()
+        assert live.wait() == 0
+
+    old, (new,) = workflow.cluster.request("GET", f"/v1/jobs/{old['id']}"), workflow.jobs()
+    assert old["status"] == "canceled"
+    assert old["ended_at"] <= new["received_at"]
+    assert (workflow.directory / "rows").read_text() == "new\n"
+    assert not list(workflow.directory.glob(".snakemake/*/raftq/*"))
+
+
+def test_workflow_with_tls_and_submit_tokens_cancels_only_its_own_users_jobs(tmp_path: Path) -> None:
     with ExitStack() as resources:
         cluster = Cluster(tmp_path, tls=True)
         resources.callback(cluster.stop)
@@ -179,8 +224,23 @@ def test_workflow_with_tls_and_submit_token_can_check_and_cancel(tmp_path: Path)
         (tmp_path / "token").write_text(cluster.create_token("pipeline", "submit"))
         workflow = resources.enter_context(closing(Workflow(cluster, tmp_path)))
         options = ["--raftq-server", cluster.addresses[1], "--raftq-ca", str(cluster.ca), "--raftq-token-file", "token"]
-        workflow.start(TRIVIAL_WORKFLOW, *options, "--raftq-queue", "unserved")
+        options += ["--raftq-queue", "unserved", "--nolock", "--rerun-incomplete"]
+        workflow.start(TRIVIAL_WORKFLOW, *options)
+        abandoned = workflow.wait_for_log(r"as raftq job (\d+)")[1]
+        workflow.process.kill()
+        workflow.wait()
+        for roles, error in [("submit", "cannot see whether an earlier run"), ("read,submit", "cannot cancel raftq job")]:
+            (tmp_path / "colleague").write_text(cluster.create_token("colleague", roles))
+            workflow.start(TRIVIAL_WORKFLOW, *options, "--raftq-token-file", "colleague")
+            assert workflow.wait() == 1
+            workflow.wait_for_log(f"{error}.*belongs to pipeline")
+            assert workflow.jobs() == []
+
+        # The jobs of a dead run are found even without its file.
+        shutil.rmtree(tmp_path / ".snakemake")
+        workflow.start(TRIVIAL_WORKFLOW, *options)
         workflow.wait_for_log("is waiting")
+        assert cluster.request("GET", f"/v1/jobs/{abandoned}")["status"] == "canceled"
         workflow.process.send_signal(signal.SIGINT)
         assert workflow.wait() != 0
         jobs = [(job["status"], job["queue"], job["submitted_by"]) for job in workflow.jobs()]

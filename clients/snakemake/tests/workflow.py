@@ -13,12 +13,12 @@ from runner.proxy import Proxy
 
 
 class Workflow:
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path, log: str = "snakemake.log") -> None:
         self.cluster = cluster
         self.directory = directory
         self.proxy = Proxy(cluster.addresses.values())
         self.process: subprocess.Popen[bytes] | None = None
-        self._log = directory / "snakemake.log"
+        self._log = directory / log
 
     def start(self, snakefile: str, *arguments: str, **variables: str) -> None:
         (self.directory / "Snakefile").write_text(dedent(snakefile))
@@ -31,8 +31,8 @@ class Workflow:
                 env=clean_environment() | variables,
                 stdout=log,
                 stderr=log,
-                # A test that a script starts in the background inherits an ignored SIGINT.
-                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+                # A test that a script starts in the background can inherit ignored signals.
+                preexec_fn=lambda: [signal.signal(number, signal.SIG_DFL) for number in (signal.SIGINT, signal.SIGHUP)],
             )
 
     def wait(self) -> int:

@@ -1,7 +1,6 @@
 """Submits Snakemake's jobs, polls their statuses, and cancels them."""
 
 import os
-import uuid
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import suppress
@@ -14,7 +13,9 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.jobs import JobExecutorInterface
 
+from .labels import meta_of, priority_of
 from .resources import ResourceError, named_resources_of, needs_of
+from .runs import Run
 from .settings import ExecutorSettings
 
 T = TypeVar("T")
@@ -44,11 +45,17 @@ class Executor(RemoteExecutor):
             )
         except ValueError as error:
             raise WorkflowError(f"cannot configure the raftq client: {error}") from None
-        self._group = f"snakemake-{uuid.uuid4().hex[:12]}"
-        self._has_submitted = False
+        self._run = Run(self._client, self.logger, self.workflow.persistence.aux_path)
+        try:
+            self._run.start()
+        except (raftq.Error, OSError) as error:
+            raise WorkflowError(f"cannot check for the raftq jobs of earlier runs: {error}") from None
+        self._group = self._run.group
+        #: The jobs whose submission has begun, and that are not known to have finished or to be canceled.
+        self._unfinished: set[int] = set()
         self._checks_while_waiting: Counter[int] = Counter()
         self._explained_rules: set[str] = set()
-        self.logger.info(f"To list the jobs of this run: raftq list -g {self._group}")
+        self.logger.info(f"To list the jobs of this run: raftq list -g {self._group} -o id,status,name,meta")
 
     def run_job(self, job: JobExecutorInterface) -> None:
         self._submit([job])
@@ -69,15 +76,18 @@ class Executor(RemoteExecutor):
 
     def cancel_jobs(self, active_jobs: list[SubmittedJobInfo]) -> None:
         """Cancels the whole group, because `active_jobs` lacks the jobs that are being submitted or checked."""
-        if not self._has_submitted:
+        if not self._unfinished:
             return
-        request = {"do": "cancel", "kill": True, "reason": "Snakemake stopped", "select": {"group": self._group}}
         try:
-            page = self._client.request("POST", "/v1/jobs/bulk", request)
-            while page["next"] is not None:
-                page = self._client.request("POST", "/v1/jobs/bulk", {**request, "after": page["next"]})
+            self._run.cancel(self._group, "Snakemake stopped")
+            self._unfinished.clear()
         except raftq.Error as error:
             self.logger.error(f"cannot cancel the raftq jobs: {error}; run `raftq cancel --kill -g {self._group}`")
+
+    def shutdown(self) -> None:
+        super().shutdown()  # type: ignore[no-untyped-call]
+        if not self._unfinished:
+            self._run.finish()
 
     def print_job_error(self, job_info: SubmittedJobInfo, msg: str | None = None, **kwargs: Any) -> None:
         """Logs the cause separately, because Snakemake drops the message of a group job."""
@@ -94,7 +104,7 @@ class Executor(RemoteExecutor):
                 self._reject(job, error)
         if not specs:
             return
-        self._has_submitted = True
+        self._unfinished.update(job.jobid for job in specs)
         try:
             results = self._client.submit_each(specs.values())
         except raftq.Error as error:
@@ -107,6 +117,7 @@ class Executor(RemoteExecutor):
                 self.report_job_submission(SubmittedJobInfo(job, external_jobid=str(result.id)))
 
     def _reject(self, job: JobExecutorInterface, cause: Exception) -> None:
+        self._unfinished.discard(job.jobid)
         self.report_job_error(SubmittedJobInfo(job), f"cannot submit {job.name}: {cause}")
 
     def _spec(self, job: JobExecutorInterface) -> Spec:
@@ -114,7 +125,9 @@ class Executor(RemoteExecutor):
         spec: Spec = {
             "name": job.name.encode()[:NAME_BYTES_MAX].decode(errors="ignore"),
             "queue": str(resources.get("raftq_queue") or self._settings.queue),
-            "groups": [self._group],
+            "groups": [self._group, self._run.directory_group],
+            "priority": priority_of(job),
+            "meta": meta_of(job),
             "needs": needs_of(job.threads, resources),
             "shell": self.format_job_exec(job),
             # The nested Snakemake applies `--directory` and `workdir:` again, so it starts where this process started.
@@ -146,13 +159,19 @@ class Executor(RemoteExecutor):
         except raftq.Error as error:
             self.logger.error(f"cannot check the raftq jobs: {error}; retrying at the next status check")
             return batch
+
+        def finished(job: raftq.Job) -> SubmittedJobInfo:
+            info = by_id.pop(job.id)
+            self._unfinished.discard(info.job.jobid)
+            return info
+
         for job in jobs:
             if job.fields.get("missing"):
-                self.report_job_error(by_id.pop(job.id), f"raftq job {job.id} was deleted")
+                self.report_job_error(finished(job), f"raftq job {job.id} was deleted")
             elif job.status == "success":
-                self.report_job_success(by_id.pop(job.id))
+                self.report_job_success(finished(job))
             elif job.status in ("error", "canceled"):
-                self.report_job_error(by_id.pop(job.id), _describe_failure(job))
+                self.report_job_error(finished(job), _describe_failure(job))
             elif job.status in ("queued", "buried"):
                 self._explain_wait(job, by_id[job.id].job.name)
         return list(by_id.values())
