@@ -38,7 +38,8 @@ UNITS = {
 def page() -> str:
     source = read(SOURCE)
     constants = list(CONSTANT.finditer(source))
-    if not constants or len(constants) != source.count("\npub const "):
+    # A text, such as the placeholder for an output that exceeds a limit, is not a limit itself.
+    if not constants or len(constants) != source.count("\npub const ") - source.count(": &str ="):
         raise SourceError(f"cannot parse every constant in {SOURCE}; expected `pub const NAME: TYPE = EXPRESSION;`")
     imported = [match for path in IMPORTS for match in CONSTANT.finditer(read(path))]
     expressions = {match["name"]: match["expression"] for match in imported + constants}
