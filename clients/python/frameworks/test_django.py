@@ -122,6 +122,22 @@ def test_worker_reports_results_and_errors_through_djangos_api(tasks: Any) -> No
     assert [tasks.Event.objects.get(task_id=one.id).status for one in (reserved, failed)] == ["SUCCESSFUL", "FAILED"]
 
 
+def test_graceful_stop_during_a_task_adds_no_error(tasks: Any) -> None:
+    result = tasks.hang_once.enqueue()
+    with worker("--grace", "0"):
+        eventually(lambda: job_of(result).status == "running")
+    with worker():
+        assert (finished(result).status, result.errors) == (TaskResultStatus.SUCCESSFUL, [])
+
+
+def test_worker_logs_the_exception_of_a_failed_task(tasks: Any, capfd: pytest.CaptureFixture[str]) -> None:
+    with worker():
+        result = finished(tasks.reserve.enqueue(failures=1))
+    log = capfd.readouterr().err
+    assert f"(result {result.id}) failed" in log
+    assert "OutOfStock: attempt 1" in log
+
+
 def test_backend_with_retries_counts_attempts_and_finishes_once(tasks: Any) -> None:
     reserve = tasks.reserve.using(backend="retrying")
     with transaction.atomic():

@@ -34,6 +34,13 @@ def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str,
         with contextlib.suppress(raftq.JobFailed):
             pending.get(60)
         found[name] = (pending.job.status, pending.job.suspended, pending.job.fields["fail_reason"])
+    keyed = act.using(idempotency_key="order", on_failure="error")
+    first = keyed.delay("fail")
+    with pytest.raises(raftq.JobFailed):
+        first.get(60)
+    found["repeated key"] = keyed.delay("fail").job.id == first.job.id
+    with pytest.raises(raftq.Conflict):
+        keyed.delay("flaky")
     found["retry of a success"] = calls["success after retry"].job.retry().status
     found["other kind"] = client.submit(kind="other", args={"function": "act", "args": ["fail"]}).status
     found["listing"] = [job.id for job in client.jobs(status="failed", order="newest")], client.count(queue="default")

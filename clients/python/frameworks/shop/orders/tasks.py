@@ -63,6 +63,12 @@ def reserve(context: TaskContext, *, failures: int) -> list[Any]:
     return [context.task_result.id, context.attempt]
 
 
+@task(takes_context=True)
+async def hang_once(context: TaskContext) -> None:
+    if context.attempt == 1:
+        await asyncio.Event().wait()
+
+
 @task
 def return_a_set() -> set[int]:
     return {1}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import socket
 from collections.abc import Iterator
@@ -20,6 +21,8 @@ from ..errors import Error
 from ..worker.task import Fail, Snooze, Task, format_traceback
 from ._discovery import defined_tasks
 from ._results import to_datetime, update, update_from_job
+
+log = logging.getLogger("raftq")
 
 _result: ContextVar[Any] = ContextVar("result")
 
@@ -64,6 +67,8 @@ def _report(client: Client, backend: Any, job: Task) -> Iterator[None]:
             _finish(backend, result, TaskResultStatus.FAILED)
         if failure is error:
             raise
+        # The worker does not log a `Fail`, and Django's own logger is silent unless `DEBUG` is set.
+        log.warning("job %s (result %s) failed: %r", job.id, result.id, error, exc_info=error)
         raise failure from error
     update(result, _return_value=job.result)
     _finish(backend, result, TaskResultStatus.SUCCESSFUL)

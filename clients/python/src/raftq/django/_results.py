@@ -15,6 +15,8 @@ from ..client import Job
 
 #: Represents a failure without an exception, such as a time limit, a lost worker or a cancellation.
 GENERIC_ERROR = "raftq.JobFailed"
+#: The reasons of attempts that did not fail. A worker releases its job when it stops, or when the job is canceled.
+NOT_FAILURES = (None, "", "released")
 RUNNING = ("reserved", "running", "canceling")
 
 
@@ -46,8 +48,8 @@ def update_from_job(result: Any, job: Job) -> None:
     """Copies the state of a job that was fetched with all its fields."""
     fields, op = job.fields, job.fields["ops"][0]
     status = _status(job)
-    errors = [_error(attempt) for attempt in op["history"] if attempt.get("fail_reason")]
-    if status == TaskResultStatus.FAILED and not errors:
+    errors = [_error(attempt) for attempt in op["history"] if attempt.get("fail_reason") not in NOT_FAILURES]
+    if job.status == "canceled" or (status == TaskResultStatus.FAILED and not errors):
         errors.append(TaskError(exception_class_path=GENERIC_ERROR, traceback=f"job {job.id} is {job.status}"))
     workers = [attempt["worker"] for attempt in op["history"] if attempt.get("worker")]
     if status == TaskResultStatus.RUNNING:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import parse_qs, unquote
 
 from .._transport.request import Request
-from ..errors import Invalid, NotFound
+from ..errors import Conflict, Invalid, NotFound
 from ..job import ENDED, SETTLED
 from ..spec import Spec, unknown_field
 from ..worker.middleware import Pipeline
@@ -64,7 +64,7 @@ class FakeCluster:
         self._specs: dict[int, Fields] = {}
         #: The jobs that wait for the outcome of a group, by ID.
         self._blocked: dict[int, Fields] = {}
-        self._by_key: dict[str, Fields] = {}
+        self._by_key: dict[str, tuple[Any, Fields]] = {}
         self._lock = threading.Lock()
         self._make = make
         self._run = run
@@ -83,8 +83,7 @@ class FakeCluster:
         route, *rest = map(unquote, path[len("/v1/") :].split("/"))
         body = json.loads(call.body or b"{}")
         if call.method == "POST" and path == "/v1/jobs":
-            response = self._by_key.get(call.key or "") or self._submit_all(body)
-            return self._by_key.setdefault(call.key, response) if call.key else response
+            return self._submit_once(call.key, body) if call.key else self._submit_all(body)
         if call.method == "POST" and route == "jobs":
             found = self._action_response(rest, body)
         elif call.method == "GET" and route == "jobs":
@@ -102,6 +101,14 @@ class FakeCluster:
     @property
     def _stored(self) -> list[Fields]:
         return [job.fields for job in self.jobs if job.id not in self.removed]
+
+    def _submit_once(self, key: str, body: Any) -> Fields:
+        if key not in self._by_key:
+            self._by_key[key] = (body, self._submit_all(body))
+        first_body, response = self._by_key[key]
+        if body != first_body:
+            raise Conflict(f"idempotency key {key} was used for another request")
+        return response
 
     def _submit_all(self, body: Fields) -> Fields:
         specs = body.get("jobs", [body])

@@ -46,7 +46,7 @@ BYTES_MAX = 8 << 20
 OUTCOMES = {
     b'"outcome":"success"': "succeeded",
     b'"outcome":"failure"': "failed",
-    b'"do":"release"': "was requeued",
+    b'"do":"release"': "was released",
     b"": "was buried",
 }
 
