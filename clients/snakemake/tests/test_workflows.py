@@ -57,7 +57,7 @@ def test_workflow_with_killed_leader_runs_each_job_once(workflow: Workflow) -> N
     jobs = workflow.jobs()
     assert [(job["name"], job["queue"]) for job in jobs] == [("part", "large"), ("part", "large"), ("combine", "default")]
     assert {"cores": 2, "ram_mb": 300, "time_s": 300}.items() <= jobs[0]["needs"].items()
-    assert [job["priority"] for job in jobs] == [-50, -50, 0]
+    assert [job["ops"][0]["priority"] for job in jobs] == [-50, -50, 0]
     assert {"wildcards": {"n": "2"}, "log": ["part2.log"]} in [job["meta"] for job in jobs]
     assert not list(workflow.directory.glob(".snakemake/*/raftq/*"))
     assert len({tuple(job["groups"]) for job in jobs}) == 1
@@ -122,7 +122,7 @@ def test_workflow_with_gpu_rule_gets_devices(workflow: Workflow) -> None:
         "devices",
     )
     assert workflow.wait() == 0
-    assert workflow.jobs()[0]["priority"] == -1_000_000_000
+    assert workflow.jobs()[0]["ops"][0]["priority"] == -1_000_000_000
     assert (workflow.directory / "devices").read_text() == "3,5\n"
     assert [job["resources"] for job in workflow.jobs()] == [{"gpu": 2}]
 
@@ -134,7 +134,9 @@ def test_workflow_with_oversized_job_explains_wait_and_fails_after_deletion(work
             output: "huge"
             threads: 64
             shell: "touch {output}"
-        """
+        """,
+        # Early releases of Snakemake 9 otherwise limit the threads to this machine's cores.
+        "--cores=64",
     )
     job, reason = workflow.wait_for_log(r"raftq job (\d+) \(huge\) is waiting: (.+)\n").groups()
     assert "64" in reason
@@ -170,7 +172,7 @@ def test_interrupt_during_status_check_cancels_running_job(workflow: Workflow) -
         """
         rule endless:
             output: "never"
-            shell: "touch started; sleep 3600"
+            shell: "touch started; while sleep 0.1; do echo running; done"
         """
     )
     workflow.wait_for_file("started")
@@ -182,11 +184,14 @@ def test_interrupt_during_status_check_cancels_running_job(workflow: Workflow) -
 
 
 def test_run_after_lost_terminal_and_failover_stops_only_the_dead_runs_job_first(workflow: Workflow) -> None:
-    # The first job ignores SIGTERM, so it keeps writing for several seconds after the cancellation.
+    # The first job ignores SIGTERM, so it keeps writing for several seconds after the cancellation. Its worker hears of the
+    # cancellation when it reports the job's output, long before the next lease renewal.
     snakefile = """
         rule rows:
             output: "rows"
-            shell: "trap '' TERM; [ -e started ] || while touch started; do echo old >> rows; sleep 0.1; done; echo new >> rows"
+            shell:
+                "trap '' TERM; [ -e started ] || while touch started; do echo old | tee -a rows; sleep 0.1; done; "
+                "echo new >> rows"
 
         rule other:
             output: "other"

@@ -133,7 +133,7 @@ class Executor(RemoteExecutor):
             # The nested Snakemake applies `--directory` and `workdir:` again, so it starts where this process started.
             "cwd": str(self.workflow.workdir_init),
             "environment": self._inherited_variables(),
-            "env": dict(self.envvars()),
+            "env": self._declared_variables(),
             # Snakemake's `--retries` submits a new job, so the failed job must finish instead of staying on hold.
             "on_failure": "error",
         }
@@ -141,6 +141,10 @@ class Executor(RemoteExecutor):
         if named := named_resources_of(resources):
             spec["resources"] = named
         return spec
+
+    def _declared_variables(self) -> dict[str, str]:
+        """Early releases of Snakemake 9 report the variables of `--envvars`, but omit those of `envvars:`."""
+        return {name: os.environ[name] for name in getattr(self.workflow, "envvars", ())} | dict(self.envvars())
 
     def _inherited_variables(self) -> dict[str, str]:
         if not self._settings.env_inherit:
