@@ -120,7 +120,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     assert!(has(&fs::read(&backup).expect("there"), &env), "jobs are not encrypted");
     let shown = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
     let refused = Process::said(&cluster, &shown);
-    assert!(refused.0 == Some(4) && refused.1.contains("admin"), "{refused:?}");
+    assert!(refused.0 == Some(4) && refused.1.contains("the role backup"), "{refused:?}");
 
     // This is the risk that `--same-user` accepted above.
     let socket = node.data_dir().join("admin.sock");
