@@ -12,6 +12,7 @@ const PAGES: [&str; 3] = ["md", "yml", "json"];
 const GENERATED_CLIENT: &str = "raftq_api";
 /// The key in `meta` under which the Python client stores the index of an array job.
 const ARRAY_INDEX_KEY: &str = "raftq_index";
+const DJANGO_COMMAND: &str = "raftq_worker";
 /// The crates that the manual names as examples of log targets.
 const LOG_TARGETS: [&str; 2] = ["raftq_raft", "raftq_server"];
 
@@ -92,8 +93,8 @@ async fn every_documented_metric_is_exported() {
     for path in pages {
         let page = fs::read_to_string(&path).expect("the page can be read");
         let words = page.split(|char: char| !(char.is_ascii_alphanumeric() || char == '_'));
-        let words =
-            words.filter(|word| ![GENERATED_CLIENT, ARRAY_INDEX_KEY].contains(word) && !LOG_TARGETS.contains(word));
+        let other_names = [GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND];
+        let words = words.filter(|word| !other_names.contains(word) && !LOG_TARGETS.contains(word));
         // In package names, a digit follows the prefix.
         let is_metric =
             |word: &&str| word.strip_prefix("raftq_").is_some_and(|rest| rest.starts_with(char::is_alphabetic));
