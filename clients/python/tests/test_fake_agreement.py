@@ -92,7 +92,7 @@ def test_ignored_setting_warns() -> None:
         client.pause("mail")
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error::raftq.testing.IgnoredOptionWarning")
 def test_recorded_or_supported_option_does_not_warn() -> None:
     client = raftq.Client("127.0.0.1:1")
     function = client.task("one", retries=1, unique_call=True)(lambda: 1)

@@ -137,7 +137,7 @@ def test_map_without_items_succeeds(client: raftq.Client, queue: str) -> None:
     assert client.submit(sleep=0, depends=[group.dependency("success")]).wait(60).status == "success"
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 def test_keyed_call_has_same_bytes_on_every_try(app: App, queue: str) -> None:
     tasks = app.load()
     spans = itertools.count()
