@@ -51,7 +51,7 @@ class Executor(RemoteExecutor):
         except (raftq.Error, OSError) as error:
             raise WorkflowError(f"cannot check for the raftq jobs of earlier runs: {error}") from None
         self._group = self._run.group
-        #: The jobs whose submission has begun, and that are not known to have finished or to be canceled.
+        #: The jobs that may still be active, including those whose submission has an unknown outcome.
         self._unfinished: set[int] = set()
         self._checks_while_waiting: Counter[int] = Counter()
         self._explained_rules: set[str] = set()

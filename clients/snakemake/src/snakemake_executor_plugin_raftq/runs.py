@@ -1,7 +1,7 @@
 """Stops the jobs that earlier runs left behind in a working directory, so that two jobs never write one output.
 
-Each job belongs to two groups: its run's and its directory's. The directory's group finds the jobs of other runs, even after
-`.snakemake` was deleted. Each run also locks a file until its process ends, which distinguishes a live run from a dead one.
+Each job belongs to a run group and a directory group. The directory group identifies the jobs of other runs, even after
+`.snakemake` is deleted. Each Snakemake process holds a file lock, so an unlocked file indicates a dead run.
 """
 
 import fcntl
@@ -25,7 +25,7 @@ POLL_INTERVAL_S = 0.5
 
 
 class Run:
-    """This process's run. Its lock file contains the run's raftq user, and remains if the run may have left jobs behind."""
+    """The current Snakemake run. The lock file stores the raftq user name, and is deleted only after a clean finish."""
 
     def __init__(self, client: raftq.Client, logger: LoggerExecutorInterface, state_directory: Path) -> None:
         self._client = client
@@ -59,7 +59,7 @@ class Run:
             page = self._client.request("POST", "/v1/jobs/bulk", {**request, "after": page["next"]})
 
     def _lock(self, user: str) -> None:
-        # The file gets its name last, because other runs delete an unlocked file. It stays open until the process exits.
+        # Lock before renaming, because other runs delete unlocked files. The descriptor stays open until the process exits.
         draft = self._directory / f".{self.group}"
         descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
         os.write(descriptor, user.encode())

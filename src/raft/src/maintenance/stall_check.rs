@@ -1,4 +1,4 @@
-//! Replaces a leader whose disk or state machine is stuck. Heartbeats depend on neither, so no election would.
+//! Replaces a leader whose disk or state machine is stuck. Heartbeats continue in both cases, so no election starts.
 //!
 //! A failover interrupts the pool's commands, so it is worthwhile only if other voters are making progress. When shared
 //! storage stalls or an entry is expensive for every node, a successor would be just as slow.
@@ -28,7 +28,7 @@ pub struct StallCheck {
     apply: LagTimer,
 }
 
-/// Since when other voters have been ahead of this leader.
+/// The time at which this leader fell behind other voters.
 #[derive(Default)]
 struct LagTimer(Option<Instant>);
 
@@ -45,7 +45,7 @@ impl StallCheck {
             *self = Self::default();
             return;
         };
-        // An entry that is committed but not on this disk is on the disks of a majority that does not need this node.
+        // If a committed entry is not yet on this disk, the other voters can form a majority without this node.
         self.log.record(core.metrics().cluster_committed.index().is_some_and(|index| !core.log.is_durable(index)));
         let Some(stalled_ms) = self.stuck_for_ms(core) else { return };
         tracing::error!(stalled_ms, "this leader is making no progress; transferring leadership");

@@ -199,7 +199,7 @@ fn replay_segment(segment: &Arc<Segment>, journal: u64, index: &mut JournalIndex
     Ok(end)
 }
 
-/// Whether a block after `offset` proves that more was synced than was read, which is `frames` frames of the segment
+/// Whether a block after `offset` proves that synced frames are missing. Replay has read `frames` frames of the segment
 /// `newest`.
 fn has_later_write(
     segment: &Segment,
@@ -231,7 +231,7 @@ fn has_later_write(
     search().map_err(|error| StorageError::from_io(segment.path(), &error))
 }
 
-/// The note of the marker that follows the last frame. Any other marker is older than that frame.
+/// Returns the note stored in the marker after the last frame. Markers at other positions are stale.
 fn read_unsynced_note(
     segment: &Segment,
     journal: u64,
