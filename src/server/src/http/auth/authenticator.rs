@@ -95,16 +95,24 @@ impl Authenticator {
     /// Authenticates and authorizes a request. Returns `None` if this node does not know the token, which may have just
     /// been created.
     pub fn admit(&self, credentials: &Credentials, asked: RequestSummary<'_>) -> Option<Result<Principal, ApiError>> {
-        let access = self.access();
+        self.admit_in(&self.access(), credentials, asked)
+    }
+
+    fn admit_in(
+        &self,
+        access: &AccessState,
+        credentials: &Credentials,
+        asked: RequestSummary<'_>,
+    ) -> Option<Result<Principal, ApiError>> {
         let secret = match credentials {
             Credentials::Token(secret) => secret,
             // The usual case in a cluster without tokens.
             Credentials::None if access.mode == AuthMode::Off => return Some(Ok(Principal::Anonymous)),
             Credentials::None => {
-                return Some(self.authorize(&access, Err(AuthError::Denied(Denial::Anonymous)), asked));
+                return Some(self.authorize(access, Err(AuthError::Denied(Denial::Anonymous)), asked));
             }
             Credentials::Malformed(problem) => {
-                return Some(self.authorize(&access, Err(AuthError::Malformed(*problem)), asked));
+                return Some(self.authorize(access, Err(AuthError::Malformed(*problem)), asked));
             }
         };
         let (id, token) = access.tokens.get_key_value(secret.id())?;
@@ -114,7 +122,7 @@ impl Authenticator {
             Err(_) => RequestSummary { user: &token.user, token: Some(id), ..asked },
         };
         let who = who.map_err(|denial| AuthError::from_denial(denial, secret.id(), &token.name));
-        Some(self.authorize(&access, who, asked))
+        Some(self.authorize(access, who, asked))
     }
 
     /// Like [`Self::admit`], but first waits until the node has applied all previously acknowledged writes.
@@ -134,14 +142,19 @@ impl Authenticator {
         if let Ok(view) = node.view(consistency, 0, deadline).await {
             view.with_state(|reading| self.refresh(reading.state()));
         }
-        self.admit_as_known(credentials, asked)
+        self.admit_as_known(&self.access(), credentials, asked)
     }
 
     /// Like [`Self::admit`], for a node that has caught up, so that a token that it does not know does not exist.
-    pub fn admit_as_known(&self, credentials: &Credentials, asked: RequestSummary<'_>) -> Result<Principal, ApiError> {
-        match self.admit(credentials, asked) {
+    pub(super) fn admit_as_known(
+        &self,
+        access: &AccessState,
+        credentials: &Credentials,
+        asked: RequestSummary<'_>,
+    ) -> Result<Principal, ApiError> {
+        match self.admit_in(access, credentials, asked) {
             Some(admitted) => admitted,
-            None => self.authorize(&self.access(), Err(AuthError::Denied(Denial::Unknown)), asked),
+            None => self.authorize(access, Err(AuthError::Denied(Denial::Unknown)), asked),
         }
     }
 

@@ -41,7 +41,8 @@ impl Authenticator {
     }
 
     /// Checks a read against the state that it is about to see. A node admits a request with the tokens that it knows
-    /// on arrival, and may apply changes to them while the request waits for the leader's commit index.
+    /// on arrival, and may apply changes to them while the request waits for the leader's commit index. The
+    /// authenticator's own copy of the tokens can lag behind the state, so it plays no part in this decision.
     pub fn authorize_read(
         &self,
         state: &State,
@@ -51,10 +52,7 @@ impl Authenticator {
         if self.is_authorized_in(state.access(), who) {
             return Ok(());
         }
-        if self.is_still_authorized(who) {
-            self.refresh(state);
-        }
-        match self.admit_as_known(credentials, asked)?.allows_as_much_as(who) {
+        match self.admit_as_known(state.access(), credentials, asked)?.allows_as_much_as(who) {
             true => Ok(()),
             false => Err(ApiError::new("busy", "the token's permissions changed during the request; retry")),
         }
