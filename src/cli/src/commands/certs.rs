@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct CertsArgs {
     #[command(subcommand)]
-    what: CertsCommand,
+    command: CertsCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -95,7 +95,7 @@ impl From<TlsError> for CliError {
 
 pub fn run(output: Console, args: CertsArgs) -> CliResult {
     let now = Clock::system().wall_ms() / 1000;
-    match args.what {
+    match args.command {
         CertsCommand::Init { directory, name, only_for } => {
             let authorities = ClusterCas::generate(&name, only_for.as_deref(), now)?;
             cert_dir::write_authorities(&directory, &authorities)?;
@@ -114,21 +114,21 @@ pub fn run(output: Console, args: CertsArgs) -> CliResult {
             if !host.is_empty() && nodes.len() > 1 {
                 return Err(CliError::usage("--host applies to a single node; specify only that node's directory"));
             }
-            let which = match () {
+            let scope = match () {
                 () if all => RenewalScope::All,
                 () if host.is_empty() => RenewalScope::ExpiringSoon,
                 () => RenewalScope::WithHosts(&host),
             };
-            renew(output, &ca, &nodes, which, now)
+            renew(output, &ca, &nodes, scope, now)
         }
         CertsCommand::Show { directory } => show(output, &directory, now),
     }
 }
 
-fn renew(output: Console, ca: &Path, nodes: &[PathBuf], which: RenewalScope<'_>, now: u64) -> CliResult {
+fn renew(output: Console, ca: &Path, nodes: &[PathBuf], scope: RenewalScope<'_>, now: u64) -> CliResult {
     let authorities = cert_dir::read_authorities(ca)?;
     for node in nodes {
-        let renewed = cert_dir::renew_node(node, &authorities, which, now)?;
+        let renewed = cert_dir::renew_node(node, &authorities, scope, now)?;
         for path in &renewed {
             output.line(&path.display().to_string())?;
         }

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct DrainArgs {
     #[command(subcommand)]
-    what: DrainCommand,
+    command: DrainCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -47,7 +47,7 @@ enum DrainCommand {
 }
 
 pub async fn run(context: &CliContext, args: DrainArgs) -> CliResult {
-    let (view, waits) = match args.what {
+    let (view, waits) = match args.command {
         DrainCommand::Status => (context.read("/v1/drain", &[]).await?, false),
         DrainCommand::On { reason, wait } => (set_drain(context, true, reason).await?, wait),
         DrainCommand::Off => (set_drain(context, false, None).await?, false),
@@ -83,7 +83,7 @@ struct Stats {
 
 /// Polls the job counts instead of each job, as `raftq wait` does. Each poll is one read for any number of jobs.
 async fn wait_until_drained(context: &CliContext) -> CliResult {
-    let (mut reported, mut report_at, mut holds) = (None, Instant::now(), BlockerReporter::default());
+    let (mut reported, mut report_at, mut blockers) = (None, Instant::now(), BlockerReporter::default());
     loop {
         let stats: Stats = context.read("/v1/stats", &[]).await?;
         let left = stats.remaining();
@@ -94,7 +94,7 @@ async fn wait_until_drained(context: &CliContext) -> CliResult {
             if reported != Some(left) {
                 context.output.note(&stats.describe());
             }
-            holds.report(context).await?;
+            blockers.report(context).await?;
             (reported, report_at) = (Some(left), Instant::now() + REPORT_INTERVAL);
         }
         if !context.pause_before_next(POLL_INTERVAL).await {

@@ -117,8 +117,8 @@ mod tests {
             let page = render_man_page(&Man::new(command.clone()), &command);
             let page = String::from_utf8(page).expect("text").replace("\\-", "-");
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(clap::Arg::get_long) {
-                let is_said = page.contains(&format!("--{flag}")) || flag == "help" || flag == "version";
-                assert!(is_said, "{}: --{flag} is not in: {page}", command.get_name());
+                let is_listed = page.contains(&format!("--{flag}")) || flag == "help" || flag == "version";
+                assert!(is_listed, "{}: --{flag} is not in: {page}", command.get_name());
             }
         }
     }

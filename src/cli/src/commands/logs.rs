@@ -305,14 +305,14 @@ struct LineSink<'a> {
 impl<'a> LineSink<'a> {
     fn new(context: &'a CliContext, name: StreamName, selection: &OutputFilter, head: Option<u64>) -> Self {
         let hides_control_lines = name == StreamName::Stdout && context.output.is_terminal();
-        let most = selection.tail.filter(|_| selection.pattern.is_some() || hides_control_lines);
+        let capacity = selection.tail.filter(|_| selection.pattern.is_some() || hides_control_lines);
         Self {
             context,
             is_error: name == StreamName::Stderr && selection.name.is_none(),
             control_lines: hides_control_lines.then(ControlLineFilter::default),
             matching: LineMatcher::new(selection.pattern.clone()),
             head,
-            last: most.map(|most| (VecDeque::new(), usize::try_from(most).unwrap_or(usize::MAX))),
+            last: capacity.map(|capacity| (VecDeque::new(), usize::try_from(capacity).unwrap_or(usize::MAX))),
         }
     }
 
@@ -327,7 +327,7 @@ impl<'a> LineSink<'a> {
     }
 
     fn take(&mut self, passed: &[u8]) -> Result<(), CliError> {
-        let Some((last, most)) = &mut self.last else {
+        let Some((last, capacity)) = &mut self.last else {
             let shown = self.head.as_mut().map_or(passed, |left| first_lines(passed, left));
             return self.print(shown);
         };
@@ -337,7 +337,7 @@ impl<'a> LineSink<'a> {
                 Some(previous) => previous.extend_from_slice(line),
                 None => last.push_back(line.to_vec()),
             }
-            if last.len() > *most {
+            if last.len() > *capacity {
                 last.pop_front();
             }
         }

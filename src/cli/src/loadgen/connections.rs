@@ -35,8 +35,8 @@ pub enum MultiplexedConnection {
 }
 
 pub struct LoopConnections {
-    manners: ConnectionOptions,
-    of: ConnectionMode,
+    options: ConnectionOptions,
+    mode: ConnectionMode,
 }
 
 enum ConnectionMode {
@@ -47,22 +47,22 @@ enum ConnectionMode {
 }
 
 impl LoopConnections {
-    pub fn dedicated(count: usize, manners: ConnectionOptions) -> Self {
+    pub fn dedicated(count: usize, options: ConnectionOptions) -> Self {
         Self {
-            manners,
-            of: ConnectionMode::Dedicated { connections: (0..count.max(1)).map(|_| None).collect(), current: 0 },
+            options,
+            mode: ConnectionMode::Dedicated { connections: (0..count.max(1)).map(|_| None).collect(), current: 0 },
         }
     }
 
-    pub fn shared(connection: &SharedConnection, manners: ConnectionOptions) -> Self {
-        Self { manners, of: ConnectionMode::Shared { connection: Rc::clone(connection), used: None } }
+    pub fn shared(connection: &SharedConnection, options: ConnectionOptions) -> Self {
+        Self { options, mode: ConnectionMode::Shared { connection: Rc::clone(connection), used: None } }
     }
 
     /// Selects the connection for a new request. Retries use the same connection.
     pub fn advance(&mut self) {
-        if let ConnectionMode::Dedicated { connections, current } = &mut self.of {
+        if let ConnectionMode::Dedicated { connections, current } = &mut self.mode {
             *current = (*current + 1) % connections.len();
-            connections[*current].take_if(|_| self.manners.reconnect);
+            connections[*current].take_if(|_| self.options.reconnect);
         }
     }
 
@@ -73,17 +73,17 @@ impl LoopConnections {
         node: &str,
         request: RawRequest<'_>,
     ) -> io::Result<PipelinedAnswer> {
-        match &mut self.of {
+        match &mut self.mode {
             ConnectionMode::Dedicated { connections, current } => {
                 let connection = match &mut connections[*current] {
                     Some(connection) => connection,
-                    none => none.insert(RawConnection::over(self.manners.open(target, node).await?)),
+                    none => none.insert(RawConnection::over(self.options.open(target, node).await?)),
                 };
-                let answer = connection.exchange(request).await?;
-                Ok(PipelinedAnswer { status: answer.status, leader: answer.leader, body: answer.body.to_vec() })
+                let response = connection.exchange(request).await?;
+                Ok(PipelinedAnswer { status: response.status, leader: response.leader, body: response.body.to_vec() })
             }
             ConnectionMode::Shared { connection, used } => {
-                match used.insert(self.manners.open_shared(connection, target, node).await?) {
+                match used.insert(self.options.open_shared(connection, target, node).await?) {
                     MultiplexedConnection::Pipelined(connection) => connection.exchange(request).await,
                     MultiplexedConnection::Http2(connection) => Box::pin(connection.exchange(request)).await,
                 }
@@ -93,7 +93,7 @@ impl LoopConnections {
 
     /// Closes the connection that was used last. Returns its node.
     pub fn close_last(&mut self) -> Option<String> {
-        match &mut self.of {
+        match &mut self.mode {
             ConnectionMode::Dedicated { connections, current } => {
                 connections[*current].take().map(|connection| connection.node().to_owned())
             }
@@ -132,11 +132,11 @@ impl ConnectionOptions {
             return Ok(connection);
         }
         let opened = self.open(target, node).await?;
-        let made = match self.http2 {
+        let connection = match self.http2 {
             true => MultiplexedConnection::Http2(Rc::new(Box::pin(Http2Connection::handshake(opened)).await?)),
             false => MultiplexedConnection::Pipelined(PipelinedConnection::over(opened)),
         };
-        Ok(shared.borrow_mut().insert(made).clone())
+        Ok(shared.borrow_mut().insert(connection).clone())
     }
 }
 

@@ -12,7 +12,7 @@ use super::samples::MeasurementWindow;
 /// Tracks the gaps between responses across all loops of a run.
 #[derive(Debug, Default)]
 pub struct DowntimeMeter {
-    last_answer: Cell<Option<Instant>>,
+    last_response: Cell<Option<Instant>>,
     longest: Cell<Duration>,
     /// The longest gap in each round of a drill.
     rounds: RefCell<Vec<Duration>>,
@@ -20,11 +20,11 @@ pub struct DowntimeMeter {
 
 impl DowntimeMeter {
     pub fn record_response(&self, now: Instant, window: MeasurementWindow) {
-        let last = self.last_answer.replace(Some(now)).filter(|last| window.contains(*last));
-        let Some(silence) = last.map(|last| now - last) else { return };
-        self.longest.set(self.longest.get().max(silence));
+        let last = self.last_response.replace(Some(now)).filter(|last| window.contains(*last));
+        let Some(gap) = last.map(|last| now - last) else { return };
+        self.longest.set(self.longest.get().max(gap));
         if let Some(round) = self.rounds.borrow_mut().last_mut() {
-            *round = silence.max(*round);
+            *round = gap.max(*round);
         }
     }
 
@@ -50,13 +50,13 @@ mod tests {
     fn downtime_is_attributed_to_round_in_which_it_ends() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let (silence, window) = (DowntimeMeter::default(), MeasurementWindow { from: start, to: at(9000) });
-        silence.record_response(at(0), window);
-        silence.record_response(at(20), window);
-        silence.begin_round();
-        silence.record_response(at(320), window);
-        silence.record_response(at(325), window);
+        let (downtime, window) = (DowntimeMeter::default(), MeasurementWindow { from: start, to: at(9000) });
+        downtime.record_response(at(0), window);
+        downtime.record_response(at(20), window);
+        downtime.begin_round();
+        downtime.record_response(at(320), window);
+        downtime.record_response(at(325), window);
         let longest = Duration::from_millis(300);
-        assert_eq!((silence.rounds(), silence.longest()), (vec![longest], longest));
+        assert_eq!((downtime.rounds(), downtime.longest()), (vec![longest], longest));
     }
 }

@@ -21,8 +21,8 @@ pub struct Http2Connection {
 
 impl Http2Connection {
     pub async fn handshake(NodeConnection { wire, node, headers }: NodeConnection) -> io::Result<Self> {
-        let made = http2::handshake(TokioExecutor::new(), TokioIo::new(wire)).await;
-        let (sender, connection) = made.map_err(io::Error::other)?;
+        let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(wire)).await;
+        let (sender, connection) = handshake.map_err(io::Error::other)?;
         // The task exits when the sender is dropped. Connection errors surface through the requests.
         tokio::spawn(connection);
         Ok(Self { sender, node, headers })
@@ -32,19 +32,19 @@ impl Http2Connection {
         self.sender.is_closed()
     }
 
-    pub async fn exchange(&self, asked: RawRequest<'_>) -> io::Result<PipelinedAnswer> {
-        let request = Request::builder().method(asked.method).uri(format!("http://{}{}", self.node, asked.path));
-        let own = [
-            asked.key.map(|key| ("idempotency-key", key)),
-            asked.local.then_some(("raftq-consistency", "local")),
-            (!asked.body.is_empty()).then_some(("content-type", "application/json")),
+    pub async fn exchange(&self, raw: RawRequest<'_>) -> io::Result<PipelinedAnswer> {
+        let request = Request::builder().method(raw.method).uri(format!("http://{}{}", self.node, raw.path));
+        let specific = [
+            raw.key.map(|key| ("idempotency-key", key)),
+            raw.local.then_some(("raftq-consistency", "local")),
+            (!raw.body.is_empty()).then_some(("content-type", "application/json")),
         ];
         let common = self.headers.lines().filter_map(|line| line.split_once(": "));
         let headers =
-            common.filter(|(name, _)| !name.eq_ignore_ascii_case("connection")).chain(own.into_iter().flatten());
+            common.filter(|(name, _)| !name.eq_ignore_ascii_case("connection")).chain(specific.into_iter().flatten());
         let request = headers.fold(request, |request, (name, value)| request.header(name, value));
-        let body = Full::new(Bytes::copy_from_slice(asked.body));
-        let request = request.header("raftq-timeout-ms", asked.timeout_ms).body(body).map_err(io::Error::other)?;
+        let body = Full::new(Bytes::copy_from_slice(raw.body));
+        let request = request.header("raftq-timeout-ms", raw.timeout_ms).body(body).map_err(io::Error::other)?;
         let (head, body) = self.sender.clone().send_request(request).await.map_err(io::Error::other)?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
         let location =

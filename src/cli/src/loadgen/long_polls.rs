@@ -66,10 +66,10 @@ impl LongPolls {
 
     async fn wait_until_pending(&mut self, target: &TargetCluster, leader: &str) -> Result<(), LoadError> {
         let count = self.tasks.len() as u64;
-        let give_up = Instant::now() + START_TIMEOUT;
+        let deadline = Instant::now() + START_TIMEOUT;
         while count > 0 && pending_count(target, leader).await? < count {
             self.check()?;
-            if Instant::now() >= give_up {
+            if Instant::now() >= deadline {
                 return Err(LoadError::TimedOut(format!("{count} requests should wait, and do not after a minute")));
             }
             tokio::time::sleep(POLL).await;
@@ -104,10 +104,10 @@ async fn repeat(mut connection: RawConnection, request: LongPoll) -> io::Result<
     loop {
         let LongPoll { method, path, body } = &request;
         let request = RawRequest { method, path, key: None, local: false, timeout_ms: WAIT_MS_MAX, body };
-        let answer = connection.exchange(request).await?;
-        if answer.status >= 300 {
-            let text = String::from_utf8_lossy(answer.body).into_owned();
-            return Err(io::Error::other(format!("{}: {text}", answer.status)));
+        let response = connection.exchange(request).await?;
+        if response.status >= 300 {
+            let text = String::from_utf8_lossy(response.body).into_owned();
+            return Err(io::Error::other(format!("{}: {text}", response.status)));
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct SendOptions {
     /// Whether the node serves reads from its local state.
     pub local: bool,
     /// How long to wait for a response before retrying.
-    pub answer_timeout: Duration,
+    pub response_timeout: Duration,
 }
 
 pub struct LoopClient<'a> {
@@ -74,8 +74,8 @@ impl<'a> LoopClient<'a> {
     /// Attempts a read once. Returns `None` if the read would need a retry, and `Some(Err(_))` if it was rejected.
     pub async fn try_read(&mut self, path: &str) -> Option<Result<Vec<u8>, ErrorBody>> {
         self.connections.advance();
-        let SendOptions { local, answer_timeout, .. } = self.options;
-        let timeout_ms = answer_timeout.as_millis() as u64;
+        let SendOptions { local, response_timeout, .. } = self.options;
+        let timeout_ms = response_timeout.as_millis() as u64;
         match self.send_once(RawRequest { method: &Method::GET, path, key: None, local, timeout_ms, body: b"" }).await {
             SendOutcome::Success(body) => Some(Ok(body)),
             SendOutcome::Rejected(error) => Some(Err(error)),
@@ -100,15 +100,15 @@ impl<'a> LoopClient<'a> {
         key: Option<&str>,
         body: &[u8],
     ) -> Result<Vec<u8>, LoadError> {
-        let give_up = Instant::now() + REQUEST_TIMEOUT;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         self.connections.advance();
         loop {
-            let timeout_ms = self.options.answer_timeout.as_millis() as u64;
+            let timeout_ms = self.options.response_timeout.as_millis() as u64;
             let request = RawRequest { method, path, key, local: self.options.local, timeout_ms, body };
             match self.send_once(request).await {
                 SendOutcome::Success(body) => return Ok(body),
                 SendOutcome::Rejected(error) => return Err(LoadError::Rejected(error)),
-                SendOutcome::Retry if Instant::now() >= give_up => {
+                SendOutcome::Retry if Instant::now() >= deadline => {
                     return Err(LoadError::TimedOut("the cluster did not answer for a minute; the run ends".into()));
                 }
                 SendOutcome::Retry => self.repeats += 1,
@@ -117,7 +117,7 @@ impl<'a> LoopClient<'a> {
     }
 
     async fn send_once(&mut self, request: RawRequest<'_>) -> SendOutcome {
-        match tokio::time::timeout(self.options.answer_timeout, self.exchange(request)).await {
+        match tokio::time::timeout(self.options.response_timeout, self.exchange(request)).await {
             Ok(Ok(sent)) => sent,
             Ok(Err(_)) | Err(_) => {
                 let node = self.connections.close_last().unwrap_or_else(|| self.node());
@@ -137,16 +137,16 @@ impl<'a> LoopClient<'a> {
 
     async fn exchange(&mut self, request: RawRequest<'_>) -> io::Result<SendOutcome> {
         let node = self.node();
-        let answer = self.connections.exchange(self.target, &node, request).await?;
-        if let (307, Some(leader)) = (answer.status, answer.leader) {
+        let response = self.connections.exchange(self.target, &node, request).await?;
+        if let (307, Some(leader)) = (response.status, response.leader) {
             self.target.set_leader(leader);
             self.connections.close_last();
             return Ok(SendOutcome::Retry);
         }
-        if answer.status < 300 {
-            return Ok(SendOutcome::Success(answer.body));
+        if response.status < 300 {
+            return Ok(SendOutcome::Success(response.body));
         }
-        let error = serde_json::from_slice::<ErrorEnvelope>(&answer.body).map_err(io::Error::other)?.error;
+        let error = serde_json::from_slice::<ErrorEnvelope>(&response.body).map_err(io::Error::other)?.error;
         match &*error.code {
             "no_leader" | "timeout" | "outcome_unknown" | "busy" => Err(io::Error::other(error.code)),
             _ => Ok(SendOutcome::Rejected(error)),

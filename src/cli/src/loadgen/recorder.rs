@@ -40,24 +40,24 @@ impl HistoryRecorder {
         self.history.now()
     }
 
-    /// Records a successful call that started at `begun`.
-    pub fn record_success(&self, job: JobId, begun: u64, ask: Operation) {
-        self.record(job, begun, ask, CallOutcome::Done);
+    /// Records a successful call that started at `started_at`.
+    pub fn record_success(&self, job: JobId, started_at: u64, operation: Operation) {
+        self.record(job, started_at, operation, CallOutcome::Done);
     }
 
-    fn record(&self, job: JobId, begun: u64, ask: Operation, outcome: CallOutcome) {
+    fn record(&self, job: JobId, started_at: u64, operation: Operation, outcome: CallOutcome) {
         if job.0.is_multiple_of(self.every) {
-            self.history.observations().record_job_call(job, (begun, self.now()), ask, Some(outcome));
+            self.history.observations().record_job_call(job, (started_at, self.now()), operation, Some(outcome));
         }
     }
 
     /// Reads from every member until the run stops.
-    pub async fn read(&self, target: &TargetCluster, stop: &StopSignal, answer_timeout: Duration) {
+    pub async fn read(&self, target: &TargetCluster, stop: &StopSignal, response_timeout: Duration) {
         let options = |member| SendOptions {
             receiver: Destination::Member(member),
             keys: KeyMode::None,
             local: false,
-            answer_timeout,
+            response_timeout,
         };
         let members = 0..target.members.len();
         let clients = members.map(|member| {
@@ -73,10 +73,10 @@ impl HistoryRecorder {
                 return;
             }
             let Some(job) = self.recent_job(round) else { continue };
-            let begun = self.now();
-            let answer = client.try_read(&format!("/v1/jobs/{job}")).await;
-            if let Some(outcome) = answer.and_then(|answer| status(answer.as_deref())) {
-                self.record(job, begun, Operation::Read, outcome);
+            let started_at = self.now();
+            let response = client.try_read(&format!("/v1/jobs/{job}")).await;
+            if let Some(outcome) = response.and_then(|response| status(response.as_deref())) {
+                self.record(job, started_at, Operation::Read, outcome);
             }
         }
     }
@@ -93,8 +93,8 @@ impl HistoryRecorder {
 }
 
 /// Extracts a job's status from a response. Errors other than `not_found` carry no information about the job.
-fn status(answer: Result<&[u8], &ErrorBody>) -> Option<CallOutcome> {
-    match answer {
+fn status(response: Result<&[u8], &ErrorBody>) -> Option<CallOutcome> {
+    match response {
         Ok(body) => {
             let read: ReadResponse = serde_json::from_slice(body).ok()?;
             CallOutcome::from_status(&read.status)

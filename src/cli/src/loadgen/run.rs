@@ -69,11 +69,11 @@ pub struct LoadConfig {
     /// The number of connections. `None` is one for each loop.
     pub connections: Option<usize>,
     pub keys: KeyMode,
-    pub manners: ConnectionOptions,
+    pub connection_options: ConnectionOptions,
     /// Whether nodes serve reads from their local state.
     pub local: bool,
     /// How long a loop waits for a response before retrying, possibly on another node.
-    pub answer_timeout: Duration,
+    pub response_timeout: Duration,
 }
 
 impl LoadConfig {
@@ -85,9 +85,9 @@ impl LoadConfig {
             payload: 200,
             connections: None,
             keys: KeyMode::Numbered,
-            manners: ConnectionOptions::default(),
+            connection_options: ConnectionOptions::default(),
             local,
-            answer_timeout: DISRUPTED_RESPONSE_TIMEOUT,
+            response_timeout: DISRUPTED_RESPONSE_TIMEOUT,
         }
     }
 }
@@ -97,12 +97,12 @@ impl LoadConfig {
 pub struct LoadRun<'a> {
     pub target: &'a TargetCluster,
     pub requests: &'a RequestFactory,
-    pub silence: &'a DowntimeMeter,
+    pub downtime: &'a DowntimeMeter,
     pub stop: &'a StopSignal,
     pub window: MeasurementWindow,
     pub load: LoadConfig,
     /// Records every operation on individual jobs ([`LoadConfig::single_jobs`]).
-    pub witness: Option<&'a HistoryRecorder>,
+    pub recorder: Option<&'a HistoryRecorder>,
 }
 
 impl LoadRun<'_> {
@@ -111,9 +111,9 @@ impl LoadRun<'_> {
         let before = cpu_time();
         let connections = self.load.connections.unwrap_or(in_flight);
         let shared: Vec<SharedConnection> = (0..connections.min(in_flight)).map(|_| Rc::default()).collect();
-        let connections = |number: usize| match connections < in_flight || self.load.manners.http2 {
-            true => LoopConnections::shared(&shared[number % shared.len()], self.load.manners),
-            false => LoopConnections::dedicated(connections.div_ceil(in_flight), self.load.manners),
+        let connections = |number: usize| match connections < in_flight || self.load.connection_options.http2 {
+            true => LoopConnections::shared(&shared[number % shared.len()], self.load.connection_options),
+            false => LoopConnections::dedicated(connections.div_ceil(in_flight), self.load.connection_options),
         };
         let mut loops: FuturesUnordered<_> =
             (0..in_flight).map(|number| LoadLoop::new(self, number, connections(number)).run()).collect();
@@ -122,7 +122,7 @@ impl LoadRun<'_> {
             samples.merge(ended?);
         }
         samples.window = self.window.to.min(Instant::now()).saturating_duration_since(self.window.from);
-        samples.longest_silence = self.silence.longest();
+        samples.longest_silence = self.downtime.longest();
         samples.client_cpu = cpu_time().saturating_sub(before);
         samples.sort();
         Ok(samples)
@@ -157,7 +157,7 @@ impl<'a> LoadLoop<'a> {
             receiver: run.load.mode.destination(number),
             keys: run.load.keys,
             local: run.load.local,
-            answer_timeout: run.load.answer_timeout,
+            response_timeout: run.load.response_timeout,
         };
         Self {
             run,
@@ -193,11 +193,11 @@ impl<'a> LoadLoop<'a> {
             let began = Instant::now();
             self.submit(0).await?;
             let claim = self.run.requests.claim(self.batch).to_string();
-            let begun = self.now();
+            let started_at = self.now();
             let claimed: ClaimAnswer = self.post("/v1/claim", claim.as_bytes(), 0).await?;
             self.samples.granted.extend(claimed.jobs.iter().map(|granted| granted.job.id.0));
             for granted in &claimed.jobs {
-                granted.lease.inspect(|lease| self.record(granted.job.id, begun, Operation::Grant(*lease)));
+                granted.lease.inspect(|lease| self.record(granted.job.id, started_at, Operation::Grant(*lease)));
             }
             self.finish(&claimed.jobs, false).await?;
             self.samples.record_round(self.run.window, began);
@@ -230,32 +230,32 @@ impl<'a> LoadLoop<'a> {
             round = round.wrapping_add(7919);
             let sent = Instant::now();
             let body = self.client.read(&path).await?;
-            self.run.silence.record_response(Instant::now(), self.run.window);
+            self.run.downtime.record_response(Instant::now(), self.run.window);
             self.samples.record_request(self.run.window, sent, jobs);
             requests::check_read(&body, jobs)?;
         }
         Ok(())
     }
 
-    /// Returns the witness's current timestamp, or 0 if there is no witness.
+    /// Returns the recorder's current timestamp, or 0 if there is no recorder.
     fn now(&self) -> u64 {
-        self.run.witness.map_or(0, HistoryRecorder::now)
+        self.run.recorder.map_or(0, HistoryRecorder::now)
     }
 
-    fn record(&self, job: JobId, begun: u64, ask: Operation) {
-        self.run.witness.inspect(|witness| witness.record_success(job, begun, ask));
+    fn record(&self, job: JobId, started_at: u64, operation: Operation) {
+        self.run.recorder.inspect(|recorder| recorder.record_success(job, started_at, operation));
     }
 
     /// Submits jobs and adds `counted` to the job total. Pass 0 if jobs are counted when they finish.
     async fn submit(&mut self, counted: u64) -> Result<(), LoadError> {
-        let (sent, begun) = (Instant::now(), self.now());
+        let (sent, started_at) = (Instant::now(), self.now());
         let body = self.client.post("/v1/jobs", &self.submission).await?;
-        self.run.silence.record_response(Instant::now(), self.run.window);
+        self.run.downtime.record_response(Instant::now(), self.run.window);
         self.samples.record_request(self.run.window, sent, counted);
         for result in decode::<SubmitAnswer>(&body)?.results {
             let id = requests::submitted_id(result)?;
             self.samples.submitted.push(id);
-            self.record(JobId(id), begun, Operation::Submit);
+            self.record(JobId(id), started_at, Operation::Submit);
         }
         self.run.stop.count_submitted(self.batch);
         Ok(())
@@ -276,28 +276,29 @@ impl<'a> LoadLoop<'a> {
         if take_next {
             request["claim"] = self.run.requests.claim(self.batch);
         }
-        let begun = self.now();
-        let answer: LeasesAnswer = self.post("/v1/leases", request.to_string().as_bytes(), finished).await?;
-        for (held, result) in held.iter().zip(answer.results) {
+        let started_at = self.now();
+        let response: LeasesAnswer = self.post("/v1/leases", request.to_string().as_bytes(), finished).await?;
+        for (held, result) in held.iter().zip(response.results) {
             match result.error {
                 None => {
                     self.samples.finished.push(held.job.id.0);
-                    held.lease
-                        .inspect(|lease| self.record(held.job.id, begun, Operation::End(*lease, FinishKind::Success)));
+                    held.lease.inspect(|lease| {
+                        self.record(held.job.id, started_at, Operation::End(*lease, FinishKind::Success))
+                    });
                 }
                 Some(error) => return Err(LoadError::Rejected(error)),
             }
         }
-        self.samples.granted.extend(answer.jobs.iter().map(|granted| granted.job.id.0));
-        Ok(answer.jobs)
+        self.samples.granted.extend(response.jobs.iter().map(|granted| granted.job.id.0));
+        Ok(response.jobs)
     }
 
     async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &[u8], jobs: u64) -> Result<T, LoadError> {
         let sent = Instant::now();
-        let answer = self.client.post(path, body).await?;
-        self.run.silence.record_response(Instant::now(), self.run.window);
+        let response = self.client.post(path, body).await?;
+        self.run.downtime.record_response(Instant::now(), self.run.window);
         self.samples.record_request(self.run.window, sent, jobs);
-        decode(&answer)
+        decode(&response)
     }
 }
 

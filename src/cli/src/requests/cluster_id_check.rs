@@ -13,15 +13,15 @@ const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Runs a command, and prints a warning if its nodes belong to different clusters.
 pub async fn with_cluster_id_check<T>(client: Client, output: Console, command: impl Future<Output = T>) -> T {
-    let (mut command, mut asking) = (pin!(command), pin!(client.clusters()));
+    let (mut command, mut lookup) = (pin!(command), pin!(client.clusters()));
     tokio::select! {
         outcome = command.as_mut() => {
-            if let Ok(clusters) = timeout(TIMEOUT, asking).await {
+            if let Ok(clusters) = timeout(TIMEOUT, lookup).await {
                 warn(output, &clusters);
             }
             outcome
         }
-        clusters = asking.as_mut() => {
+        clusters = lookup.as_mut() => {
             warn(output, &clusters);
             command.await
         }
@@ -35,11 +35,11 @@ fn warn(output: Console, clusters: &BTreeMap<String, Vec<String>>) {
 }
 
 fn warning(clusters: &BTreeMap<String, Vec<String>>) -> String {
-    let told: Vec<String> = clusters.iter().map(|(id, nodes)| format!("{id} ({})", nodes.join(", "))).collect();
+    let descriptions: Vec<String> = clusters.iter().map(|(id, nodes)| format!("{id} ({})", nodes.join(", "))).collect();
     format!(
         "the nodes that were named belong to different clusters: {}. This command may have gone to either: name the nodes of one \
          cluster only, with --server or RAFTQ_SERVER",
-        told.join(" and ")
+        descriptions.join(" and ")
     )
 }
 
@@ -49,8 +49,8 @@ mod tests {
 
     #[test]
     fn warning_lists_each_cluster_and_its_nodes() {
-        let of = |id: &str, nodes: &[&str]| (id.to_owned(), nodes.iter().map(ToString::to_string).collect());
-        let said = warning(&BTreeMap::from([of("aa", &["a:1", "b:1"]), of("bb", &["c:1"])]));
-        assert!(said.contains("different clusters: aa (a:1, b:1) and bb (c:1)."), "{said}");
+        let cluster = |id: &str, nodes: &[&str]| (id.to_owned(), nodes.iter().map(ToString::to_string).collect());
+        let text = warning(&BTreeMap::from([cluster("aa", &["a:1", "b:1"]), cluster("bb", &["c:1"])]));
+        assert!(text.contains("different clusters: aa (a:1, b:1) and bb (c:1)."), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Reads a command's output stream in pieces from any node. Each piece carries its offset, so a reader can resume after
+//! Reads a command's output stream in chunks from any node. Each chunk carries its offset, so a reader can resume after
 //! a failure and detect gaps.
 
 use std::{cmp::Ordering, collections::VecDeque};
@@ -108,15 +108,15 @@ impl OutputStream {
         match self.fetch(context, range).await? {
             // The entire range is missing.
             StreamChunk::Empty { next: Some(next), .. } => self.fetch(context, ByteRange::From(next)).await,
-            piece => Ok(piece),
+            chunk => Ok(chunk),
         }
     }
 
     async fn fetch(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
         if self.of.lease.is_some() {
-            let asked = self.send_request(context, [("lease", self.of.lease)], range).await;
-            if !asked.as_ref().is_err_and(|failure| rejects_field(failure, "lease")) {
-                return asked;
+            let outcome = self.send_request(context, [("lease", self.of.lease)], range).await;
+            if !outcome.as_ref().is_err_and(|failure| rejects_field(failure, "lease")) {
+                return outcome;
             }
         }
         self.send_request(context, [("op", self.of.op), ("attempt", self.of.number)], range).await
@@ -139,7 +139,7 @@ impl OutputStream {
         let call = context
             .apply_consistency(Call::read(path, context.deadline_between_polls()).with_range(range).of_new_versions());
         match context.client.call(call).await.map_err(CliError::from) {
-            Ok(answer) => Ok(chunk_from_response(answer)),
+            Ok(response) => Ok(chunk_from_response(response)),
             Err(failure) => match failure.rejection() {
                 Some(error) if rejects_field(&failure, "range") => Ok(chunk_from_error(error)),
                 // `not_found` without details means that the node does not have this route.
@@ -173,7 +173,7 @@ pub async fn find_last_lines(
             return Ok((begins.unwrap_or(0), attempt));
         }
         attempt = attempt.or(of);
-        // The next piece must come from the same attempt.
+        // The next chunk must come from the same attempt.
         stream.of = of.unwrap_or(stream.of);
         let is_end = |at: usize| begins.is_none() && at + 1 == bytes.len();
         let ends = (0..bytes.len()).rev().filter(|at| bytes[*at] == b'\n' && !is_end(*at));
@@ -219,18 +219,18 @@ pub async fn find_last_matches(
 struct MatchOffsets {
     at: u64,
     /// The current incomplete line.
-    begun: Vec<u8>,
+    partial_line: Vec<u8>,
     found: VecDeque<u64>,
 }
 
 impl MatchOffsets {
     fn scan(&mut self, begins: u64, bytes: &[u8], lines: u64, pattern: &Regex) {
         if begins > self.at {
-            self.begun.clear();
+            self.partial_line.clear();
         }
         self.at = begins;
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.begun.extend_from_slice(part);
+            self.partial_line.extend_from_slice(part);
             self.at += part.len() as u64;
             if part.ends_with(b"\n") {
                 self.finish_line(lines, pattern);
@@ -240,10 +240,12 @@ impl MatchOffsets {
 
     /// Completes the current line, at a newline or at the end of the stream.
     fn finish_line(&mut self, lines: u64, pattern: &Regex) {
-        if !self.begun.is_empty() && pattern.is_match(self.begun.strip_suffix(b"\n").unwrap_or(&self.begun)) {
-            self.found.push_back(self.at - self.begun.len() as u64);
+        if !self.partial_line.is_empty()
+            && pattern.is_match(self.partial_line.strip_suffix(b"\n").unwrap_or(&self.partial_line))
+        {
+            self.found.push_back(self.at - self.partial_line.len() as u64);
         }
-        self.begun.clear();
+        self.partial_line.clear();
         if self.found.len() as u64 > lines {
             self.found.pop_front();
         }
@@ -251,7 +253,7 @@ impl MatchOffsets {
 
     /// Returns the offset of the first retained match, or of the next line if nothing matched.
     fn start_offset(&self) -> u64 {
-        self.found.front().copied().unwrap_or(self.at - self.begun.len() as u64)
+        self.found.front().copied().unwrap_or(self.at - self.partial_line.len() as u64)
     }
 }
 
@@ -270,8 +272,8 @@ pub fn warn_unreachable_members(context: &CliContext, job: u64, members: &str) {
         .note(&format!("part of the output of job {job} is missing: node {members} may have it, but does not respond"));
 }
 
-fn chunk_from_response(answer: Answer) -> StreamChunk {
-    let header = |name: &str| answer.headers.get(name).and_then(|value| value.to_str().ok());
+fn chunk_from_response(response: Answer) -> StreamChunk {
+    let header = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok());
     let lease = header("raftq-lease").and_then(|lease| lease.parse().ok());
     let numbers = header("raftq-attempt").and_then(|of| of.split_once('.'));
     let of = numbers.map(|(op, number)| AttemptRef { op: op.parse().ok(), number: number.parse().ok(), lease });
@@ -280,10 +282,10 @@ fn chunk_from_response(answer: Answer) -> StreamChunk {
     let begins = place.and_then(|(range, _)| range.split('-').next()?.parse().ok()).unwrap_or(0);
     let total = match place {
         Some((_, total)) => total.parse().ok(),
-        None => Some(answer.body.len() as u64),
+        None => Some(response.body.len() as u64),
     };
     let absent = header("raftq-unasked").map(str::to_owned);
-    StreamChunk::Bytes { begins, bytes: answer.body, total, of, absent }
+    StreamChunk::Bytes { begins, bytes: response.body, total, of, absent }
 }
 
 #[cfg(test)]
@@ -319,7 +321,7 @@ mod tests {
                 for chunk in text.chunks(size) {
                     matches.scan(matches.at, chunk, lines, &pattern);
                 }
-                assert_eq!(matches.start_offset(), begin, "{lines} lines in pieces of {size}");
+                assert_eq!(matches.start_offset(), begin, "{lines} lines in chunks of {size}");
             }
         }
     }

@@ -59,24 +59,24 @@ impl CliContext {
     pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, CliError>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
-            let answer: BulkAnswer = self.write(Method::POST, "/v1/jobs/bulk", &request).await?;
-            let next = answer.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
-            Ok::<_, CliError>(Some((answer, next)))
+            let response: BulkAnswer = self.write(Method::POST, "/v1/jobs/bulk", &request).await?;
+            let next = response.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
+            Ok::<_, CliError>(Some((response, next)))
         })
     }
 
-    /// Queries each node's local state concurrently. `patience` is how long to retry failed connections.
+    /// Queries each node's local state concurrently. `connect_timeout` is how long to retry failed connections.
     pub async fn query_each_node(
         &self,
         servers: &[String],
         path: &str,
-        patience: Duration,
+        connect_timeout: Duration,
     ) -> Vec<Result<Value, ClientError>> {
         let deadline = self.deadline().min(Instant::now() + NODE_TIMEOUT);
-        let asked = servers.iter().map(|server| async move {
-            let client = self.client.for_node(server, patience)?;
+        let requests = servers.iter().map(|server| async move {
+            let client = self.client.for_node(server, connect_timeout)?;
             client.call(Call::read(path, deadline).local()).await?.json()
         });
-        join_all(asked).await
+        join_all(requests).await
     }
 }

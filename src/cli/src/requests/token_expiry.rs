@@ -12,15 +12,15 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Default)]
 pub struct ExpiryWarning {
-    said_at: Option<Instant>,
+    printed_at: Option<Instant>,
 }
 
 impl ExpiryWarning {
     /// Prints the reminder at most once a day.
     pub fn print_if_due(&mut self, client: &Client, output: Console) {
         let Some((id, at)) = client.expiring_token() else { return };
-        if self.said_at.is_none_or(|said| said.elapsed() >= REPEAT_INTERVAL) {
-            self.said_at = Some(Instant::now());
+        if self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= REPEAT_INTERVAL) {
+            self.printed_at = Some(Instant::now());
             output.note(&expiry_message(&id, at));
         }
     }

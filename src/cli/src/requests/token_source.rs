@@ -29,8 +29,8 @@ pub fn add_source_hint(failure: CliError, common: &GlobalArgs) -> CliError {
     match failure {
         CliError::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
             let source = find_with_source(common).ok().flatten().map(|(_, source)| source);
-            let told = source.map(|source| format!(" (the token is from {source})")).unwrap_or_default();
-            CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &told, ..error }))
+            let hint = source.map(|source| format!(" (the token is from {source})")).unwrap_or_default();
+            CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &hint, ..error }))
         }
         failure => failure,
     }

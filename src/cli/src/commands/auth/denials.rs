@@ -12,20 +12,20 @@ use crate::{context::CliContext, error::CliError};
 /// Returns the `GET /v1/auth` response with the rejections of all known nodes. The response stays JSON, because
 /// `--json` also prints the fields that newer nodes add.
 pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliError> {
-    let mut answer: Value = context.read("/v1/auth", &[]).await?;
-    if AuthResponse::deserialize(&answer).map_err(anyhow::Error::from)?.refused.is_none() || context.is_local() {
-        return Ok(answer);
+    let mut response: Value = context.read("/v1/auth", &[]).await?;
+    if AuthResponse::deserialize(&response).map_err(anyhow::Error::from)?.refused.is_none() || context.is_local() {
+        return Ok(response);
     }
     let servers = context.servers();
     let mut lists = Vec::new();
-    for (server, seen) in servers.iter().zip(context.query_each_node(&servers, "/v1/auth", Duration::ZERO).await) {
-        match seen {
-            Ok(mut seen) => lists.push(seen["refused"].take()),
+    for (server, outcome) in servers.iter().zip(context.query_each_node(&servers, "/v1/auth", Duration::ZERO).await) {
+        match outcome {
+            Ok(mut outcome) => lists.push(outcome["refused"].take()),
             Err(error) => context.output.note(&format!("cannot list the requests that {server} denied: {error}")),
         }
     }
-    answer["refused"] = merge_denials(&lists);
-    Ok(answer)
+    response["refused"] = merge_denials(&lists);
+    Ok(response)
 }
 
 /// One entry for each request, with the sum of its counts.

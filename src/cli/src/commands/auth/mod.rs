@@ -53,16 +53,16 @@ pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
         return Ok(ExitKind::Ok);
     }
     let view: AuthResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
-    let whole =
+    let record =
         [vec![("tokens", view.mode.clone())], view.you.as_ref().map(describe_identity).unwrap_or_default()].concat();
-    context.output.record(&whole)?;
+    context.output.record(&record)?;
     if view.you.as_ref().is_some_and(is_queue_restricted) {
         context.output.note("this token cannot set limits or change other settings that apply to all queues");
     }
     let refused = view.refused.unwrap_or_default();
     if !refused.is_empty() {
-        let said = if view.mode == "require" { "refused" } else { "would be refused" };
-        context.output.note(said);
+        let heading = if view.mode == "require" { "refused" } else { "would be refused" };
+        context.output.note(heading);
         let row = |entry: &DenialView| {
             let DenialView { request, times } = entry;
             let DeniedRequestView { user, method, path, reason, .. } = request;

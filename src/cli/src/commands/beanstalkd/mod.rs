@@ -231,9 +231,9 @@ fn serve(common: &GlobalArgs, args: &BeanstalkdArgs, bound: BoundSocket, token: 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let stop = CancellationToken::new();
-        let (mut ending, stopping) = (TerminationSignals::listen()?, stop.clone());
+        let (mut signals, stopping) = (TerminationSignals::listen()?, stop.clone());
         tokio::spawn(async move {
-            ending.next().await;
+            signals.next().await;
             stopping.cancel();
         });
         systemd::notify("READY=1");
@@ -246,9 +246,9 @@ fn serve(common: &GlobalArgs, args: &BeanstalkdArgs, bound: BoundSocket, token: 
 
 /// Returns a future that resolves on SIGUSR1.
 fn drain_signal() -> std::io::Result<LifecycleEvent> {
-    let mut told = signal(SignalKind::user_defined1())?;
+    let mut signals = signal(SignalKind::user_defined1())?;
     Ok(Box::pin(async move {
-        told.recv().await;
+        signals.recv().await;
     }))
 }
 
@@ -263,19 +263,19 @@ fn serve_standalone(args: &BeanstalkdArgs, bound: BoundSocket) -> CliResult {
     };
     // The embedded cluster has no other worker with this name.
     let options = BridgeOptions { owns_cluster: true, ..args.options("beanstalkd".to_owned()) };
-    let beside = move |inside: EmbeddedNode| -> LifecycleEvent {
+    let sidecar = move |embedded: EmbeddedNode| -> LifecycleEvent {
         Box::pin(async move {
-            if let Err(failure) = serve_as_sidecar(inside, bound, options).await {
+            if let Err(failure) = serve_as_sidecar(embedded, bound, options).await {
                 tracing::error!(%failure, "cannot serve clients");
             }
         })
     };
-    node::serve_embedded(data_dir, args.log_level(), Box::new(beside)).map_err(CliError::Server)?;
+    node::serve_embedded(data_dir, args.log_level(), Box::new(sidecar)).map_err(CliError::Server)?;
     Ok(ExitKind::Ok)
 }
 
-async fn serve_as_sidecar(inside: EmbeddedNode, bound: BoundSocket, options: BridgeOptions) -> Result<(), CliError> {
-    let EmbeddedNode { api, mut serves, mut phase } = inside;
+async fn serve_as_sidecar(embedded: EmbeddedNode, bound: BoundSocket, options: BridgeOptions) -> Result<(), CliError> {
+    let EmbeddedNode { api, mut serves, mut phase } = embedded;
     let client = build_client(vec![api], None, None, None)?;
     let started = Box::pin(async move { drop(serves.wait_for(|serves| *serves).await) });
     let stop = CancellationToken::new();

@@ -115,13 +115,13 @@ impl LoadArgs {
                 (false, true) => KeyMode::Random,
                 (false, false) => KeyMode::Numbered,
             },
-            manners: ConnectionOptions {
+            connection_options: ConnectionOptions {
                 usual_headers: self.usual_headers,
                 http2: self.http2,
                 reconnect: self.reconnect,
             },
             local,
-            answer_timeout: RESPONSE_TIMEOUT,
+            response_timeout: RESPONSE_TIMEOUT,
         }
     }
 

@@ -45,34 +45,34 @@ pub struct DrillArgs {
 pub async fn run(context: &CliContext, args: DrillArgs) -> CliResult {
     let target = TargetCluster::discover(&context.client, context.deadline()).await?;
     let requests = RequestFactory::random();
-    let (silence, stop) = (DowntimeMeter::default(), StopSignal::default());
+    let (downtime, stop) = (DowntimeMeter::default(), StopSignal::default());
     // The number of rounds limits the run, so the window has no deadline.
     let window = MeasurementWindow::new(Instant::now(), None);
     let load = LoadConfig::single_jobs(context.is_local());
-    let witness = HistoryRecorder::for_duration(args.pause * (2 * args.rounds + 1));
+    let recorder = HistoryRecorder::for_duration(args.pause * (2 * args.rounds + 1));
     let (target, requests) = (&target, &requests);
-    let run = LoadRun { target, requests, silence: &silence, stop: &stop, window, load, witness: Some(&witness) };
-    let disturbing = async {
-        let disturbed = disrupt_leader(context, &args, &silence).await;
+    let run = LoadRun { target, requests, downtime: &downtime, stop: &stop, window, load, recorder: Some(&recorder) };
+    let disruption = async {
+        let disruption_result = disrupt_leader(context, &args, &downtime).await;
         stop.set();
-        disturbed
+        disruption_result
     };
-    let reading = witness.read(target, &stop, load.answer_timeout);
-    let (samples, disturbed, ()) = futures::join!(run.execute(args.in_flight), disturbing, reading);
+    let reading = recorder.read(target, &stop, load.response_timeout);
+    let (samples, disruption_result, ()) = futures::join!(run.execute(args.in_flight), disruption, reading);
     let samples = samples?;
-    disturbed?;
+    disruption_result?;
     let missing = fixtures::count_missing(context, &samples).await?;
     fixtures::delete(context, requests).await;
-    let verdict = witness.check_history();
-    verdict.as_ref().err().inspect(|broken| context.output.note(broken));
-    print(context, &silence.rounds(), &samples, [missing, u64::from(verdict.is_err())])
+    let history_check = recorder.check_history();
+    history_check.as_ref().err().inspect(|broken| context.output.note(broken));
+    print(context, &downtime.rounds(), &samples, [missing, u64::from(history_check.is_err())])
 }
 
-async fn disrupt_leader(context: &CliContext, args: &DrillArgs, silence: &DowntimeMeter) -> Result<(), CliError> {
+async fn disrupt_leader(context: &CliContext, args: &DrillArgs, downtime: &DowntimeMeter) -> Result<(), CliError> {
     let progress = context.output.progress(Some(u64::from(args.rounds)), "rounds");
     for _ in 0..args.rounds {
         tokio::time::sleep(args.pause).await;
-        silence.begin_round();
+        downtime.begin_round();
         match &args.disturb {
             Some(line) => run_shell(line).await?,
             None => drop(context.post("/v1/cluster/transfer", &json!({})).await?),
@@ -93,12 +93,12 @@ async fn run_shell(line: &str) -> Result<(), CliError> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(CliError::usage(format!("`{line}` failed ({}): {}", output.status, said.lines().last().unwrap_or(""))))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(CliError::usage(format!("`{line}` failed ({}): {}", output.status, stderr.lines().last().unwrap_or(""))))
 }
 
 fn print(context: &CliContext, gaps: &[Duration], samples: &Samples, [missing, broken]: [u64; 2]) -> CliResult {
-    let twice = count_duplicate_grants(samples);
+    let duplicate_grants = count_duplicate_grants(samples);
     let milliseconds: Vec<u64> = gaps.iter().map(|gap| gap.as_millis() as u64).collect();
     let (median, longest) = (median(&milliseconds), milliseconds.iter().max().copied().unwrap_or(0));
     let counts = [
@@ -106,7 +106,7 @@ fn print(context: &CliContext, gaps: &[Duration], samples: &Samples, [missing, b
         ("finished", samples.finished.len() as u64),
         ("repeats", samples.repeats),
         ("missing", missing),
-        ("granted twice", twice),
+        ("granted twice", duplicate_grants),
         ("broken promises", broken),
         ("median gap ms", median),
         ("longest gap ms", longest),
@@ -122,7 +122,7 @@ fn print(context: &CliContext, gaps: &[Duration], samples: &Samples, [missing, b
         let record: Vec<(&str, String)> = counts.iter().map(|(name, count)| (*name, count.to_string())).collect();
         context.output.record(&record)?;
     }
-    Ok(ExitKind::ok_if(missing == 0 && twice == 0 && broken == 0))
+    Ok(ExitKind::ok_if(missing == 0 && duplicate_grants == 0 && broken == 0))
 }
 
 fn count_duplicate_grants(samples: &Samples) -> u64 {

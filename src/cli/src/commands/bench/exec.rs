@@ -29,8 +29,8 @@ pub struct ExecArgs {
     #[arg(long, value_name = "N", default_value_t = 2000)]
     jobs: u64,
     /// Fail if the commands have not finished within this time
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::parse_duration)]
-    patience: Duration,
+    #[arg(long = "patience", value_name = "TIME", default_value = "5m", value_parser = units::parse_duration)]
+    time_limit: Duration,
     /// Resize the pool to this many slots during the run [default: the current size]
     #[arg(long, value_name = "N")]
     pool_size: Option<u32>,
@@ -47,11 +47,11 @@ pub async fn run(context: &CliContext, args: ExecArgs) -> CliResult {
     let pool: PoolView = context.read("/v1/pool", &[]).await?;
     let Some(size) = args.pool_size else { return measure(context, &args, &pool).await };
     // From here on, a signal stops only the measurement, so that the pool's original size is restored.
-    let mut ending = TerminationSignals::listen()?;
+    let mut signals = TerminationSignals::listen()?;
     let measured = async { measure(context, &args, &resize(context, size).await?).await };
     let outcome = tokio::select! {
         outcome = measured => outcome,
-        signal = ending.next() => Ok(signal_exit_code(signal)),
+        signal = signals.next() => Ok(signal_exit_code(signal)),
     };
     resize(context, pool.size).await?;
     outcome
@@ -71,14 +71,14 @@ async fn measure(context: &CliContext, args: &ExecArgs, pool: &PoolView) -> CliR
     let Some(queue) = pool.queues.first().filter(|_| pool.active && pool.size > 0) else {
         return Err(CliError::usage("the pool is not active; run `raftq pool activate` and `raftq pool resize N`"));
     };
-    let bare = baseline_rate(&args.command, pool.size as usize)?;
+    let baseline = baseline_rate(&args.command, pool.size as usize)?;
     let group = format!("bench-{:08x}", rand::random::<u32>());
     let began = Instant::now();
     let last = submit(context, args, queue, &group).await?;
-    let ended = wait_until_finished(context, last, &group, began + args.patience).await?;
+    let ended = wait_until_finished(context, last, &group, began + args.time_limit).await?;
     let seconds = (ended - began).as_secs_f64();
     let successes = count(context, &group, "success", args.jobs).await?;
-    print(context, args, pool.size, args.jobs as f64 / seconds, bare, args.jobs - successes)?;
+    print(context, args, pool.size, args.jobs as f64 / seconds, baseline, args.jobs - successes)?;
     Ok(ExitKind::ok_if(successes == args.jobs))
 }
 
@@ -90,9 +90,9 @@ async fn submit(context: &CliContext, args: &ExecArgs, queue: &str, group: &str)
     while left > 0 {
         let chunk = left.min(CHUNK);
         let request = json!({ "jobs": vec![&spec; chunk as usize] });
-        let answer: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
-        last = answer.results.last().and_then(|result| result.id).map(|id| id.0);
-        if let Some(error) = answer.results.into_iter().find_map(|result| result.error) {
+        let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
+        last = response.results.last().and_then(|result| result.id).map(|id| id.0);
+        if let Some(error) = response.results.into_iter().find_map(|result| result.error) {
             return Err(CliError::Rejected(error));
         }
         left -= chunk;
@@ -106,11 +106,11 @@ async fn wait_until_finished(
     context: &CliContext,
     last: Option<u64>,
     group: &str,
-    patience: Instant,
+    deadline: Instant,
 ) -> Result<Instant, CliError> {
     const LIVE: &str = "queued,delayed,blocked,reserved,running,canceling";
     if let Some(id) = last
-        && let Ok(settled) = tokio::time::timeout_at(patience, wait::wait_until_settled(context, id)).await
+        && let Ok(settled) = tokio::time::timeout_at(deadline, wait::wait_until_settled(context, id)).await
     {
         settled?;
     }
@@ -119,29 +119,29 @@ async fn wait_until_finished(
         if count(context, group, LIVE, 1).await? == 0 {
             return Ok(now);
         }
-        if now >= patience {
+        if now >= deadline {
             return Err(CliError::TimedOut("some commands have not finished; see `raftq list`".into()));
         }
         tokio::time::sleep(POLL).await;
     }
 }
 
-/// Counts the group's jobs that have one of these statuses, up to `most`.
-async fn count(context: &CliContext, group: &str, status: &str, most: u64) -> Result<u64, CliError> {
+/// Counts the group's jobs that have one of these statuses, up to `limit`.
+async fn count(context: &CliContext, group: &str, status: &str, limit: u64) -> Result<u64, CliError> {
     let query = vec![
         ("group", group.to_owned()),
         ("status", status.to_owned()),
         ("fields", "id".to_owned()),
-        ("limit", most.min(CHUNK).to_string()),
+        ("limit", limit.min(CHUNK).to_string()),
     ];
     let mut pages = pin!(context.list_jobs::<Value>(query));
     let mut found = 0;
-    while found < most
+    while found < limit
         && let Some(jobs) = pages.try_next().await?
     {
         found += jobs.len() as u64;
     }
-    Ok(found.min(most))
+    Ok(found.min(limit))
 }
 
 /// Measures the commands per second of `threads` loops that only start a command and wait for it.
@@ -171,12 +171,19 @@ fn baseline_loop(command: &[String], end: WallInstant) -> Result<u64, CliError> 
     Ok(runs)
 }
 
-fn print(context: &CliContext, args: &ExecArgs, size: u32, rate: f64, bare: f64, failed: u64) -> Result<(), CliError> {
-    let share = rate / bare;
+fn print(
+    context: &CliContext,
+    args: &ExecArgs,
+    size: u32,
+    rate: f64,
+    baseline: f64,
+    failed: u64,
+) -> Result<(), CliError> {
+    let share = rate / baseline;
     if context.output.is_json() {
         let report = json!({
             "mode": "exec", "command": args.command, "jobs": args.jobs, "pool_size": size, "commands_per_s": rate.round(),
-            "bare_loop_per_s": bare.round(), "share": (share * 100.0).round() / 100.0, "failed": failed,
+            "bare_loop_per_s": baseline.round(), "share": (share * 100.0).round() / 100.0, "failed": failed,
         });
         return Ok(context.output.json(&report)?);
     }
@@ -185,7 +192,7 @@ fn print(context: &CliContext, args: &ExecArgs, size: u32, rate: f64, bare: f64,
         ("jobs", args.jobs.to_string()),
         ("pool size", size.to_string()),
         ("commands/s", format!("{rate:.0}")),
-        ("bare loop/s", format!("{bare:.0}")),
+        ("bare loop/s", format!("{baseline:.0}")),
         ("share", format!("{:.0} %", share * 100.0)),
         ("failed", failed.to_string()),
     ])?)

@@ -46,8 +46,8 @@ async fn submit(context: &CliContext, queue: &str, count: u64, payload: usize) -
     while (ids.len() as u64) < count {
         let chunk = (count - ids.len() as u64).min(CHUNK as u64);
         let request = submission(queue, chunk, payload);
-        let answer: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
-        for result in answer.results {
+        let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
+        for result in response.results {
             ids.push(submitted_id(result)?);
         }
         progress.inc(chunk);

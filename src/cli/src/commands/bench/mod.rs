@@ -60,9 +60,9 @@ async fn measure(
     let mut waiting = start_long_polls(context, target, args, &requests).await?;
     let length = args.total.is_none().then_some(args.duration);
     let window = MeasurementWindow::new(Instant::now() + args.warm_up, length);
-    let (silence, stop) = (DowntimeMeter::default(), StopSignal::after_submissions(args.total));
+    let (downtime, stop) = (DowntimeMeter::default(), StopSignal::after_submissions(args.total));
     let load = args.load(mode, context.is_local());
-    let run = LoadRun { target, requests: &requests, silence: &silence, stop: &stop, window, load, witness: None };
+    let run = LoadRun { target, requests: &requests, downtime: &downtime, stop: &stop, window, load, recorder: None };
     let samples = run.execute(in_flight).await?;
     waiting.check()?;
     drop(waiting);

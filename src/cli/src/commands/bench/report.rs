@@ -113,7 +113,7 @@ pub struct RunReport {
 impl RunReport {
     pub fn new(in_flight: usize, args: &LoadArgs, samples: Samples, missing: u64) -> Self {
         let seconds = samples.window.as_secs_f64();
-        let whole = (args.warm_up + samples.window).as_secs_f64();
+        let total_seconds = (args.warm_up + samples.window).as_secs_f64();
         Self {
             in_flight,
             requests_per_s: (samples.requests as f64 / seconds).round(),
@@ -127,7 +127,7 @@ impl RunReport {
             repeats: samples.repeats,
             acknowledged: samples.submitted.len(),
             missing,
-            client_cores: (samples.client_cpu.as_secs_f64() / whole * 100.0).round() / 100.0,
+            client_cores: (samples.client_cpu.as_secs_f64() / total_seconds * 100.0).round() / 100.0,
         }
     }
 

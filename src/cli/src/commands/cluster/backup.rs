@@ -130,11 +130,11 @@ async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Pat
     let download = request_backup(context).await?;
     let mut deleted = directory.prune_before_backup().with_context(unusable)?;
     deleted.extend(free_space(context, &directory, path, download.length.unwrap_or(0))?);
-    let PartialBackup { mut file, partial, whole } = directory.begin().with_context(unusable)?;
-    let summary = save(context, download, &mut file, &PartialFile(partial), &whole).await?;
+    let PartialBackup { mut file, partial, destination } = directory.begin().with_context(unusable)?;
+    let summary = save(context, download, &mut file, &PartialFile(partial), &destination).await?;
     deleted.extend(directory.prune().with_context(unusable)?);
-    finish(context, args, &whole).await?;
-    let mut document = summary_json(&whole, &summary);
+    finish(context, args, &destination).await?;
+    let mut document = summary_json(&destination, &summary);
     document["deleted"] = json!(deleted);
     context.output.document(&document)?;
     Ok(ExitKind::Ok)
@@ -153,12 +153,12 @@ fn free_space(context: &CliContext, directory: &BackupDir, path: &Path, bytes: u
             }
             Ok(deleted)
         }
-        Err(lacking) => Err(CliError::Other(anyhow::anyhow!(
+        Err(shortfall) => Err(CliError::Other(anyhow::anyhow!(
             "the disk of {} has too little space for a backup of {} MB; free {} MB, or use another disk. Backups \
              from the last seven days are never deleted",
             path.display(),
             bytes.div_ceil(1 << 20),
-            lacking.div_ceil(1 << 20)
+            shortfall.div_ceil(1 << 20)
         ))),
     }
 }
@@ -177,19 +177,19 @@ fn run(line: &str, backup: &Path) -> Result<(), CliError> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", line]).env("RAFTQ_BACKUP", backup).stdin(Stdio::null()).stdout(io::stderr());
     let status = shell.status().context("cannot start /bin/sh")?;
-    let told = || format!("the backup is in {}, but `{line}` failed: {status}", backup.display());
-    if status.success() { Ok(()) } else { Err(CliError::Other(anyhow::anyhow!(told()))) }
+    let message = || format!("the backup is in {}, but `{line}` failed: {status}", backup.display());
+    if status.success() { Ok(()) } else { Err(CliError::Other(anyhow::anyhow!(message()))) }
 }
 
 /// Notifies the cluster that a backup is complete. If the request fails, the backup is still valid, but an alert may
 /// report a missing backup.
 async fn confirm(context: &CliContext) {
     let path = "/v1/cluster/backup/confirm";
-    let told = match Call::write(Method::POST, path, &json!({}), Instant::now() + TIMEOUT_DEFAULT) {
+    let outcome = match Call::write(Method::POST, path, &json!({}), Instant::now() + TIMEOUT_DEFAULT) {
         Ok(call) => context.client.call(call).await,
         Err(error) => Err(error),
     };
-    match told {
+    match outcome {
         // Older nodes record a backup as soon as they have sent it.
         Err(ClientError::Refused(error)) if error.code == "not_found" => {}
         Err(error) => context.output.note(&format!(
@@ -206,7 +206,7 @@ async fn save(
     mut download: Download,
     file: &mut fs::File,
     partial: &PartialFile,
-    whole: &Path,
+    destination: &Path,
 ) -> Result<BackupSummary, CliError> {
     let unwritable = || format!("cannot write {}", partial.0.display());
     let mut restarts = 0;
@@ -221,7 +221,7 @@ async fn save(
     }
     file.sync_all().with_context(unwritable)?;
     let summary = read_summary(context, &open(&partial.0)?)?;
-    persist_file(&partial.0, whole).with_context(|| format!("cannot write {}", whole.display()))?;
+    persist_file(&partial.0, destination).with_context(|| format!("cannot write {}", destination.display()))?;
     Ok(summary)
 }
 
@@ -288,15 +288,15 @@ async fn require_leader(context: &CliContext, deadline: Instant) -> Result<(), C
     if context.is_local() {
         return Ok(());
     }
-    let advised =
+    let with_hint =
         |why: String| format!("{why}. To back up the state of a single node, run `raftq --local cluster backup`");
     match context.client.call(Call::read("/v1/drain", deadline)).await {
         Err(ClientError::NoLeader { servers, problem }) => {
             let why = problem.unwrap_or_else(|| "more than half of the members must be up".to_owned());
-            Err(ClientError::NoLeader { servers, problem: Some(advised(why)) }.into())
+            Err(ClientError::NoLeader { servers, problem: Some(with_hint(why)) }.into())
         }
         Err(ClientError::Timeout { servers, cause }) => {
-            Err(ClientError::Timeout { servers, cause: advised(format!("no leader: {cause}")) }.into())
+            Err(ClientError::Timeout { servers, cause: with_hint(format!("no leader: {cause}")) }.into())
         }
         // The backup request requires more permissions, and its error identifies them.
         Err(ClientError::Refused(error)) if error.code == "forbidden" => Ok(()),

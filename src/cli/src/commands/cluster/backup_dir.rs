@@ -47,7 +47,7 @@ pub struct BackupDir {
 pub struct PartialBackup {
     pub file: Flock<File>,
     pub partial: PathBuf,
-    pub whole: PathBuf,
+    pub destination: PathBuf,
 }
 
 impl BackupDir {
@@ -60,13 +60,13 @@ impl BackupDir {
     /// Starts a backup, allowing for another backup that started in the same second.
     pub fn begin(&mut self) -> io::Result<PartialBackup> {
         loop {
-            let whole = self.path.join(backup_file_name(self.now));
+            let destination = self.path.join(backup_file_name(self.now));
             let partial = self.path.join(backup_file_name(self.now) + PARTIAL);
             let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial);
             match file {
-                Ok(file) if !whole.exists() => {
+                Ok(file) if !destination.exists() => {
                     let file = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| errno)?;
-                    return Ok(PartialBackup { file, partial, whole });
+                    return Ok(PartialBackup { file, partial, destination });
                 }
                 Ok(_) => fs::remove_file(&partial)?,
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -94,10 +94,10 @@ impl BackupDir {
 
     /// Deletes the backups that the next backup would make obsolete. The newest backup is always retained.
     pub fn prune_before_backup(&self) -> io::Result<Vec<String>> {
-        let there = self.backups()?;
-        let mut with_next = there.clone();
+        let existing = self.backups()?;
+        let mut with_next = existing.clone();
         with_next.insert(self.now);
-        self.delete(self.keep.expired_backups(&with_next).into_iter().filter(|old| Some(old) != there.last()))
+        self.delete(self.keep.expired_backups(&with_next).into_iter().filter(|old| Some(old) != existing.last()))
     }
 
     /// Deletes the backups that the retention policy does not cover.
@@ -109,16 +109,16 @@ impl BackupDir {
     /// enough, deletes nothing and returns the shortfall in bytes.
     pub fn free_space(&self, bytes: u64) -> io::Result<Result<Vec<String>, u64>> {
         let DiskSpace { free, total, .. } = disk_space(&self.path)?;
-        let mut lacking = (bytes + RESERVED_BYTES_MAX.min(total / 4)).saturating_sub(free);
+        let mut shortfall = (bytes + RESERVED_BYTES_MAX.min(total / 4)).saturating_sub(free);
         let mut chosen = Vec::new();
         for old in eviction_candidates(&self.backups()?) {
-            if lacking == 0 {
+            if shortfall == 0 {
                 break;
             }
-            lacking = lacking.saturating_sub(fs::metadata(self.path.join(backup_file_name(old)))?.len());
+            shortfall = shortfall.saturating_sub(fs::metadata(self.path.join(backup_file_name(old)))?.len());
             chosen.push(old);
         }
-        if lacking > 0 { Ok(Err(lacking)) } else { self.delete(chosen.into_iter()).map(Ok) }
+        if shortfall > 0 { Ok(Err(shortfall)) } else { self.delete(chosen.into_iter()).map(Ok) }
     }
 
     fn delete(&self, backups: impl Iterator<Item = BackupTime>) -> io::Result<Vec<String>> {
@@ -132,7 +132,7 @@ impl BackupDir {
             .file_names()?
             .iter()
             .filter_map(|name| parse_backup_time(name))
-            .filter(|begun| *begun <= self.now)
+            .filter(|start_time| *start_time <= self.now)
             .collect())
     }
 
@@ -152,10 +152,10 @@ impl BackupDir {
 impl RetentionPolicy {
     /// Returns the backups that the retention policy does not cover. The newest backup is always retained.
     fn expired_backups(self, backups: &BTreeSet<BackupTime>) -> BTreeSet<BackupTime> {
-        let mut kept = newest_per_period(backups, hour, self.hourly);
-        kept.extend(newest_per_period(backups, civil::DateTime::date, self.daily));
-        kept.extend(backups.last());
-        backups - &kept
+        let mut retained = newest_per_period(backups, hour, self.hourly);
+        retained.extend(newest_per_period(backups, civil::DateTime::date, self.daily));
+        retained.extend(backups.last());
+        backups - &retained
     }
 }
 
@@ -173,21 +173,22 @@ fn newest_per_period<Span: Ord>(
     span: fn(BackupTime) -> Span,
     count: usize,
 ) -> BTreeSet<BackupTime> {
-    let newest: BTreeMap<Span, BackupTime> = backups.iter().map(|begun| (span(*begun), *begun)).collect();
+    let newest: BTreeMap<Span, BackupTime> =
+        backups.iter().map(|start_time| (span(*start_time), *start_time)).collect();
     newest.into_values().rev().take(count).collect()
 }
 
-fn hour(begun: BackupTime) -> (civil::Date, i8) {
-    (begun.date(), begun.hour())
+fn hour(start_time: BackupTime) -> (civil::Date, i8) {
+    (start_time.date(), start_time.hour())
 }
 
-fn backup_file_name(begun: BackupTime) -> String {
-    begun.strftime(NAME).to_string()
+fn backup_file_name(start_time: BackupTime) -> String {
+    start_time.strftime(NAME).to_string()
 }
 
 /// Parses the start time from a file name. Returns `None` unless the name has exactly the format of a backup.
 fn parse_backup_time(file: &str) -> Option<BackupTime> {
-    BackupTime::strptime(NAME, file).ok().filter(|begun| backup_file_name(*begun) == file)
+    BackupTime::strptime(NAME, file).ok().filter(|start_time| backup_file_name(*start_time) == file)
 }
 
 #[cfg(test)]
@@ -220,14 +221,14 @@ mod tests {
             "2026-12-21T08:30",
         ];
         let backups: BTreeSet<BackupTime> = times.map(at).into();
-        let kept = |hourly, daily| {
-            let kept = &backups - &RetentionPolicy { hourly, daily }.expired_backups(&backups);
-            times.iter().map(|time| if kept.contains(&at(time)) { 'k' } else { '-' }).collect::<String>()
+        let pattern = |hourly, daily| {
+            let retained = &backups - &RetentionPolicy { hourly, daily }.expired_backups(&backups);
+            times.iter().map(|time| if retained.contains(&at(time)) { 'k' } else { '-' }).collect::<String>()
         };
-        assert_eq!(kept(2, 0), "---k-k");
-        assert_eq!(kept(0, 2), "--k--k");
-        assert_eq!(kept(2, 9), "k-kk-k");
-        assert_eq!(kept(0, 0), "-----k", "the newest stays");
+        assert_eq!(pattern(2, 0), "---k-k");
+        assert_eq!(pattern(0, 2), "--k--k");
+        assert_eq!(pattern(2, 9), "k-kk-k");
+        assert_eq!(pattern(0, 0), "-----k", "the newest stays");
     }
 
     #[test]
@@ -255,7 +256,7 @@ mod tests {
         );
         let next = directory.begin().expect("begins");
         directory.delete_abandoned().expect("deletes");
-        fs::rename(&next.partial, &next.whole).expect("it is still there");
+        fs::rename(&next.partial, &next.destination).expect("it is still there");
         assert_eq!(directory.prune().expect("deletes"), [old]);
         let mut left = [&others[..], &["raftq-2026-12-23T200000Z.raftq"]].concat();
         left.sort_unstable();
@@ -268,9 +269,9 @@ mod tests {
         let mut directory = directory(place.path(), 1, 0, "2026-12-23T23:59:59");
         let first = directory.begin().expect("begins");
         let second = directory.begin().expect("begins");
-        fs::rename(&first.partial, &first.whole).expect("renamed");
-        assert!(second.whole.ends_with("raftq-2026-12-24T000000Z.raftq"), "{}", second.whole.display());
-        assert!(directory.begin().expect("begins").whole.ends_with("raftq-2026-12-24T000001Z.raftq"));
+        fs::rename(&first.partial, &first.destination).expect("renamed");
+        assert!(second.destination.ends_with("raftq-2026-12-24T000000Z.raftq"), "{}", second.destination.display());
+        assert!(directory.begin().expect("begins").destination.ends_with("raftq-2026-12-24T000001Z.raftq"));
     }
 
     #[test]
@@ -288,7 +289,7 @@ mod tests {
             fs::write(place.path().join(name), "old").expect("written");
         }
         let directory = directory(place.path(), 48, 30, "2026-12-23T20:00:00");
-        assert!(directory.free_space(1 << 60).expect("readable").is_err_and(|lacking| lacking > 1 << 59));
+        assert!(directory.free_space(1 << 60).expect("readable").is_err_and(|shortfall| shortfall > 1 << 59));
         assert_eq!(names(&directory).len(), 2);
     }
 }

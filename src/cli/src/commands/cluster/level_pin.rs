@@ -27,14 +27,14 @@ mod tests {
 
     #[test]
     fn pin_summary_shows_available_level() {
-        let told = |in_force: u64, max: u64, possible: Option<u64>| {
+        let summary = |in_force: u64, max: u64, possible: Option<u64>| {
             let hold = json!({ "max": max, "nodes": [2, 3], "possible": possible });
             describe(json!({ "feature_level": in_force, "feature_level_hold": hold })).expect("somebody holds it")
         };
-        assert_eq!(told(3, 3, Some(4)), "at 3 by node 2, node 3; level 4 is possible");
-        assert_eq!(told(3, 3, Some(3)), "at 3 by node 2, node 3");
-        assert_eq!(told(3, 4, None), "at 4 by node 2, node 3");
-        assert_eq!(told(4, 3, Some(4)), "at 4 by node 2, node 3; feature_level_max = 3 came too late");
+        assert_eq!(summary(3, 3, Some(4)), "at 3 by node 2, node 3; level 4 is possible");
+        assert_eq!(summary(3, 3, Some(3)), "at 3 by node 2, node 3");
+        assert_eq!(summary(3, 4, None), "at 4 by node 2, node 3");
+        assert_eq!(summary(4, 3, Some(4)), "at 4 by node 2, node 3; feature_level_max = 3 came too late");
         assert_eq!(describe(json!({ "feature_level": 3, "feature_level_hold": null })), None);
         assert_eq!(describe(json!({ "feature_level": 3 })), None, "an older version does not say");
     }

@@ -39,7 +39,7 @@ const CATCHING_UP: &str = "the new node is still catching up: see `raftq cluster
 #[derive(Debug, Default, clap::Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
-    what: Option<ClusterCommand>,
+    command: Option<ClusterCommand>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -141,9 +141,9 @@ enum ClusterCommand {
 }
 
 pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
-    let command = args.what.unwrap_or(ClusterCommand::Status);
+    let command = args.command.unwrap_or(ClusterCommand::Status);
     let confirmation = command.confirmation();
-    let answer = match command {
+    let response = match command {
         ClusterCommand::Status => return status::status(context).await,
         ClusterCommand::Backup(args) => return backup::backup(context, &args).await,
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,
@@ -164,21 +164,21 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
             remove_after_copying(context, replace).await?
         }
         ClusterCommand::Remove { id } => {
-            let (path, order) = (format!("/v1/cluster/members/{id}"), json!({}));
+            let (path, request) = (format!("/v1/cluster/members/{id}"), json!({}));
             let remove =
-                async || call_with_handover(context, Method::DELETE, &path, &order, HANDOVER_WAIT, Some(id)).await;
+                async || call_with_handover(context, Method::DELETE, &path, &request, HANDOVER_WAIT, Some(id)).await;
             remove_after_copying(context, remove).await?
         }
         ClusterCommand::Transfer { to, now } => {
             let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };
-            let order = json!({ "to": to, "now": now });
-            call_with_handover(context, Method::POST, "/v1/cluster/transfer", &order, wait, None).await?
+            let request = json!({ "to": to, "now": now });
+            call_with_handover(context, Method::POST, "/v1/cluster/transfer", &request, wait, None).await?
         }
         ClusterCommand::Snapshot => context.post("/v1/cluster/snapshot", &json!({})).await?,
     };
     match confirmation {
-        Some(sentence) => context.output.outcome(&sentence, &answer)?,
-        None => context.output.document(&answer)?,
+        Some(sentence) => context.output.outcome(&sentence, &response)?,
+        None => context.output.document(&response)?,
     }
     Ok(ExitKind::Ok)
 }
@@ -201,8 +201,8 @@ impl ClusterCommand {
 async fn init(context: &CliContext, insecure: bool) -> Result<Value, CliError> {
     let deadline = context.deadline();
     // Older nodes accept no fields in this request.
-    let order = if insecure { json!({ "insecure": true }) } else { json!({}) };
-    let call = Call::write(Method::POST, "/v1/cluster/init", &order, deadline)?;
+    let request = if insecure { json!({ "insecure": true }) } else { json!({}) };
+    let call = Call::write(Method::POST, "/v1/cluster/init", &request, deadline)?;
     context.send_json(call.waiting(deadline.saturating_duration_since(Instant::now()))).await
 }
 
@@ -212,32 +212,32 @@ async fn call_with_handover(
     context: &CliContext,
     method: Method,
     path: &str,
-    order: &Value,
+    request: &Value,
     wait: Duration,
     leaving: Option<u64>,
 ) -> Result<Value, CliError> {
     let deadline = context.wait_deadline().unwrap_or_else(|| context.deadline() + wait);
     let within = (ATTEMPT_DEFAULT + wait).min(deadline.saturating_duration_since(Instant::now()));
-    let mut calling = pin!(context.client.call(Call::write(method, path, order, deadline)?.waiting(wait)));
-    let answer = match timeout(PROGRESS_NOTE_AFTER, calling.as_mut()).await {
-        Ok(answer) => answer,
+    let mut calling = pin!(context.client.call(Call::write(method, path, request, deadline)?.waiting(wait)));
+    let response = match timeout(PROGRESS_NOTE_AFTER, calling.as_mut()).await {
+        Ok(response) => response,
         Err(_) => {
-            let telling = async {
+            let progress_note = async {
                 if !wait.is_zero() && is_leader(context, leaving).await {
                     context.output.note(&time_limit_message(Transfer::time_for_jobs(within)));
                 }
             };
-            tokio::join!(calling, telling).0
+            tokio::join!(calling, progress_note).0
         }
     };
-    Ok(answer?.json()?)
+    Ok(response?.json()?)
 }
 
 /// Returns whether there is a leader and, if `node` is given, whether that node is the leader.
 async fn is_leader(context: &CliContext, node: Option<u64>) -> bool {
     let call = Call::read("/v1/cluster", Instant::now() + ATTEMPT_DEFAULT).local();
-    let Ok(answer) = context.client.call(call).await else { return false };
-    let leader = answer.json::<ClusterStatus>().ok().and_then(|status| status.leader);
+    let Ok(response) = context.client.call(call).await else { return false };
+    let leader = response.json::<ClusterStatus>().ok().and_then(|status| status.leader);
     leader.is_some_and(|leader| node.is_none_or(|node| node == leader.id))
 }
 
@@ -250,17 +250,17 @@ fn time_limit_message(time: Duration) -> String {
 
 /// Adds a node and waits until the node can vote. The node must first catch up, which can take arbitrarily long. If a
 /// request times out, the retry resumes the catch-up.
-async fn retry_until_done(context: &CliContext, path: &str, order: &Value) -> Result<Value, CliError> {
-    let mut told = false;
+async fn retry_until_done(context: &CliContext, path: &str, request: &Value) -> Result<Value, CliError> {
+    let mut has_reported = false;
     loop {
-        match context.post(path, order).await {
+        match context.post(path, request).await {
             Err(CliError::Client(ClientError::Timeout { .. } | ClientError::OutcomeUnknown { .. })) => {}
             outcome => return outcome,
         }
         if context.wait_deadline().is_some() {
             return Err(CliError::TimedOut(format!("{CATCHING_UP}; run the command again to continue")));
         }
-        if !std::mem::replace(&mut told, true) {
+        if !std::mem::replace(&mut has_reported, true) {
             context.output.note(&format!("{CATCHING_UP}; waiting"));
         }
     }
@@ -270,27 +270,27 @@ async fn retry_until_done(context: &CliContext, path: &str, order: &Value) -> Re
 /// copied.
 async fn remove_after_copying(
     context: &CliContext,
-    take_away: impl AsyncFn() -> Result<Value, CliError>,
+    remove: impl AsyncFn() -> Result<Value, CliError>,
 ) -> Result<Value, CliError> {
     let copies = |failure: &CliError| failure.rejection().is_some_and(|error| error.details.contains_key("output_mb"));
-    let mut told = false;
+    let mut has_reported = false;
     loop {
-        match take_away().await {
+        match remove().await {
             Err(failure) if copies(&failure) => {
                 if context.wait_deadline().is_some_and(|end| end <= Instant::now() + COPY_TIME_MIN) {
                     return Err(CliError::TimedOut(format!("{failure}; run the command again to continue")));
                 }
-                if !std::mem::replace(&mut told, true) {
+                if !std::mem::replace(&mut has_reported, true) {
                     context.output.note(&failure.to_string());
                 }
             }
             Err(failure) => return Err(failure),
-            Ok(mut answer) => {
-                let left = answer.as_object_mut().and_then(|fields| fields.remove("output_left"));
+            Ok(mut response) => {
+                let left = response.as_object_mut().and_then(|fields| fields.remove("output_left"));
                 if let Some(why) = left.as_ref().and_then(Value::as_str) {
                     context.output.note(why);
                 }
-                return Ok(answer);
+                return Ok(response);
             }
         }
     }
@@ -316,10 +316,10 @@ fn summary(status: &ClusterStatus) -> Vec<(&'static str, String)> {
         ("feature_level", optional_cell(status.feature_level)),
         ("version", optional_cell(status.version.as_deref())),
     ];
-    record.extend(level_pin::describe_pin(status).map(|told| ("level_held", told)));
-    record.extend(security_warnings::insecure_warning(status).map(|told| ("insecure", told)));
+    record.extend(level_pin::describe_pin(status).map(|pin| ("level_held", pin)));
+    record.extend(security_warnings::insecure_warning(status).map(|warning| ("insecure", warning)));
     record.extend(tls::summary(status).map(|modes| ("tls", modes)));
-    record.extend(security_warnings::auth_summary(status).map(|told| ("tokens", told)));
+    record.extend(security_warnings::auth_summary(status).map(|mode| ("tokens", mode)));
     record.extend(status.clock_problem.clone().map(|problem| ("clock_problem", problem)));
     if let Some(change) = &status.change {
         let (from, to, waits_for) = (ids_cell(&change.from), ids_cell(&change.to), ids_cell(&change.waits_for));

@@ -17,7 +17,7 @@ pub fn runbook_hints(status: &ClusterStatus) -> Vec<&'static str> {
         (is_full, "see docs/operations/runbooks.md, `A disk is full`"),
         (status.clock_problem.is_some(), "see docs/operations/runbooks.md, `A clock is wrong`"),
     ];
-    known.into_iter().filter_map(|(is_so, advice)| is_so.then_some(advice)).collect()
+    known.into_iter().filter_map(|(applies, advice)| applies.then_some(advice)).collect()
 }
 
 #[cfg(test)]
@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn each_emergency_links_to_a_runbook_section() {
-        let well = json!({ "role": "leader", "leader": { "id": 1 }, "space": "plenty", "clock_problem": null,
+        let healthy = json!({ "role": "leader", "leader": { "id": 1 }, "space": "plenty", "clock_problem": null,
                            "members": [{ "id": 1, "reachable": true }, { "id": 2, "reachable": null }] });
         for (field, value, parts) in [
             ("role", json!("leader"), &[][..]),
@@ -38,11 +38,11 @@ mod tests {
             ("space", json!("low"), &["A disk is full"]),
             ("clock_problem", json!("node 2 is ahead"), &["A clock is wrong"]),
         ] {
-            let mut status = well.clone();
+            let mut status = healthy.clone();
             status[field] = value;
-            let told = runbook_hints(&serde_json::from_value(status.clone()).unwrap());
-            assert_eq!(told.len(), parts.len(), "{status}: {told:?}");
-            assert!(told.iter().zip(parts).all(|(told, part)| told.contains(part)), "{status}: {told:?}");
+            let hints = runbook_hints(&serde_json::from_value(status.clone()).unwrap());
+            assert_eq!(hints.len(), parts.len(), "{status}: {hints:?}");
+            assert!(hints.iter().zip(parts).all(|(hint, part)| hint.contains(part)), "{status}: {hints:?}");
         }
     }
 }

@@ -20,13 +20,13 @@ pub fn insecure_warning(status: &ClusterStatus) -> Option<String> {
 
 /// Describes whether tokens are required. Returns `None` if the cluster uses neither tokens nor TLS.
 pub fn auth_summary(status: &ClusterStatus) -> Option<String> {
-    let told = match status.auth.as_deref()? {
+    let summary = match status.auth.as_deref()? {
         "require" => "required",
         "observe" => "not required yet; `raftq auth` lists who would be refused",
         _ if status.tls.is_none() => return None,
         _ => "not required",
     };
-    Some(told.to_owned())
+    Some(summary.to_owned())
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
             let tls = (!insecure).then(|| json!({}));
             json!({ "insecure": address(insecure), "open": address(auth != "require"), "auth": auth, "tls": tls })
         };
-        for (insecure_port, auth, told, tokens_told) in [
+        for (insecure_port, auth, warning, summary) in [
             (true, "off", Some("set up TLS and tokens"), None),
             (true, "require", Some("read the tokens"), Some("required")),
             (false, "off", Some("can run commands"), Some("not required")),
@@ -50,10 +50,13 @@ mod tests {
             (false, "require", None, Some("required")),
         ] {
             let status: ClusterStatus = serde_json::from_value(status(insecure_port, auth)).unwrap();
-            let said = insecure_warning(&status).unwrap_or_default();
-            assert!(said.contains(told.unwrap_or_default()) && said.is_empty() == told.is_none(), "{status:?}: {said}");
-            let said = auth_summary(&status).unwrap_or_default();
-            assert!(said.starts_with(tokens_told.unwrap_or_default()), "{status:?}: {said}");
+            let text = insecure_warning(&status).unwrap_or_default();
+            assert!(
+                text.contains(warning.unwrap_or_default()) && text.is_empty() == warning.is_none(),
+                "{status:?}: {text}"
+            );
+            let text = auth_summary(&status).unwrap_or_default();
+            assert!(text.starts_with(summary.unwrap_or_default()), "{status:?}: {text}");
         }
         assert_eq!(
             (insecure_warning(&ClusterStatus::default()), auth_summary(&ClusterStatus::default())),

@@ -18,7 +18,7 @@ use crate::{
 /// One node's response or error.
 struct NodeResponse {
     server: String,
-    answer: Result<Decoded<ClusterStatus>, String>,
+    response: Result<Decoded<ClusterStatus>, String>,
 }
 
 /// The combined responses of all nodes.
@@ -33,24 +33,24 @@ pub struct NodeStatuses {
     /// The distinct security notes of all nodes.
     pub notes: BTreeSet<String>,
     /// One entry for each node, for `--json`.
-    asked: Vec<Value>,
+    queried_nodes: Vec<Value>,
 }
 
 pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliError> {
-    let asks_others = !context.is_local() && !context.uses_admin_socket();
-    let mut nodes = if asks_others { query_all(context, &context.servers()).await } else { Vec::new() };
-    if !nodes.iter().any(|node| node.answer.is_ok()) {
+    let queries_others = !context.is_local() && !context.uses_admin_socket();
+    let mut nodes = if queries_others { query_all(context, &context.servers()).await } else { Vec::new() };
+    if !nodes.iter().any(|node| node.response.is_ok()) {
         // A node may be starting, so retry with the full timeout. If that fails, the error includes a hint.
-        let answer = fetch_status(context).await?;
-        nodes = vec![NodeResponse { server: context.client.current(), answer: Ok(answer) }];
+        let response = fetch_status(context).await?;
+        nodes = vec![NodeResponse { server: context.client.current(), response: Ok(response) }];
     }
-    if asks_others {
+    if queries_others {
         query_unlisted_leader(context, &mut nodes).await;
     }
     let Some(Decoded { typed: status, raw }) = most_authoritative(&nodes).cloned() else {
         return Err(CliError::usage("no node was queried"));
     };
-    if asks_others {
+    if queries_others {
         query_unlisted_members(context, &status, &mut nodes).await;
     }
     let mut remarks: Vec<String> = nodes.iter().filter_map(|node| node_warning(node, &status)).collect();
@@ -59,14 +59,14 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
     let now = Clock::system().wall_ms();
     remarks.extend(received(&nodes).flat_map(|node| tls::tls_warnings(&node.typed, now)));
     let notes = received(&nodes).flat_map(|node| &node.notes).map(|note| note.message.clone()).collect();
-    Ok(NodeStatuses { status, raw, remarks, notes, asked: nodes.iter().map(queried_node_json).collect() })
+    Ok(NodeStatuses { status, raw, remarks, notes, queried_nodes: nodes.iter().map(queried_node_json).collect() })
 }
 
 /// Prints the leader and the members, as the most informed node knows them.
 pub async fn status(context: &CliContext) -> CliResult {
-    let NodeStatuses { status, mut raw, remarks, asked, .. } = collect_statuses(context).await?;
+    let NodeStatuses { status, mut raw, remarks, queried_nodes, .. } = collect_statuses(context).await?;
     if context.output.is_json() {
-        raw["asked"] = asked.into();
+        raw["asked"] = queried_nodes.into();
         context.output.json(&raw)?;
     } else {
         context.output.record(&summary(&status))?;
@@ -86,23 +86,23 @@ pub async fn status(context: &CliContext) -> CliResult {
 
 async fn query_all(context: &CliContext, servers: &[String]) -> Vec<NodeResponse> {
     // Do not retry: a node that rejects the connection is treated as unreachable.
-    let answers = context.query_each_node(servers, "/v1/cluster", Duration::ZERO).await;
+    let responses = context.query_each_node(servers, "/v1/cluster", Duration::ZERO).await;
     let cause = |error| match error {
         ClientError::Unreachable { cause, .. } | ClientError::Timeout { cause, .. } => cause,
         error => error.to_string(),
     };
-    let answered = |(server, answer): (&String, Result<Value, ClientError>)| NodeResponse {
+    let node_response = |(server, response): (&String, Result<Value, ClientError>)| NodeResponse {
         server: server.clone(),
-        answer: answer
+        response: response
             .map_err(cause)
             .and_then(|raw| Decoded::new(raw).map_err(|error| format!("cannot decode its status: {error}"))),
     };
-    servers.iter().zip(answers).map(answered).collect()
+    servers.iter().zip(responses).map(node_response).collect()
 }
 
 /// Returns the statuses of the nodes that responded.
 fn received(nodes: &[NodeResponse]) -> impl Iterator<Item = &Decoded<ClusterStatus>> {
-    nodes.iter().filter_map(|node| node.answer.as_ref().ok())
+    nodes.iter().filter_map(|node| node.response.as_ref().ok())
 }
 
 /// Also queries the leader if it is not in the server list, which may predate the leader's membership.
@@ -122,15 +122,15 @@ async fn query_unlisted_members(context: &CliContext, status: &ClusterStatus, no
     let known: BTreeSet<&str> = nodes.iter().map(|node| node.server.as_str()).collect();
     let members = &status.members;
     let is_reached = |api: &str| members.iter().any(|member| member.api == api && member.reachable == Some(true));
-    let speaks_tls = status.tls.is_some();
+    let uses_tls = status.tls.is_some();
     let unlisted = members.iter().map(|member| member.api.as_str()).filter(|api| !known.contains(api));
-    let unasked: Vec<String> = unlisted.filter(|api| speaks_tls || !is_reached(api)).map(str::to_owned).collect();
-    let answers = query_all(context, &unasked).await.into_iter();
-    nodes.extend(answers.filter(|node| !is_reached(&node.server) || has_wrong_certificate(node)));
+    let addresses: Vec<String> = unlisted.filter(|api| uses_tls || !is_reached(api)).map(str::to_owned).collect();
+    let responses = query_all(context, &addresses).await.into_iter();
+    nodes.extend(responses.filter(|node| !is_reached(&node.server) || has_wrong_certificate(node)));
 }
 
 fn has_wrong_certificate(node: &NodeResponse) -> bool {
-    node.answer.as_ref().is_err_and(|cause| cause.contains("its certificate"))
+    node.response.as_ref().is_err_and(|cause| cause.contains("its certificate"))
 }
 
 /// Returns the response of the best-informed node. The first choice is the leader with the highest term that a majority
@@ -154,8 +154,8 @@ const SERVERS: [&str; 3] = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"
 fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
     let members = &status.members;
     let server = &node.server;
-    let answer = match &node.answer {
-        Ok(answer) => &answer.typed,
+    let response = match &node.response {
+        Ok(response) => &response.typed,
         Err(cause) => {
             let member = members.iter().find(|member| member.api == *server);
             if member.is_none() && !members.is_empty() && SERVERS.contains(&server.as_str()) {
@@ -165,23 +165,23 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
             return Some(format!("{name} at {server} is not responding: {cause}"));
         }
     };
-    let name = format!("node {} at {server}", answer.id);
-    let why = answer.problem.as_ref().map_or_else(String::new, |problem| format!(": {problem}"));
-    if answer.is_pristine() && !status.is_pristine() {
+    let name = format!("node {} at {server}", response.id);
+    let why = response.problem.as_ref().map_or_else(String::new, |problem| format!(": {problem}"));
+    if response.is_pristine() && !status.is_pristine() {
         return Some(format!("{name} belongs to no cluster{why}"));
     }
-    if answer.cluster != status.cluster {
+    if response.cluster != status.cluster {
         return None;
     }
-    if status.leader.is_some() && answer.leader.is_none() {
+    if status.leader.is_some() && response.leader.is_none() {
         return Some(format!("{name} has no known leader{why}"));
     }
-    let is_unreachable = |member: &&MemberView| member.id == answer.id && member.reachable == Some(false);
+    let is_unreachable = |member: &&MemberView| member.id == response.id && member.reachable == Some(false);
     members.iter().find(is_unreachable).map(|_| format!("{name} responds to this command, but not to the leader"))
 }
 
 fn queried_node_json(node: &NodeResponse) -> Value {
-    match &node.answer {
+    match &node.response {
         Ok(Decoded { typed: status, .. }) => json!({
             "server": node.server,
             "id": status.id,
@@ -201,11 +201,11 @@ mod tests {
 
     fn view(server: &str, id: u64, role: &str, term: u64, leader: Option<u64>) -> NodeResponse {
         let leader = leader.map(|id| json!({ "id": id }));
-        let answer = json!({
+        let response = json!({
             "id": id, "role": role, "term": term, "leader": leader, "cluster": (role != "pristine").then_some("c"),
             "members": [{ "id": 1, "api": "a:1", "reachable": true }, { "id": 3, "api": "c:3", "reachable": false }],
         });
-        NodeResponse { server: server.to_owned(), answer: Ok(Decoded::new(answer).unwrap()) }
+        NodeResponse { server: server.to_owned(), response: Ok(Decoded::new(response).unwrap()) }
     }
 
     #[test]
@@ -225,12 +225,12 @@ mod tests {
     #[test]
     fn warnings_identify_differing_nodes_and_cause() {
         let leader = view("a:1", 1, "leader", 5, Some(1));
-        let status = &leader.answer.as_ref().expect("it answered").typed;
-        let gone = NodeResponse { server: "c:3".into(), answer: Err("Connection refused".into()) };
+        let status = &leader.response.as_ref().expect("it answered").typed;
+        let gone = NodeResponse { server: "c:3".into(), response: Err("Connection refused".into()) };
         for (node, expect) in [
             (&leader, None),
             (&gone, Some("node 3 at c:3 is not responding: Connection refused")),
-            (&NodeResponse { server: SERVERS[2].into(), answer: Err("Connection refused".into()) }, None),
+            (&NodeResponse { server: SERVERS[2].into(), response: Err("Connection refused".into()) }, None),
             (&view("b:2", 2, "pristine", 0, None), Some("node 2 at b:2 belongs to no cluster")),
             (&view("b:2", 2, "follower", 5, None), Some("node 2 at b:2 has no known leader")),
             (

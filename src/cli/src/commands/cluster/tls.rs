@@ -21,30 +21,32 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
     let plain = |port: &TlsPortView| {
         (port.mode == "optional" && !port.plain_from.is_empty()).then(|| port.plain_from.join(", "))
     };
-    let mut remarks = Vec::new();
-    remarks.extend(plain(&tls.peer).map(|from| format!("other nodes connect to node {node} without TLS, from {from}")));
-    remarks.extend(plain(&tls.api).map(|from| format!("clients connect to node {node} without TLS, from {from}")));
-    for (of, &ends) in &tls.certificates_end_at {
+    let mut warnings = Vec::new();
+    warnings
+        .extend(plain(&tls.peer).map(|from| format!("other nodes connect to node {node} without TLS, from {from}")));
+    warnings.extend(plain(&tls.api).map(|from| format!("clients connect to node {node} without TLS, from {from}")));
+    for (certificate, &ends) in &tls.certificates_end_at {
         let days = ends.saturating_sub(now_ms) / DAY_MS;
         // Nodes of the first version with TLS leave this decision to the client.
         let is_soon = match &tls.certificates_end_soon {
-            Some(soon) => soon.contains(of),
+            Some(soon) => soon.contains(certificate),
             None => days < EXPIRY_WARNING_DAYS,
         };
         if is_soon {
             let when = if ends <= now_ms { "has expired".to_owned() } else { format!("expires in {days} days") };
-            remarks.push(format!("the certificate {of} of node {node} {when}; {}", renewal_hint(of)));
+            warnings
+                .push(format!("the certificate {certificate} of node {node} {when}; {}", renewal_hint(certificate)));
         }
     }
     if let Some(host) = &tls.host_without_certificate {
-        remarks.push(format!(
+        warnings.push(format!(
             "clients reject node {node} at {host}, because its certificate is for other hosts; {NEW_HOST_HINT}"
         ));
     }
     if tls.reload_failed {
-        remarks.push(format!("node {node} cannot use its new certificates; see its log"));
+        warnings.push(format!("node {node} cannot use its new certificates; see its log"));
     }
-    remarks
+    warnings
 }
 
 #[cfg(test)]

@@ -39,14 +39,14 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
     let servers: Vec<String> = members.iter().map(|member| member.api.clone()).collect();
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
     loop {
-        let answers = context.query_each_node(&servers, "/v1/cluster", PATIENCE_DEFAULT).await;
-        let (mut answering, mut statuses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-        for (member, answer) in members.iter().zip(answers) {
-            let status = answer.ok().and_then(|raw| serde_json::from_value::<ClusterStatus>(raw).ok());
+        let responses = context.query_each_node(&servers, "/v1/cluster", PATIENCE_DEFAULT).await;
+        let (mut responding, mut statuses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+        for (member, response) in members.iter().zip(responses) {
+            let status = response.ok().and_then(|raw| serde_json::from_value::<ClusterStatus>(raw).ok());
             // Another node may have taken over the address.
             match status.filter(|status| status.id == member.id) {
                 Some(status) => {
-                    answering.push(member);
+                    responding.push(member);
                     statuses.push(status);
                 }
                 None => missing.push(member),
@@ -54,7 +54,7 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
         }
         match comparable_hashes(&statuses) {
             Some(hashes) if members.len() == 1 || hashes.len() > 1 => {
-                return report(context, &answering, &hashes, &missing);
+                return report(context, &responding, &hashes, &missing);
             }
             Some(_) => return Err(single_member_error(&missing)),
             None if Instant::now() < deadline => tokio::time::sleep(POLL).await,
@@ -100,9 +100,9 @@ fn report(
         .zip(hashes)
         .map(|(member, hash)| json!({ "id": member.id, "api": member.api, "index": hash.index, "hash": hash.value }))
         .collect();
-    let left_out: Vec<u64> = missing.iter().map(|member| member.id).collect();
-    let answer = json!({ "agree": agree, "members": rows, "missing": left_out });
-    context.output.listing(&FIELDS, &answer, "members")?;
+    let missing_ids: Vec<u64> = missing.iter().map(|member| member.id).collect();
+    let response = json!({ "agree": agree, "members": rows, "missing": missing_ids });
+    context.output.listing(&FIELDS, &response, "members")?;
     let who = if missing.is_empty() { "all members" } else { "the responding members" };
     context.output.note(&match agree {
         true => format!("{who} have the same state"),
@@ -131,8 +131,8 @@ fn no_response_error(missing: &[&MemberView]) -> CliError {
 }
 
 fn format_members(members: &[&MemberView]) -> String {
-    let told = members.iter().map(|member| format!("{} at {}", member.id, member.api));
-    format!("member {}", told.collect::<Vec<_>>().join(", "))
+    let names = members.iter().map(|member| format!("{} at {}", member.id, member.api));
+    format!("member {}", names.collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Renders one line per group. `examples` provides the commands.
-pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], look: RenderContext) -> String {
+pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_context: RenderContext) -> String {
     let row = |group: &FailureGroupView| {
         vec![
             Cell::count(group.count, Style::Bad),
@@ -22,7 +22,7 @@ pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], look: Ren
             group.example.to_string().into(),
             example_command(group, examples).into(),
             cause(group).into(),
-            Cell::new(relative_time(group.last_at, look.now), Style::Dim),
+            Cell::new(relative_time(group.last_at, render_context.now), Style::Dim),
         ]
     };
     let headings = [
@@ -33,7 +33,7 @@ pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], look: Ren
         ("CAUSE", ColumnWidth::Fill),
         ("LAST", ColumnWidth::Content),
     ];
-    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), render_context)
 }
 
 /// Describes each group without truncation.

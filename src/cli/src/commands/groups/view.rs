@@ -14,11 +14,11 @@ const WIDE_LAYOUT_WIDTH: usize = 110;
 const LIST_BAR_WIDTH: usize = 10;
 const DETAIL_BAR_WIDTH: usize = 30;
 
-pub fn render_list(groups: &[GroupView], look: RenderContext) -> String {
+pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> String {
     if groups.is_empty() {
         return "No groups. Add jobs to a group with `raftq submit --group NAME`.\n".to_owned();
     }
-    let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
+    let is_wide = render_context.width >= WIDE_LAYOUT_WIDTH;
     let mut headings = vec![("GROUP", ColumnWidth::Fill)];
     headings.extend(["PROGRESS", "TIME LEFT", "TOTAL"].map(|name| (name, ColumnWidth::Content)));
     if is_wide {
@@ -41,7 +41,7 @@ pub fn render_list(groups: &[GroupView], look: RenderContext) -> String {
         }
         row
     };
-    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), render_context)
 }
 
 pub fn describe(group: &GroupView, now: u64) -> Details {

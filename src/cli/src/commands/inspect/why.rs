@@ -78,8 +78,8 @@ fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Re
 }
 
 async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Result<(), CliError> {
-    let look = context.output.render_context();
-    let mut text = render("Job", response, &fetch_state(context, response).await, look);
+    let render_context = context.output.render_context();
+    let mut text = render("Job", response, &fetch_state(context, response).await, render_context);
     let roots: Vec<u64> = response.root_causes.iter().map(|root| root.id).filter(|id| *id != response.id).collect();
     for id in roots.iter().take(ROOT_CAUSES_MAX) {
         let root = match fetch(context, *id).await {
@@ -87,7 +87,7 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
             Err(failure) if failure.rejection().is_some() => continue,
             root => root?,
         };
-        text += &render("Root cause: job", &root, &fetch_state(context, &root).await, look);
+        text += &render("Root cause: job", &root, &fetch_state(context, &root).await, render_context);
     }
     if roots.len() > ROOT_CAUSES_MAX {
         let more = pluralize((roots.len() - ROOT_CAUSES_MAX) as u64, "more root cause");
@@ -109,22 +109,22 @@ async fn fetch_state(context: &CliContext, response: &WhyResponse) -> String {
 }
 
 /// Renders a heading such as `Job 17 is waiting`, followed by one line per reason.
-fn render(subject: &str, response: &WhyResponse, state: &str, look: RenderContext) -> String {
+fn render(subject: &str, response: &WhyResponse, state: &str, render_context: RenderContext) -> String {
     let verb = match state {
         "succeeded" | "failed" => "",
         "canceled" => "was ",
         _ => "is ",
     };
-    let state = Style::for_status(state).paint(&sanitize_line(state), look.color);
+    let state = Style::for_status(state).paint(&sanitize_line(state), render_context.color);
     // Older nodes send only `why`.
     let reasons = if response.explanation.is_empty() { &response.why } else { &response.explanation };
-    let start = describe_start(response, look);
+    let start = describe_start(response, render_context);
     let lines: String = reasons.iter().chain(&start).map(|line| format!("  {}\n", sanitize_line(line))).collect();
     format!("{subject} {} {verb}{state}\n{lines}", response.id)
 }
 
 /// Describes the earliest start of a job that waits for a delay or a rate limit.
-fn describe_start(response: &WhyResponse, look: RenderContext) -> Option<String> {
+fn describe_start(response: &WhyResponse, render_context: RenderContext) -> Option<String> {
     let limited_until = response.wait_reasons.iter().filter_map(|reason| match reason.cause {
         WaitCause::RateLimited { until, .. } => Some(until),
         _ => None,
@@ -134,27 +134,27 @@ fn describe_start(response: &WhyResponse, look: RenderContext) -> Option<String>
         Some(ready_at) if Some(ready_at) >= limited_until => ("starts", ready_at),
         _ => ("the limit allows the next start", limited_until?),
     };
-    Some(format!("{event} at {}", humanize::timestamp(at, look.now)))
+    Some(format!("{event} at {}", humanize::timestamp(at, render_context.now)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LOOK: RenderContext = RenderContext { width: 80, color: false, now: 1000 };
+    const RENDER_CONTEXT: RenderContext = RenderContext { width: 80, color: false, now: 1000 };
 
     #[test]
     fn render_failure_uses_explanation_and_escapes_user_text() {
         let (why, explanation) = (vec!["released text".to_owned()], vec!["error: \x1b[2J".to_owned()]);
         let response = WhyResponse { id: 17, why, explanation, ..WhyResponse::default() };
-        assert_eq!(render("Job", &response, "failed", LOOK), "Job 17 failed\n  error: \\x1b[2J\n");
+        assert_eq!(render("Job", &response, "failed", RENDER_CONTEXT), "Job 17 failed\n  error: \\x1b[2J\n");
     }
 
     #[test]
     fn render_rate_limited_job_shows_the_next_start() {
         let cause = WaitCause::RateLimited { limit: "smtp".to_owned(), rate: None, until: 18_001_000 };
         let response = WhyResponse { id: 17, wait_reasons: vec![cause.into()], ..WhyResponse::default() };
-        let text = render("Job", &response, "waiting", LOOK);
+        let text = render("Job", &response, "waiting", RENDER_CONTEXT);
         assert!(text.contains("the limit allows the next start at ") && text.ends_with("(in 5 h)\n"), "{text}");
     }
 
@@ -162,7 +162,7 @@ mod tests {
     fn render_delayed_job_of_older_node_shows_its_reason_and_start_time() {
         let response =
             WhyResponse { id: 17, why: vec!["delayed".to_owned()], ready_at: Some(18_001_000), ..Default::default() };
-        let text = render("Job", &response, "waiting", LOOK);
+        let text = render("Job", &response, "waiting", RENDER_CONTEXT);
         assert!(
             text.starts_with("Job 17 is waiting\n  delayed\n  starts at ") && text.ends_with("(in 5 h)\n"),
             "{text}"

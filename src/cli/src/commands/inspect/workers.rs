@@ -79,8 +79,8 @@ fn describe_problem(worker: &WorkerView) -> Option<String> {
     Some(format!("job {} failed to start there but started elsewhere: {cause}", unhealthy.job))
 }
 
-fn render(workers: &[WorkerJson], activity: &WorkerActivity, look: RenderContext) -> String {
-    let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
+fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: RenderContext) -> String {
+    let is_wide = render_context.width >= WIDE_LAYOUT_WIDTH;
     let mut headings = ["WORKER", "STATUS", "SLOTS", "JOBS"].map(|name| (name, ColumnWidth::Content)).to_vec();
     headings.extend([("QUEUES", ColumnWidth::Capped), ("RESOURCES", ColumnWidth::Fill)]);
     if is_wide {
@@ -103,12 +103,12 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, look: RenderContext
         row.extend([job_ids(&worker.id, &activity.running), queues, resources.join(", ")].map(Cell::from));
         if is_wide {
             row.extend(["host", "version"].map(|name| Cell::from(humanize::value(name, &worker.raw[name]))));
-            let seen = worker.raw["last_seen_at"].as_u64().map(|at| relative_time(at, look.now));
+            let seen = worker.raw["last_seen_at"].as_u64().map(|at| relative_time(at, render_context.now));
             row.push(Cell::new(seen.unwrap_or_default(), Style::Dim));
         }
         row
     };
-    render_columns(&headings, &workers.iter().map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &workers.iter().map(row).collect::<Vec<_>>(), render_context)
 }
 
 /// Returns whether the worker is a node's pool. Older nodes do not send the type, and identify a pool by its kind.

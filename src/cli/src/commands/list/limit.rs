@@ -7,7 +7,7 @@ const NAME: &str = "limit";
 #[derive(Clone, Copy, Debug)]
 pub struct LimitArg {
     pub jobs: u64,
-    pub is_typed: bool,
+    pub is_explicit: bool,
 }
 
 impl Args for LimitArg {
@@ -25,7 +25,7 @@ impl Args for LimitArg {
 impl FromArgMatches for LimitArg {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let jobs = *matches.get_one(NAME).expect("it has a default");
-        Ok(Self { jobs, is_typed: matches.value_source(NAME) == Some(ValueSource::CommandLine) })
+        Ok(Self { jobs, is_explicit: matches.value_source(NAME) == Some(ValueSource::CommandLine) })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

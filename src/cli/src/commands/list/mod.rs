@@ -106,8 +106,8 @@ const SIMILAR: &str = "similar";
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
-    let usual: &[&str] = if args.similar.is_some() { &SIMILAR_FIELDS } else { &FIELDS };
-    let mut fields = chosen_fields(usual, args.fields.as_deref());
+    let defaults: &[&str] = if args.similar.is_some() { &SIMILAR_FIELDS } else { &FIELDS };
+    let mut fields = chosen_fields(defaults, args.fields.as_deref());
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
         return Err(CliError::usage("the field `similar` requires --similar N, which groups similar jobs"));
     }
@@ -154,8 +154,8 @@ async fn print_newest(context: &CliContext, args: &ListArgs, query: Query, layou
 
 /// Prints a hint on a terminal if the result is empty but archived jobs match.
 async fn hint_archived_matches(context: &CliContext, args: &ListArgs) {
-    let leaves_out = !args.archived && args.since.is_none() && args.has_default_order();
-    if !leaves_out || !context.output.is_terminal() {
+    let excludes_archived = !args.archived && args.since.is_none() && args.has_default_order();
+    if !excludes_archived || !context.output.is_terminal() {
         return;
     }
     let mut query = args.query();
@@ -239,14 +239,14 @@ const LAST_ATTEMPT_COLUMN: &str = "error";
 const COMMAND: &str = "command";
 
 fn api_fields(fields: &[String]) -> Vec<&str> {
-    let mut asked: Vec<&str> = Vec::new();
+    let mut names: Vec<&str> = Vec::new();
     for field in fields.iter().filter(|field| *field != SIMILAR) {
         let name = if [LAST_ATTEMPT_COLUMN, COMMAND].contains(&field.as_str()) { "ops" } else { field.as_str() };
-        if !asked.contains(&name) {
-            asked.push(name);
+        if !names.contains(&name) {
+            names.push(name);
         }
     }
-    asked
+    names
 }
 
 fn column(field: &str, job: &JobJson) -> String {
@@ -264,13 +264,13 @@ fn heading(field: &str) -> &str {
 }
 
 /// `+a,b` adds to the usual fields. `a,b` replaces them.
-fn chosen_fields(usual: &[&str], typed: Option<&str>) -> Vec<String> {
-    let usual = usual.iter().map(ToString::to_string);
+fn chosen_fields(defaults: &[&str], typed: Option<&str>) -> Vec<String> {
+    let defaults = defaults.iter().map(ToString::to_string);
     let split = |text: &str| text.split(',').filter(|field| !field.is_empty()).map(str::to_owned).collect::<Vec<_>>();
     match typed {
-        None => usual.collect(),
+        None => defaults.collect(),
         Some(typed) => match typed.strip_prefix('+') {
-            Some(more) => usual.chain(split(more)).collect(),
+            Some(more) => defaults.chain(split(more)).collect(),
             None => split(typed),
         },
     }
@@ -285,8 +285,8 @@ impl ListArgs {
     /// Returns the number of jobs to show. Explicit IDs are never truncated. Piped output has no default limit, because
     /// a program cannot detect the truncation.
     fn effective_limit(&self, is_terminal: bool) -> u64 {
-        let is_whole = !self.select.ids.is_empty() || !(is_terminal || self.limit.is_typed);
-        if is_whole && self.limit.jobs > 0 { u64::MAX } else { self.limit.jobs }
+        let is_unlimited = !self.select.ids.is_empty() || !(is_terminal || self.limit.is_explicit);
+        if is_unlimited && self.limit.jobs > 0 { u64::MAX } else { self.limit.jobs }
     }
 
     /// Adds the time range to the user's filter.

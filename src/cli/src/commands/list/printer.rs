@@ -16,7 +16,7 @@ pub struct ListPrinter<'a> {
     fields: Vec<String>,
     layout: table::Layout,
     /// The buffered jobs for terminal output.
-    kept: Vec<JobJson>,
+    buffered: Vec<JobJson>,
     count: usize,
     /// The requested IDs that do not exist.
     missing: Vec<u64>,
@@ -24,7 +24,7 @@ pub struct ListPrinter<'a> {
 
 impl<'a> ListPrinter<'a> {
     pub fn new(context: &'a CliContext, fields: Vec<String>, layout: table::Layout) -> Self {
-        Self { context, fields, layout, kept: Vec::new(), count: 0, missing: Vec::new() }
+        Self { context, fields, layout, buffered: Vec::new(), count: 0, missing: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -48,7 +48,7 @@ impl<'a> ListPrinter<'a> {
         }
         jobs.retain(|job| !job.missing);
         match output.is_terminal() {
-            true => self.kept.append(&mut jobs),
+            true => self.buffered.append(&mut jobs),
             false => self.print_rows(&jobs)?,
         }
         Ok(())
@@ -60,8 +60,8 @@ impl<'a> ListPrinter<'a> {
         if output.is_json() {
             let begin = if self.is_empty() { JSON_PREFIX } else { "" };
             output.line(&format!(r#"{begin}],"next":{}}}"#, json!(next)))?;
-        } else if output.is_terminal() && (!self.kept.is_empty() || self.missing.is_empty()) {
-            print_table(self.context, &self.kept, &self.layout)?;
+        } else if output.is_terminal() && (!self.buffered.is_empty() || self.missing.is_empty()) {
+            print_table(self.context, &self.buffered, &self.layout)?;
         }
         if let Some(next) = next.filter(|_| !output.is_json()) {
             output.note(&format!("more jobs match; use --limit N, or continue with --after {next}"));

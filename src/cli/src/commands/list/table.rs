@@ -101,8 +101,8 @@ pub async fn fetch_newest(
     limit: u64,
 ) -> Result<(Vec<JobJson>, bool), CliError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let at_once = limit.saturating_add(1).min(JOBS_PER_REQUEST);
-    query.push(("limit", at_once.to_string()));
+    let page_size = limit.saturating_add(1).min(JOBS_PER_REQUEST);
+    query.push(("limit", page_size.to_string()));
     let by_age = [&query[..], &[("order", "newest".to_owned())]].concat();
     let mut pages = pin!(context.list_jobs(by_age));
     let mut jobs = Vec::new();
@@ -156,8 +156,8 @@ impl Column {
     }
 }
 
-pub fn render_table(jobs: &[JobJson], layout: &Layout, look: RenderContext) -> String {
-    let mut columns = if layout.has_standard_columns { standard_columns(jobs, look) } else { Vec::new() };
+pub fn render_table(jobs: &[JobJson], layout: &Layout, render_context: RenderContext) -> String {
+    let mut columns = if layout.has_standard_columns { standard_columns(jobs, render_context) } else { Vec::new() };
     for field in &layout.requested {
         if !(layout.has_standard_columns && field == "name" && jobs.iter().any(|job| job.name.is_some())) {
             columns.push(requested_column(field, jobs));
@@ -165,24 +165,26 @@ pub fn render_table(jobs: &[JobJson], layout: &Layout, look: RenderContext) -> S
     }
     let headings: Vec<_> = columns.iter().map(|column| (column.heading.as_str(), column.width)).collect();
     let row = |index: usize| columns.iter().map(|column| column.cells[index].clone()).collect();
-    render_columns(&headings, &(0..jobs.len()).map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &(0..jobs.len()).map(row).collect::<Vec<_>>(), render_context)
 }
 
 /// Returns the standard columns. The name, memory and details appear only if a job has them.
-fn standard_columns(jobs: &[JobJson], look: RenderContext) -> Vec<Column> {
+fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Column> {
     let text = |text: Option<String>| Cell::from(text.unwrap_or_default());
     let details = Column::new("DETAILS", ColumnWidth::Fill, jobs, |job| text(details(job))).if_nonempty();
     // The details matter more than the measurements, which are omitted first on a narrow terminal.
-    let width = look.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
+    let width = render_context.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
     let (is_wide, has_time) = (width >= WIDE_LAYOUT_WIDTH, width >= TIME_LAYOUT_WIDTH);
-    let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, look.now)).unwrap_or_default();
+    let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, render_context.now)).unwrap_or_default();
     let columns = [
         Some(Column::new("ID", ColumnWidth::Content, jobs, |job| job.id().to_string().into())),
         Some(Column::new("STATUS", ColumnWidth::Content, jobs, status_cell)),
         Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(job.name.clone())).if_nonempty(),
         Some(Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| command(&job.ops).into())),
         Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| text(job.queue.clone()))),
-        has_time.then(|| Column::new("TIME", ColumnWidth::Content, jobs, |job| text(run_time(job, look.now, is_wide)))),
+        has_time.then(|| {
+            Column::new("TIME", ColumnWidth::Content, jobs, |job| text(run_time(job, render_context.now, is_wide)))
+        }),
         Column::new("MEMORY", ColumnWidth::Content, jobs, |job| text(memory(job))).if_nonempty().filter(|_| is_wide),
         Some(Column::new("WHEN", ColumnWidth::Content, jobs, |job| Cell::new(when(job), Style::Dim))),
         details,
@@ -242,20 +244,20 @@ fn run_time(job: &JobView, now: u64, with_limit: bool) -> Option<String> {
     } else {
         job.last_attempt()?.wall_ms?
     };
-    let most = limit(job, "timeout_s").and_then(Value::as_f64).filter(|_| with_limit);
-    let most = most.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let most = most.map(|most| format!(" of {}", format_duration(most))).unwrap_or_default();
-    Some(format_duration(Duration::from_millis(ms)) + &most)
+    let maximum = limit(job, "timeout_s").and_then(Value::as_f64).filter(|_| with_limit);
+    let maximum = maximum.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let maximum = maximum.map(|maximum| format!(" of {}", format_duration(maximum))).unwrap_or_default();
+    Some(format_duration(Duration::from_millis(ms)) + &maximum)
 }
 
 /// Formats the last attempt's peak memory and the limit. For a running command, only the limit is available.
 fn memory(job: &JobView) -> Option<String> {
-    let taken = job.last_attempt().and_then(|attempt| attempt.peak_ram_mb);
-    let most = limit(job, "max_ram_mb").and_then(Value::as_u64).map(megabytes);
-    match (taken.filter(|mb| *mb > 0 && !is_running(job)).map(megabytes), most) {
-        (Some(taken), Some(most)) => Some(format!("{taken} of {most}")),
-        (None, Some(most)) if is_running(job) => Some(format!("up to {most}")),
-        (taken, _) => taken,
+    let peak = job.last_attempt().and_then(|attempt| attempt.peak_ram_mb);
+    let maximum = limit(job, "max_ram_mb").and_then(Value::as_u64).map(megabytes);
+    match (peak.filter(|mb| *mb > 0 && !is_running(job)).map(megabytes), maximum) {
+        (Some(peak), Some(maximum)) => Some(format!("{peak} of {maximum}")),
+        (None, Some(maximum)) if is_running(job) => Some(format!("up to {maximum}")),
+        (peak, _) => peak,
     }
 }
 
@@ -344,8 +346,8 @@ mod tests {
     #[test]
     fn render_requested_fields_adds_or_replaces_columns() {
         let job = json!({ "id": 7, "status": "buried", "suspended": "on_hold", "queue": "q", "run_ms": 2000 });
-        let look = RenderContext { width: 80, color: false, now: NOW };
-        let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), look);
+        let render_context = RenderContext { width: 80, color: false, now: NOW };
+        let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), render_context);
         assert_eq!(
             render("+queue,run_ms"),
             "ID  STATUS   COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q                  2s\n"
@@ -356,8 +358,8 @@ mod tests {
 
     #[test]
     fn color_applies_to_states_but_not_users() {
-        let look = RenderContext { width: 80, color: true, now: NOW };
-        let drawn = render_table(&jobs(), &Layout::new(None), look);
+        let render_context = RenderContext { width: 80, color: true, now: NOW };
+        let drawn = render_table(&jobs(), &Layout::new(None), render_context);
         assert!(drawn.contains("\x1b[31mfailed\x1b[0m") && drawn.contains("\x1b[32msucceeded\x1b[0m"), "{drawn}");
         assert!(!drawn.contains("\x1b[31mred") && !drawn.contains("\x1b[2J"), "{drawn}");
     }

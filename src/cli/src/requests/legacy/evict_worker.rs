@@ -44,8 +44,8 @@ pub async fn evict(context: &CliContext, worker: &str, force: bool) -> Result<(V
 
 /// The worker's entry in the registry, if there is one.
 async fn registry_entry(context: &CliContext, worker: &str) -> Result<Option<WorkerView>, CliError> {
-    let answer: WorkerListResponse = context.read("/v1/workers", &[]).await?;
-    Ok(answer.workers.into_iter().find(|entry| entry.id == worker))
+    let response: WorkerListResponse = context.read("/v1/workers", &[]).await?;
+    Ok(response.workers.into_iter().find(|entry| entry.id == worker))
 }
 
 /// A worker's leases.
@@ -103,8 +103,8 @@ async fn end_leases(context: &CliContext, items: Vec<LeaseItem>) -> Result<Vec<J
     let mut lost = Vec::new();
     for chunk in items.chunks(JOBS_PER_CALL) {
         let request = LeasesRequest { items: chunk.to_vec(), claim: None };
-        let answer: LeasesAnswer = context.write(Method::POST, "/v1/leases", &request).await?;
-        let ended = chunk.iter().zip(&answer.results).filter(|(_, result)| result.ok);
+        let response: LeasesAnswer = context.write(Method::POST, "/v1/leases", &request).await?;
+        let ended = chunk.iter().zip(&response.results).filter(|(_, result)| result.ok);
         lost.extend(ended.map(|(item, _)| item.job));
     }
     Ok(lost)

@@ -138,29 +138,30 @@ impl RerunBatch {
         }
         // A group also includes old buried jobs, so use the group only if there are too many jobs to list by ID.
         let names_all = self.dependencies(id).count() <= DEPENDS_MAX;
-        let anew = |said: &Depends| {
-            let (named, is_group) = (self.dependency_targets(id, &said.on), matches!(said.on, JobRef::Group(_)));
+        let remap = |original: &Depends| {
+            let (named, is_group) =
+                (self.dependency_targets(id, &original.on), matches!(original.on, JobRef::Group(_)));
             if is_group && !names_all {
-                return Vec::from_iter((!named.is_empty()).then(|| said.clone()));
+                return Vec::from_iter((!named.is_empty()).then(|| original.clone()));
             }
             let accept =
-                if is_group { FinalStatuses { success: true, error: true, canceled: true } } else { said.accept };
+                if is_group { FinalStatuses { success: true, error: true, canceled: true } } else { original.accept };
             let new = named.iter().filter_map(|on| self.done.get(on)?.as_ref().ok());
             new.map(|new| Depends { on: JobRef::Id(*new), accept }).collect()
         };
-        let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(anew).collect() };
+        let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(remap).collect() };
         let path = format!("/v1/jobs/{id}/rerun");
-        let mut answer: Result<SubmitResult, CliError> = context.write(Method::POST, &path, &request).await;
-        if answer
+        let mut response: Result<SubmitResult, CliError> = context.write(Method::POST, &path, &request).await;
+        if response
             .as_ref()
             .is_err_and(|failure| failure.rejection().is_some_and(|error| is_unknown_field(error, "depends")))
         {
             context
                 .output
                 .note(&format!("job {id} is rerun without its dependencies, because the node runs an older version"));
-            answer = context.write(Method::POST, &path, &RerunRequest::default()).await;
+            response = context.write(Method::POST, &path, &RerunRequest::default()).await;
         }
-        match answer {
+        match response {
             Ok(new) => Ok(Ok(new.id.unwrap_or_default())),
             Err(failure) => failure.rejection().filter(|error| is_job_error(error)).cloned().map(Err).ok_or(failure),
         }
