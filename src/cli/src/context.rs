@@ -80,10 +80,10 @@ impl CliContext {
 
     /// Sleeps for `rest` before the next request. Returns false if the remaining time does not cover both the pause and
     /// a request of the same duration.
-    pub async fn pause_before_next(&self, rest: Duration) -> bool {
-        let next = Instant::now() + rest;
+    pub async fn pause_before_next(&self, pause: Duration) -> bool {
+        let next = Instant::now() + pause;
         match self.wait_deadline() {
-            Some(end) if next + rest > end => {
+            Some(end) if next + pause > end => {
                 tokio::time::sleep_until(end).await;
                 false
             }
@@ -150,8 +150,8 @@ impl CliContext {
     /// [`Console`] prints them.
     pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, CliError> {
         let mut answer = self.client.call(call.in_time_zone(units::time_zone())).await?;
-        if let Ok(Cow::Owned(held)) = std::str::from_utf8(&answer.body).map(big_numbers::escape_numbers) {
-            answer.body = held.into();
+        if let Ok(Cow::Owned(escaped)) = std::str::from_utf8(&answer.body).map(big_numbers::escape_numbers) {
+            answer.body = escaped.into();
         }
         Ok(answer.json()?)
     }

@@ -473,9 +473,9 @@ fn handle_usage_error(error: &clap::Error) -> ExitCode {
 }
 
 /// The first part of clap's message, in one line, without the usage hint.
-fn usage_error_summary(told: &str) -> String {
-    let told = told.strip_prefix("error: ").unwrap_or(told);
-    let first = told.split("\n\n").next().unwrap_or(told);
+fn usage_error_summary(message: &str) -> String {
+    let message = message.strip_prefix("error: ").unwrap_or(message);
+    let first = message.split("\n\n").next().unwrap_or(message);
     first.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

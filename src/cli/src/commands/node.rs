@@ -353,16 +353,16 @@ mod tests {
 
     #[test]
     fn unknown_variable_warns_with_suggestion() {
-        let told = |name: &str| unknown_variables(std::iter::once(name.to_owned())).pop();
+        let warning = |name: &str| unknown_variables(std::iter::once(name.to_owned())).pop();
         for name in ["RAFTQ_POOL_SIZE", "RAFTQ_TOKEN_FILE", "RAFTQ_CA", "RAFTQ_TEST_WALL_OFFSET_MS", "PATH", "RAFTQ"] {
-            assert_eq!(told(name), None);
+            assert_eq!(warning(name), None);
         }
         for (name, meant) in [
             ("RAFTQ_POOLSIZE", "did you mean RAFTQ_POOL_SIZE?"),
             ("RAFTQ_TLSDIR", "did you mean RAFTQ_TLS_DIR?"),
             ("RAFTQ_WEATHER", "has no effect"),
         ] {
-            assert!(told(name).is_some_and(|told| told.ends_with(meant)), "{:?}", told(name));
+            assert!(warning(name).is_some_and(|warning| warning.ends_with(meant)), "{:?}", warning(name));
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct PoolArgs {
     #[command(subcommand)]
-    what: Option<PoolCommand>,
+    command: Option<PoolCommand>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -45,7 +45,7 @@ enum PoolCommand {
 }
 
 pub async fn run(context: &CliContext, args: PoolArgs) -> CliResult {
-    let request = match args.what.unwrap_or(PoolCommand::Status) {
+    let request = match args.command.unwrap_or(PoolCommand::Status) {
         PoolCommand::Status => return print(context, &context.read("/v1/pool", &[]).await?),
         PoolCommand::Quiesce => return quiesce(context).await,
         PoolCommand::Resize { size } => PoolRequest { size: Some(size), ..PoolRequest::default() },

@@ -25,12 +25,12 @@ pub struct PriorityArgs {
 
 pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let (priority, jobs) = args.resolve().map_err(CliError::usage)?;
-    let verb = JobAction::new("priority", "priority --to high", "/priority", &PriorityRequest { priority })
+    let action = JobAction::new("priority", "priority --to high", "/priority", &PriorityRequest { priority })
         .with_prompt("change the priority of");
     let priority = priority.0;
-    let verb = verb.with_message(format!("has priority {priority}"));
-    let exit = modify::apply(context, &jobs, &verb).await?;
-    let all_have_it = exit == ExitKind::Ok && !verb.was_already_finished();
+    let action = action.with_message(format!("has priority {priority}"));
+    let exit = modify::apply(context, &jobs, &action).await?;
+    let all_have_it = exit == ExitKind::Ok && !action.was_already_finished();
     let ids = &jobs.selection.ids;
     if all_have_it && !ids.is_empty() && !jobs.dry_run && !context.output.is_terminal() {
         // In a pipe, the printed rows do not contain the priority.

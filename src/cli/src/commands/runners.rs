@@ -65,34 +65,40 @@ pub struct RunnersArgs {
 
 /// Runs until the process receives a signal.
 pub async fn run(context: &CliContext, args: RunnersArgs) -> CliResult {
-    let mut ending = TerminationSignals::listen()?;
+    let mut signals = TerminationSignals::listen()?;
     let via = match args.via {
         BatchSystemArg::Slurm => BackendKind::Slurm,
         BatchSystemArg::Lsf => BackendKind::Lsf,
         BatchSystemArg::Local => BackendKind::Local,
     };
-    let tell = |text: &str| {
+    let report = |text: &str| {
         context.output.note(text);
         systemd::set_status(text);
     };
     // Discover all members, so that workers find the cluster even if the configured nodes are replaced.
     context.client.learn_members(context.deadline()).await;
-    let dispatcher =
-        Autoscaler::new(context.client.clone(), via, launch(context, &args)?, orders(&args), &tell).await?;
+    let autoscaler = Autoscaler::new(
+        context.client.clone(),
+        via,
+        worker_template(context, &args)?,
+        autoscaler_config(&args),
+        &report,
+    )
+    .await?;
     systemd::notify("READY=1");
     tokio::select! {
-        () = dispatcher.run() => {}
-        _ = ending.next() => {}
+        () = autoscaler.run() => {}
+        _ = signals.next() => {}
     }
     systemd::notify("STOPPING=1");
     tokio::select! {
-        () = dispatcher.shutdown() => {}
-        _ = ending.next() => dispatcher.shutdown_now().await,
+        () = autoscaler.shutdown() => {}
+        _ = signals.next() => autoscaler.shutdown_now().await,
     }
     Ok(ExitKind::Ok)
 }
 
-fn launch(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTemplate, CliError> {
+fn worker_template(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTemplate, CliError> {
     let program = match &args.program {
         Some(program) => program.clone(),
         None => std::env::current_exe()?,
@@ -111,7 +117,7 @@ fn launch(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTemplate, Cl
     })
 }
 
-fn orders(args: &RunnersArgs) -> AutoscalerConfig {
+fn autoscaler_config(args: &RunnersArgs) -> AutoscalerConfig {
     AutoscalerConfig {
         max: args.max,
         max_waiting: args.max_pending,

@@ -180,20 +180,24 @@ const COLUMN_GAP: usize = 2;
 const FILL_WIDTH_MIN: usize = 8;
 
 /// Writes rows under their headings, one line each, within the width of the terminal.
-pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], look: RenderContext) -> String {
+pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], context: RenderContext) -> String {
     let natural = |index: usize| {
         let cells = rows.iter().filter_map(|row| row.get(index)).map(|cell| cell.text.width());
         cells.chain([headings[index].0.width()]).max().unwrap_or(0)
     };
     let mut widths: Vec<usize> = (0..headings.len()).map(natural).collect();
-    for (width, (heading, room)) in widths.iter_mut().zip(headings) {
-        if *room == ColumnWidth::Capped {
-            *width = (*width).min((look.width / 6).max(heading.width()));
+    for (width, (heading, sizing)) in widths.iter_mut().zip(headings) {
+        if *sizing == ColumnWidth::Capped {
+            *width = (*width).min((context.width / 6).max(heading.width()));
         }
     }
-    let others: usize =
-        widths.iter().zip(headings).filter(|(_, (_, room))| *room != ColumnWidth::Fill).map(|(width, _)| width).sum();
-    let mut rest = look.width.saturating_sub(others + COLUMN_GAP * headings.len().saturating_sub(1));
+    let others: usize = widths
+        .iter()
+        .zip(headings)
+        .filter(|(_, (_, sizing))| *sizing != ColumnWidth::Fill)
+        .map(|(width, _)| width)
+        .sum();
+    let mut rest = context.width.saturating_sub(others + COLUMN_GAP * headings.len().saturating_sub(1));
     let mut flexible: Vec<usize> =
         (0..headings.len()).filter(|index| headings[*index].1 == ColumnWidth::Fill).collect();
     // Narrow columns go first, so that the wider columns get the space that they leave.
@@ -204,7 +208,7 @@ pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], look
         rest = rest.saturating_sub(widths[*index]);
     }
     let head: Vec<Cell> = headings.iter().map(|(heading, _)| Cell::new(heading, Style::Dim)).collect();
-    std::iter::once(&head).chain(rows).map(|row| render_row(row, &widths, look.color)).collect()
+    std::iter::once(&head).chain(rows).map(|row| render_row(row, &widths, context.color)).collect()
 }
 
 fn render_row(row: &[Cell], widths: &[usize], color: bool) -> String {
@@ -268,7 +272,7 @@ mod tests {
     #[test]
     fn times_are_human_readable() {
         let now: u64 = 1_000_000_000;
-        for (seconds, told) in [
+        for (seconds, expected) in [
             (0, "now"),
             (-5, "5 s ago"),
             (-200, "3 min ago"),
@@ -278,7 +282,7 @@ mod tests {
             (300, "in 5 min"),
             (17_999, "in 5 h"),
         ] {
-            assert_eq!(relative_time(now.saturating_add_signed(seconds * 1000), now), told);
+            assert_eq!(relative_time(now.saturating_add_signed(seconds * 1000), now), expected);
         }
     }
 }

@@ -88,8 +88,8 @@ fn job_candidates() -> Vec<CompletionCandidate> {
     ];
     let Some(page) = fetch::<JobPage>("/v1/jobs", &query) else { return Vec::new() };
     let offer = |job: &JobJson| {
-        let told = format!("{} {}", table::state_of(job), table::command(&job.ops));
-        CompletionCandidate::new(job.id().to_string()).help(Some(told.into()))
+        let description = format!("{} {}", table::state_of(job), table::command(&job.ops));
+        CompletionCandidate::new(job.id().to_string()).help(Some(description.into()))
     };
     page.jobs.iter().map(offer).collect()
 }

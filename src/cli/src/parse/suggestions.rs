@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn foreign_commands_get_a_suggestion() {
-        for (line, told) in [
+        for (line, expected) in [
             ("stop 17", "raftq kill"),
             (
                 "submit python3 train.py --name run1 --epochs 5",
@@ -289,7 +289,7 @@ mod tests {
             let line = std::iter::once("raftq".into()).chain(words.clone());
             let error = Cli::try_parse_from(line).expect_err("it is misread");
             let message = suggest(&error, &words).unwrap_or_else(|| panic!("{error}"));
-            assert!(message.contains(told), "{message}");
+            assert!(message.contains(expected), "{message}");
         }
     }
 

@@ -301,8 +301,8 @@ mod tests {
             ("1-", "invalid job ID"),
             ("1-1000001", "more than 1000000 jobs"),
         ] {
-            let told = text.parse::<IdRange>().expect_err(text);
-            assert!(told.contains(why), "{text}: {told}");
+            let message = text.parse::<IdRange>().expect_err(text);
+            assert!(message.contains(why), "{text}: {message}");
         }
     }
 
@@ -310,7 +310,7 @@ mod tests {
     fn single_id_rejects_range() {
         assert_eq!(parse_job_id("17"), Ok(17));
         for (text, why) in [("build", "invalid job ID 'build'"), ("17-19", "expected one ID")] {
-            assert!(parse_job_id(text).is_err_and(|told| told.contains(why)), "{text}");
+            assert!(parse_job_id(text).is_err_and(|message| message.contains(why)), "{text}");
         }
     }
 

@@ -108,11 +108,11 @@ impl JobAction {
 
 impl RequiredSelector {
     /// Rejects an empty selection.
-    pub fn check(&self, verb: &JobAction) -> Result<(), CliError> {
+    pub fn check(&self, action: &JobAction) -> Result<(), CliError> {
         if self.selection.ids.is_empty() && !self.selection.is_by_property() {
             return Err(CliError::usage(format!(
                 "cannot {} jobs: no jobs are selected; pass job IDs, or a selection as in `raftq {} --queue etl`",
-                verb.prompt, verb.example
+                action.prompt, action.example
             )));
         }
         Ok(())
@@ -123,59 +123,60 @@ impl RequiredSelector {
     }
 
     /// Prompts before changing this many jobs. Returns true without a prompt in scripts and for small selections.
-    pub fn confirm(&self, context: &CliContext, verb: &JobAction, jobs: u64) -> Result<bool, CliError> {
+    pub fn confirm(&self, context: &CliContext, action: &JobAction, jobs: u64) -> Result<bool, CliError> {
         let unconfirmed_max = if self.selection.is_by_property() { 1 } else { confirm::UNCONFIRMED_IDS_MAX as u64 };
         match self.may_prompt() && jobs > unconfirmed_max {
-            true => confirm::confirm_jobs(context, verb.prompt, jobs),
+            true => confirm::confirm_jobs(context, action.prompt, jobs),
             false => Ok(true),
         }
     }
 }
 
-pub async fn apply(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> CliResult {
+pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &JobAction) -> CliResult {
     if !target.dry_run {
-        target.check(verb)?;
+        target.check(action)?;
     }
-    if !confirm_action(context, target, verb).await? {
+    if !confirm_action(context, target, action).await? {
         return Ok(ExitKind::Failed);
     }
     if target.selection.is_by_property() || target.dry_run {
-        return apply_in_bulk(context, target, verb).await;
+        return apply_in_bulk(context, target, action).await;
     }
     match &*target.selection.ids() {
-        [id] if verb.path.is_some() => apply_individually(context, &[*id], verb).await,
-        ids => apply_in_batch(context, ids, verb).await,
+        [id] if action.path.is_some() => apply_individually(context, &[*id], action).await,
+        ids => apply_in_batch(context, ids, action).await,
     }
 }
 
-async fn confirm_action(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> Result<bool, CliError> {
+async fn confirm_action(context: &CliContext, target: &RequiredSelector, action: &JobAction) -> Result<bool, CliError> {
     if !target.may_prompt() {
         return Ok(true);
     }
     if !target.selection.is_by_property() {
-        return target.confirm(context, verb, target.selection.ids().len() as u64);
+        return target.confirm(context, action, target.selection.ids().len() as u64);
     }
-    let counts = count_matching(context, target, verb).await?;
+    let counts = count_matching(context, target, action).await?;
     if counts.matched > 1 {
         report::note_dependents_at_risk(context, &counts.dependents);
     }
-    target.confirm(context, verb, counts.matched)
+    target.confirm(context, action, counts.matched)
 }
 
 /// Counts the jobs that the command would change.
 pub async fn count_matching(
     context: &CliContext,
     target: &RequiredSelector,
-    verb: &JobAction,
+    action: &JobAction,
 ) -> Result<BulkAnswer, CliError> {
-    let request = BulkRequest { dry_run: true, ..bulk_request(target, verb) };
+    let request = BulkRequest { dry_run: true, ..bulk_request(target, action) };
     context.bulk(request).try_fold(BulkAnswer::default(), async |total, chunk| Ok(add_counts(total, chunk))).await
 }
 
 /// Sends one request per job.
-pub async fn apply_individually(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
-    let progress = context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), verb.prompt);
-    let mut answers = stream::iter(ids.iter().map(|id| async move { (*id, call(context, *id, verb).await) }))
+pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
+    let progress =
+        context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), action.prompt);
+    let mut answers = stream::iter(ids.iter().map(|id| async move { (*id, call(context, *id, action).await) }))
         .buffered(CONCURRENT_CALLS_MAX);
     let (mut results, mut dependents) = (Vec::new(), Vec::new());
     let mut failed = false;
@@ -183,7 +184,7 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], verb: &JobAct
         progress.inc(1);
         match outcome {
             Ok(response) => {
-                results.push(progress.suspend(|| report_result(context, id, verb, &response))?);
+                results.push(progress.suspend(|| report_result(context, id, action, &response))?);
                 dependents.extend(Vec::<JobId>::deserialize(&response["dependents"]).unwrap_or_default());
             }
             Err(failure) => {
@@ -211,20 +212,20 @@ struct BatchOutcome {
 }
 
 /// Changes the jobs together, in as few requests as the limit on IDs allows.
-async fn apply_in_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> CliResult {
+async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let mut outcome = BatchOutcome::default();
-    let stopped_by = call_in_chunks(context, ids, verb, &mut outcome).await.err();
-    if verb.name == "unhold" {
+    let stopped_by = call_in_chunks(context, ids, action, &mut outcome).await.err();
+    if action.name == "unhold" {
         outcome.results.values_mut().for_each(report::reject_unhold_of_failed_job);
     }
-    report_batch(context, ids, verb, outcome, stopped_by)
+    report_batch(context, ids, action, outcome, stopped_by)
 }
 
 /// Prints the results in the order of `ids`. `stopped_by` is the error that interrupted the requests, if any.
 fn report_batch(
     context: &CliContext,
     ids: &[u64],
-    verb: &JobAction,
+    action: &JobAction,
     BatchOutcome { mut results, dependents }: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
@@ -232,7 +233,7 @@ fn report_batch(
     let mut failed = false;
     for result in ids.iter().filter_map(|id| results.remove(id)) {
         let Some(error) = &result.error else {
-            reported.push(report_result(context, result.id.0, verb, &json!(result))?);
+            reported.push(report_result(context, result.id.0, action, &json!(result))?);
             continue;
         };
         failed = true;
@@ -253,14 +254,14 @@ fn report_batch(
 async fn call_in_chunks(
     context: &CliContext,
     ids: &[u64],
-    verb: &JobAction,
+    action: &JobAction,
     BatchOutcome { results, dependents }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
-    let is_delete = verb.name == "delete";
+    let is_delete = action.name == "delete";
     let mut remaining = ids.to_vec();
     remaining.sort_unstable();
     remaining.dedup();
-    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), verb.prompt);
+    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), action.prompt);
     // A job cannot be deleted before its dependents. They usually have higher IDs, so start with those, and then retry
     // the blocked jobs in alternating directions until two passes in a row delete nothing.
     let mut idle_passes = 0;
@@ -269,7 +270,7 @@ async fn call_in_chunks(
             remaining.reverse();
         }
         for chunk in remaining.chunks(IDS_PER_CALL_MAX) {
-            match call_batch(context, chunk, verb).await {
+            match call_batch(context, chunk, action).await {
                 Ok(response) => {
                     results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
                     dependents.extend(response.counts.dependents);
@@ -296,9 +297,9 @@ async fn call_in_chunks(
     outcome
 }
 
-async fn call_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> Result<NamedAnswer, CliError> {
+async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<NamedAnswer, CliError> {
     let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
-    let request = BulkRequest { act: verb.to_bulk_action(), select, limit: None, after: None, dry_run: false };
+    let request = BulkRequest { act: action.to_bulk_action(), select, limit: None, after: None, dry_run: false };
     let mut response: NamedAnswer = context.write(Method::POST, "/v1/jobs/bulk", &request).await?;
     if response.results.is_empty() && response.counts.matched == ids.len() as u64 {
         response.results = results_from_rejections(ids, &response.counts);
@@ -306,8 +307,10 @@ async fn call_batch(context: &CliContext, ids: &[u64], verb: &JobAction) -> Resu
     Ok(response)
 }
 
-async fn call(context: &CliContext, id: u64, verb: &JobAction) -> Result<Value, CliError> {
-    context.write(verb.method.clone(), &format!("/v1/jobs/{id}{}", verb.path.unwrap_or_default()), &verb.body).await
+async fn call(context: &CliContext, id: u64, action: &JobAction) -> Result<Value, CliError> {
+    context
+        .write(action.method.clone(), &format!("/v1/jobs/{id}{}", action.path.unwrap_or_default()), &action.body)
+        .await
 }
 
 /// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an
@@ -317,9 +320,9 @@ fn is_job_error(code: &str) -> bool {
 }
 
 /// Changes the selected jobs in chunks and reports each rejection that the responses list.
-async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, verb: &JobAction) -> CliResult {
-    let progress = context.output.progress(None, verb.prompt);
-    let mut chunks = pin!(context.bulk(bulk_request(target, verb)));
+async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: &JobAction) -> CliResult {
+    let progress = context.output.progress(None, action.prompt);
+    let mut chunks = pin!(context.bulk(bulk_request(target, action)));
     let mut total = BulkAnswer::default();
     while let Some(chunk) = chunks.try_next().await? {
         progress.inc(chunk.matched);
@@ -329,16 +332,16 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, verb: &J
         total = add_counts(total, chunk);
     }
     progress.finish_and_clear();
-    report::print_counts(context, verb, target, &total)?;
-    if total.matched == 0 && matches!(verb.name, "kick" | "retry") {
+    report::print_counts(context, action, target, &total)?;
+    if total.matched == 0 && matches!(action.name, "kick" | "retry") {
         report::note_archived_failures(context, &target.selection).await;
     }
     Ok(ExitKind::ok_if(total.refused == 0))
 }
 
-fn bulk_request(target: &RequiredSelector, verb: &JobAction) -> BulkRequest {
+fn bulk_request(target: &RequiredSelector, action: &JobAction) -> BulkRequest {
     let select = target.selection.query().into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
-    BulkRequest { act: verb.to_bulk_action(), select, limit: None, after: None, dry_run: target.dry_run }
+    BulkRequest { act: action.to_bulk_action(), select, limit: None, after: None, dry_run: target.dry_run }
 }
 
 fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {

@@ -28,9 +28,9 @@ pub struct AutoarchiveArgs {
 pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResult {
     if !args.yes && confirm::is_interactive() {
         let target = RequiredSelector { selection: finished_before(args.age), dry_run: true, yes: true };
-        let verb = JobAction::new("archive", "archive", "/archive", &json!({}));
-        let jobs = count_matching(context, &target, &verb).await?.matched;
-        if jobs > 1 && !confirm::confirm_jobs(context, verb.prompt, jobs)? {
+        let action = JobAction::new("archive", "archive", "/archive", &json!({}));
+        let jobs = count_matching(context, &target, &action).await?.matched;
+        if jobs > 1 && !confirm::confirm_jobs(context, action.prompt, jobs)? {
             return Ok(ExitKind::Failed);
         }
     }

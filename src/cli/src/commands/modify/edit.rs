@@ -76,22 +76,22 @@ impl EditArgs {
 
 pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     let patch = args.patch().map_err(CliError::usage)?;
-    let verb = JobAction::new("edit", "edit --set retries=3", "", &patch).with_method(Method::PATCH);
+    let action = JobAction::new("edit", "edit --set retries=3", "", &patch).with_method(Method::PATCH);
     let target = &args.select;
-    target.check(&verb)?;
+    target.check(&action)?;
     let ids = match target.selection.is_by_property() || target.dry_run {
         true => resolve_selector::resolve_live_ids(context, &target.selection).await?,
         false => target.selection.ids(),
     };
     if target.dry_run || ids.is_empty() {
         let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
-        report::print_counts(context, &verb, target, &counts)?;
+        report::print_counts(context, &action, target, &counts)?;
         return Ok(ExitKind::Ok);
     }
-    if !target.confirm(context, &verb, ids.len() as u64)? {
+    if !target.confirm(context, &action, ids.len() as u64)? {
         return Ok(ExitKind::Failed);
     }
-    apply_individually(context, &ids, &verb).await
+    apply_individually(context, &ids, &action).await
 }
 
 /// Sets a field of the request. `needs.ram_mb` is a field of `needs`, which may have other fields already.

@@ -60,8 +60,8 @@ pub async fn kill(context: &CliContext, args: CancelArgs) -> CliResult {
 }
 
 pub async fn delete(context: &CliContext, args: DeleteArgs) -> CliResult {
-    let verb = JobAction::new("delete", "delete --status canceled", "", &json!({})).with_method(Method::DELETE);
-    apply(context, &args.select, &verb).await
+    let action = JobAction::new("delete", "delete --status canceled", "", &json!({})).with_method(Method::DELETE);
+    apply(context, &args.select, &action).await
 }
 
 pub async fn archive(context: &CliContext, args: ArchiveArgs) -> CliResult {

@@ -17,24 +17,24 @@ use crate::{
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
-pub fn report_result(context: &CliContext, id: u64, verb: &JobAction, raw: &Value) -> Result<Value, CliError> {
+pub fn report_result(context: &CliContext, id: u64, action: &JobAction, raw: &Value) -> Result<Value, CliError> {
     let response = JobActionResponse::deserialize(raw).map_err(anyhow::Error::from)?;
     let changed = response.changed.unwrap_or(true);
-    let finished_as = verb.check_finished(&response);
+    let finished_as = action.check_finished(&response);
     if let Some(status) = finished_as {
         context
             .output
             .note(&format!("job {id} has already finished ({}) and was not changed", state_name(status, None)));
     }
-    if verb.name == "kick" && response.status() == Some("success") {
+    if action.name == "kick" && response.status() == Some("success") {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
-    let status = if verb.name == "delete" { "deleted" } else { response.status().unwrap_or("changed") };
+    let status = if action.name == "delete" { "deleted" } else { response.status().unwrap_or("changed") };
     let unchanged = if changed { "" } else { " (unchanged)" };
     if context.output.is_terminal() {
-        let message = verb.message.as_ref().filter(|_| finished_as.is_none());
+        let message = action.message.as_ref().filter(|_| finished_as.is_none());
         let message = message.map(|message| format!(" {message}")).unwrap_or_default();
-        context.output.line(&format!("job {id}{message}: {}{unchanged}", state_after(verb, status)))?;
+        context.output.line(&format!("job {id}{message}: {}{unchanged}", state_after(action, status)))?;
     } else if !context.output.is_json() {
         context.output.rows(&[], &[vec![id.to_string(), format!("{status}{unchanged}")]])?;
     }
@@ -47,9 +47,9 @@ pub fn report_result(context: &CliContext, id: u64, verb: &JobAction, raw: &Valu
 }
 
 /// Returns the term for a job's status after an action. The response does not include why a job is suspended.
-fn state_after<'a>(verb: &JobAction, status: &'a str) -> &'a str {
+fn state_after<'a>(action: &JobAction, status: &'a str) -> &'a str {
     match status {
-        "buried" if verb.name == "bury" => "on hold",
+        "buried" if action.name == "bury" => "on hold",
         "buried" => "failed or on hold",
         "canceling" => "canceling",
         status => state_name(status, None),
@@ -84,7 +84,7 @@ pub fn finish_results(context: &CliContext, results: &[Value], dependents: &[Job
 /// Prints the totals of an action on a selection.
 pub fn print_counts(
     context: &CliContext,
-    verb: &JobAction,
+    action: &JobAction,
     target: &RequiredSelector,
     total: &BulkAnswer,
 ) -> Result<(), CliError> {
@@ -92,7 +92,7 @@ pub fn print_counts(
         return Ok(context.output.json(&json!(total))?);
     }
     if context.output.is_terminal() {
-        context.output.line(&bulk_summary(verb.prompt, total, target.dry_run))?;
+        context.output.line(&bulk_summary(action.prompt, total, target.dry_run))?;
     } else {
         let counts = [
             ("matched", total.matched),

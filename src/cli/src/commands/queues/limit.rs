@@ -88,10 +88,10 @@ async fn list(context: &CliContext) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-fn render(groups: &[LimitGroupView], look: RenderContext) -> String {
+fn render(groups: &[LimitGroupView], context: RenderContext) -> String {
     let row = |group: &LimitGroupView| {
         let note = match group.blocked_until {
-            Some(until) => format!("next start {}", relative_time(until.0, look.now)),
+            Some(until) => format!("next start {}", relative_time(until.0, context.now)),
             None if group.max.is_some_and(|max| group.running >= max) => "full".to_owned(),
             None => String::new(),
         };
@@ -104,5 +104,5 @@ fn render(groups: &[LimitGroupView], look: RenderContext) -> String {
         ]
     };
     let headings = ["LIMIT GROUP", "RUNNING", "MAX", "RATE", ""].map(|name| (name, ColumnWidth::Content));
-    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), context)
 }

@@ -24,10 +24,10 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct PauseArgs {
     #[command(flatten)]
-    which: PauseTarget,
+    target: PauseTarget,
     /// Resume automatically after this time, such as `10m` [default: stay paused until `raftq resume`]
     #[arg(long = "for", value_name = "TIME", value_parser = units::parse_duration, conflicts_with = "worker")]
-    lasting: Option<Duration>,
+    duration: Option<Duration>,
     /// Wait for the running jobs of the queue or worker to finish
     #[arg(long, short)]
     wait: bool,
@@ -39,7 +39,7 @@ pub struct PauseArgs {
 #[derive(Debug, clap::Args)]
 pub struct ResumeArgs {
     #[command(flatten)]
-    which: PauseTarget,
+    target: PauseTarget,
 }
 
 #[derive(Debug, clap::Args)]
@@ -71,10 +71,10 @@ impl PauseTarget {
 }
 
 pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
-    if let Some(worker) = &args.which.worker {
+    if let Some(worker) = &args.target.worker {
         return pause_worker::pause(context, worker, args.wait).await;
     }
-    if args.which.all && !args.yes && confirm::is_interactive() {
+    if args.target.all && !args.yes && confirm::is_interactive() {
         let queued = async {
             let list: QueueList = context.read("/v1/queues", &[]).await?;
             Ok::<u64, CliError>(list.queues.iter().map(|queue| count_jobs(queue, &["queued"])).sum())
@@ -83,16 +83,16 @@ pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
     }
-    match args.lasting {
-        Some(time) => pause_for(context, &args.which, time).await?,
-        None => set_paused(context, &args.which, true).await?,
+    match args.duration {
+        Some(time) => pause_for(context, &args.target, time).await?,
+        None => set_paused(context, &args.target, true).await?,
     }
-    if let Some(queue) = &args.which.queue
+    if let Some(queue) = &args.target.queue
         && is_unknown_queue(context, queue).await
     {
         context.output.note(&format!("queue `{queue}` has had no jobs yet; check the name with `raftq queues`"));
     }
-    if args.wait { wait_until_idle(context, &args.which).await } else { Ok(ExitKind::Ok) }
+    if args.wait { wait_until_idle(context, &args.target).await } else { Ok(ExitKind::Ok) }
 }
 
 /// Returns whether the name is probably a typo: the queue has never had a job, and the pool does not serve it. Returns
@@ -113,42 +113,42 @@ async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
 }
 
 pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
-    if let Some(worker) = &args.which.worker {
+    if let Some(worker) = &args.target.worker {
         return pause_worker::resume(context, worker).await;
     }
-    set_paused(context, &args.which, false).await?;
+    set_paused(context, &args.target, false).await?;
     Ok(ExitKind::Ok)
 }
 
-async fn set_paused(context: &CliContext, which: &PauseTarget, paused: bool) -> Result<(), CliError> {
-    let path = queue_path(which.name());
+async fn set_paused(context: &CliContext, target: &PauseTarget, paused: bool) -> Result<(), CliError> {
+    let path = queue_path(target.name());
     let response: Value = context.write(Method::PUT, &path, &QueueRequest { paused }).await?;
     let verb = if paused { "Paused" } else { "Resumed" };
-    Ok(context.output.outcome(&format!("{verb} {}.", which.describe()), &response)?)
+    Ok(context.output.outcome(&format!("{verb} {}.", target.describe()), &response)?)
 }
 
-async fn pause_for(context: &CliContext, which: &PauseTarget, time: Duration) -> Result<(), CliError> {
-    let path = queue_path(which.name());
+async fn pause_for(context: &CliContext, target: &PauseTarget, time: Duration) -> Result<(), CliError> {
+    let path = queue_path(target.name());
     let request = PauseRequest { paused: Some(true), for_ms: Some(time.as_millis() as u64), fair: None };
     let response: Value = context.write(Method::PUT, &path, &request).await.map_err(CliError::with_flag_names)?;
     let now = context.output.render_context().now;
     let until = response["until"].as_u64().map(|at| format!(" until {}", humanize::timestamp(at, now)));
-    Ok(context.output.outcome(&format!("Paused {}{}.", which.describe(), until.unwrap_or_default()), &response)?)
+    Ok(context.output.outcome(&format!("Paused {}{}.", target.describe(), until.unwrap_or_default()), &response)?)
 }
 
 /// Waits until the queue has no running jobs. Prints their number and, if they specify a run time, an ETA.
-async fn wait_until_idle(context: &CliContext, which: &PauseTarget) -> CliResult {
+async fn wait_until_idle(context: &CliContext, target: &PauseTarget) -> CliResult {
     let mut reported = None;
     loop {
         let list: QueueList = context.read("/v1/queues", &[]).await?;
-        let queues = list.queues.iter().filter(|queue| which.matches(queue));
+        let queues = list.queues.iter().filter(|queue| target.matches(queue));
         let running: u64 = queues.map(|queue| count_jobs(queue, &RUNNING)).sum();
         if running == 0 {
             return Ok(ExitKind::Ok);
         }
         if reported != Some(running) {
             reported = Some(running);
-            let end = estimated_end(context, which).await?.map(units::format_time);
+            let end = estimated_end(context, target).await?.map(units::format_time);
             let end = end.map(|end| format!(", until about {end}")).unwrap_or_default();
             context.output.note(&format!("{running} still running{end}"));
         }
@@ -160,13 +160,13 @@ async fn wait_until_idle(context: &CliContext, which: &PauseTarget) -> CliResult
 }
 
 /// Estimates when the last running job will finish. Returns `None` if no expected run time is known.
-async fn estimated_end(context: &CliContext, which: &PauseTarget) -> Result<Option<u64>, CliError> {
+async fn estimated_end(context: &CliContext, target: &PauseTarget) -> Result<Option<u64>, CliError> {
     let mut query = vec![
         ("status", RUNNING.join(",")),
         ("fields", "id,started_at,effective_needs".to_owned()),
         ("limit", "1000".to_owned()),
     ];
-    query.extend(which.queue.iter().map(|queue| ("queue", queue.clone())));
+    query.extend(target.queue.iter().map(|queue| ("queue", queue.clone())));
     let page: JobPage<JobView> = context.read("/v1/jobs", &query).await?;
     let end = |job: &JobView| {
         let time_s = job.effective_needs?.time_s.filter(|time| *time > 0)?;

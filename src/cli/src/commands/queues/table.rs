@@ -10,9 +10,9 @@ use crate::output::{
 const LIVE_HEADINGS: [&str; 5] = ["QUEUE", "WAITING", "RUNNING", "FAILED", "ON HOLD"];
 
 /// Renders every queue with its live jobs and its totals of finished jobs.
-pub fn render_all(list: &QueueList, look: RenderContext) -> String {
+pub fn render_all(list: &QueueList, context: RenderContext) -> String {
     let row = |queue: &QueueView| {
-        let mut notes = settings(list, queue, look.now);
+        let mut notes = settings(list, queue, context.now);
         // FAILED counts only the jobs that await a retry. This total also includes failed jobs that were canceled.
         notes.extend((queue.totals.error > 0).then(|| pluralize(queue.totals.error, "earlier failure")));
         let mut row = live_cells(queue);
@@ -20,7 +20,7 @@ pub fn render_all(list: &QueueList, look: RenderContext) -> String {
         row.push(Cell::new(notes.join(", "), Style::Held));
         row
     };
-    render(&["SUCCEEDED", "CANCELED"], &list.queues.iter().map(row).collect::<Vec<_>>(), look)
+    render(&["SUCCEEDED", "CANCELED"], &list.queues.iter().map(row).collect::<Vec<_>>(), context)
 }
 
 /// A queue with live jobs, and what is known about its oldest ready job.
@@ -31,22 +31,22 @@ pub struct Backlog<'a> {
 }
 
 /// Renders queues with the age and the wait reason of their oldest ready jobs.
-pub fn render_backlogs(list: &QueueList, backlogs: &[Backlog], look: RenderContext) -> String {
+pub fn render_backlogs(list: &QueueList, backlogs: &[Backlog], context: RenderContext) -> String {
     let row = |backlog: &Backlog| {
-        let mut notes = settings(list, backlog.queue, look.now);
+        let mut notes = settings(list, backlog.queue, context.now);
         notes.extend(backlog.wait_reason.clone().filter(|_| !list.paused && !backlog.queue.paused));
         let mut row = live_cells(backlog.queue);
-        row.push(backlog.waiting_since.map_or_else(|| "-".to_owned(), |at| relative_time(at, look.now)).into());
+        row.push(backlog.waiting_since.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)).into());
         row.push(Cell::new(notes.join(", "), Style::Held));
         row
     };
-    render(&["OLDEST"], &backlogs.iter().map(row).collect::<Vec<_>>(), look)
+    render(&["OLDEST"], &backlogs.iter().map(row).collect::<Vec<_>>(), context)
 }
 
-fn render(more_headings: &[&str], rows: &[Vec<Cell>], look: RenderContext) -> String {
+fn render(more_headings: &[&str], rows: &[Vec<Cell>], context: RenderContext) -> String {
     let names = LIVE_HEADINGS.iter().chain(more_headings);
     let headings: Vec<_> = names.map(|name| (*name, ColumnWidth::Content)).chain([("", ColumnWidth::Fill)]).collect();
-    render_columns(&headings, rows, look)
+    render_columns(&headings, rows, context)
 }
 
 fn live_cells(queue: &QueueView) -> Vec<Cell> {

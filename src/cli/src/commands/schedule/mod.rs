@@ -21,7 +21,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct ScheduleArgs {
     #[command(subcommand)]
-    what: Option<ScheduleCommand>,
+    command: Option<ScheduleCommand>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -147,7 +147,7 @@ impl AddArgs {
 }
 
 pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
-    match args.what.unwrap_or(ScheduleCommand::List) {
+    match args.command.unwrap_or(ScheduleCommand::List) {
         ScheduleCommand::Add(add) => {
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let (name, replaces) = (add.schedule.clone(), add.replace);

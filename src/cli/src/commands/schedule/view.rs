@@ -12,11 +12,11 @@ use crate::{
     },
 };
 
-pub fn render_list(schedules: &[ScheduleView], look: RenderContext) -> String {
+pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String {
     if schedules.is_empty() {
         return "No schedules. Create a schedule with `raftq schedule add`.\n".to_owned();
     }
-    let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, look.now)));
+    let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)));
     let row = |schedule: &ScheduleView| {
         vec![
             Cell::from(&*schedule.name),
@@ -28,7 +28,7 @@ pub fn render_list(schedules: &[ScheduleView], look: RenderContext) -> String {
     };
     let mut headings = ["SCHEDULE", "WHEN", "NEXT RUN", "LAST RUN"].map(|name| (name, ColumnWidth::Content)).to_vec();
     headings.push(("RESULT", ColumnWidth::Fill));
-    render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), context)
 }
 
 pub fn describe(schedule: &ScheduleView, now: u64) -> Details {

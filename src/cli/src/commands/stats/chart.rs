@@ -26,16 +26,16 @@ enum Aggregation {
     Max,
 }
 
-pub fn draw(history: &HistoryResponse, range: HistoryRange, look: RenderContext) -> String {
+pub fn draw(history: &HistoryResponse, range: HistoryRange, context: RenderContext) -> String {
     let Some(since) = history.since else {
         return "No history yet: the node has just started, or the cluster has no leader.\n".to_owned();
     };
     if history.at.is_empty() {
         return "The node has just started recording. Try again in a few seconds.\n".to_owned();
     }
-    let width = look.width.clamp(50, 160) - NAME_WIDTH - FIGURES_WIDTH;
-    let begin = start_time(history, range, width, look.now);
-    let columns = |values: &[u64], joined| columns(history, values, begin, width, look.now, joined);
+    let width = context.width.clamp(50, 160) - NAME_WIDTH - FIGURES_WIDTH;
+    let begin = start_time(history, range, width, context.now);
+    let columns = |values: &[u64], joined| columns(history, values, begin, width, context.now, joined);
     let total = |values: &[u64]| format!("{} total", values.iter().sum::<u64>());
     let last = |values: &[u64]| values.last().copied().unwrap_or_default();
     let age = |ms| format_duration(Duration::from_millis(ms));
@@ -43,25 +43,25 @@ pub fn draw(history: &HistoryResponse, range: HistoryRange, look: RenderContext)
     let most = |values: &[u64]| values.iter().copied().max().unwrap_or_default();
     let counted = |name, values: &[u64], style| {
         let figures = [format!("peak {}/min", peak_per_minute(values, history.step_ms)), total(values)];
-        chart(name, &columns(values, Aggregation::Sum), figures, style, look)
+        chart(name, &columns(values, Aggregation::Sum), figures, style, context)
     };
     let states = [
         ("waiting", waiting, [format!("peak {}", most(waiting)), format!("{} now", last(waiting))]),
         ("oldest", oldest, [format!("peak {}", age(most(oldest))), format!("{} now", age(last(oldest)))]),
     ];
-    let mut drawn = heading(since, range, look) + "\n";
+    let mut drawn = heading(since, range, context) + "\n";
     drawn += &counted("submitted", &history.submitted, Style::Busy);
     drawn += &counted("succeeded", &history.succeeded, Style::Good);
     drawn += &counted("failed", &history.failed, Style::Bad);
     for (name, values, figures) in states {
-        drawn += &chart(name, &columns(values, Aggregation::Max), figures, Style::Held, look);
+        drawn += &chart(name, &columns(values, Aggregation::Max), figures, Style::Held, context);
     }
-    drawn + &axis(begin, width, look)
+    drawn + &axis(begin, width, context)
 }
 
-fn heading(since: u64, range: HistoryRange, look: RenderContext) -> String {
-    let is_whole = since + range.milliseconds() <= look.now;
-    let seen = match relative_time(since, look.now).strip_suffix(" ago") {
+fn heading(since: u64, range: HistoryRange, context: RenderContext) -> String {
+    let is_whole = since + range.milliseconds() <= context.now;
+    let seen = match relative_time(since, context.now).strip_suffix(" ago") {
         Some(time) if !is_whole => format!("; data covers the last {time}"),
         _ => String::new(),
     };
@@ -109,7 +109,7 @@ fn columns(
 }
 
 /// Draws a two-line chart with a figure next to each line.
-fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style, look: RenderContext) -> String {
+fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style, context: RenderContext) -> String {
     let most = columns.iter().flatten().copied().max().unwrap_or(0).max(1);
     // Round up so that every nonzero value is visible.
     let height = |value: u64| (value * HEIGHTS).div_ceil(most);
@@ -122,16 +122,16 @@ fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style
     });
     let [above, below] = figures;
     let line = |name: &str, blocks: String, figure: &str| {
-        let name = Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), look.color);
-        format!("{name}{}  {figure}", style.paint(&blocks, look.color)).trim_end().to_owned() + "\n"
+        let name = Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), context.color);
+        format!("{name}{}  {figure}", style.paint(&blocks, context.color)).trim_end().to_owned() + "\n"
     };
     line(name, upper.collect(), &above) + &line("", lower.collect(), &below)
 }
 
-fn axis(begin: u64, width: usize, look: RenderContext) -> String {
+fn axis(begin: u64, width: usize, context: RenderContext) -> String {
     let (half, rest) = (width / 2, width - width / 2 - "now".len());
-    let (first, middle) = (relative_time(begin, look.now), relative_time(begin.midpoint(look.now), look.now));
-    Style::Dim.paint(&format!("{:NAME_WIDTH$}{first:half$}{middle:rest$}now", ""), look.color) + "\n"
+    let (first, middle) = (relative_time(begin, context.now), relative_time(begin.midpoint(context.now), context.now));
+    Style::Dim.paint(&format!("{:NAME_WIDTH$}{first:half$}{middle:rest$}now", ""), context.color) + "\n"
 }
 
 #[cfg(test)]

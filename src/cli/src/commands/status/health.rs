@@ -62,8 +62,8 @@ mod tests {
             ClusterStatus { clock_problem: Some("node 2 is 9 s ahead".to_owned()), ..ClusterStatus::default() };
         let health: HealthResponse = serde_json::from_value(legacy_health(&cluster)).unwrap();
         assert_eq!(health.level, HealthLevel::Warning);
-        let said =
+        let expected =
             "The health is unknown, because the nodes run a version that does not report it. node 2 is 9 s ahead.";
-        assert_eq!(health_messages(&health), said);
+        assert_eq!(health_messages(&health), expected);
     }
 }

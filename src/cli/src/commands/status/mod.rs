@@ -71,13 +71,13 @@ struct StatusSnapshot {
 
 pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
     if !args.watch {
-        let facts = Box::pin(StatusSnapshot::fetch(context)).await?;
-        print(context, &facts, false)?;
-        return Ok(if facts.has_leader() { ExitKind::Ok } else { ExitKind::Unreachable });
+        let snapshot = Box::pin(StatusSnapshot::fetch(context)).await?;
+        print(context, &snapshot, false)?;
+        return Ok(if snapshot.has_leader() { ExitKind::Ok } else { ExitKind::Unreachable });
     }
     loop {
         match Box::pin(StatusSnapshot::fetch(context)).await {
-            Ok(facts) => print(context, &facts, true)?,
+            Ok(snapshot) => print(context, &snapshot, true)?,
             // Keep watching, because an outage is exactly what the user wants to see.
             Err(failure) if context.output.is_terminal() => {
                 redraw(context, &format!("Cannot read the status: {}\n", sanitize(&failure.to_string())))?;
@@ -91,21 +91,25 @@ pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
     }
 }
 
-fn print(context: &CliContext, facts: &StatusSnapshot, again: bool) -> Result<(), CliError> {
+fn print(context: &CliContext, snapshot: &StatusSnapshot, again: bool) -> Result<(), CliError> {
     if context.output.is_json() {
-        return Ok(context.output.json(&facts.json())?);
+        return Ok(context.output.json(&snapshot.json())?);
     }
-    let look = context.output.render_context();
-    let drawn = if context.output.is_terminal() { view::render(facts, look) } else { piped::render(facts, look) };
+    let render_context = context.output.render_context();
+    let rendered = if context.output.is_terminal() {
+        view::render(snapshot, render_context)
+    } else {
+        piped::render(snapshot, render_context)
+    };
     match again && context.output.is_terminal() {
-        true => redraw(context, &drawn),
-        false => Ok(context.output.raw(drawn.as_bytes())?),
+        true => redraw(context, &rendered),
+        false => Ok(context.output.raw(rendered.as_bytes())?),
     }
 }
 
 /// Overwrites the previous screen line by line, because clearing the screen first would flicker.
-fn redraw(context: &CliContext, drawn: &str) -> Result<(), CliError> {
-    let lines = drawn.replace('\n', "\x1b[K\n");
+fn redraw(context: &CliContext, rendered: &str) -> Result<(), CliError> {
+    let lines = rendered.replace('\n', "\x1b[K\n");
     Ok(context.output.raw(format!("\x1b[H{lines}\x1b[J").as_bytes())?)
 }
 
@@ -116,9 +120,9 @@ impl StatusSnapshot {
         let health = health::fetch_health(context, &survey.status).await?;
         let health = Decoded::new(health).map_err(anyhow::Error::from)?;
         let cluster = Decoded { raw: survey.raw, typed: survey.status };
-        let facts = Self { at, health, cluster, remarks: survey.remarks, notes: survey.notes, ..Self::default() };
-        if !facts.has_leader() {
-            return Ok(facts);
+        let snapshot = Self { at, health, cluster, remarks: survey.remarks, notes: survey.notes, ..Self::default() };
+        if !snapshot.has_leader() {
+            return Ok(snapshot);
         }
         let (drain, pool, stats, workers, queues, schedules, (failure_groups, failures)) = try_join!(
             context.read("/v1/drain", &[]),
@@ -130,7 +134,7 @@ impl StatusSnapshot {
             fetch_failures(context),
         )?;
         let oldest = fetch_oldest_jobs(context, &queues).await?;
-        Ok(Self { drain, pool, stats, workers, queues, oldest, failures, failure_groups, schedules, ..facts })
+        Ok(Self { drain, pool, stats, workers, queues, oldest, failures, failure_groups, schedules, ..snapshot })
     }
 
     fn has_leader(&self) -> bool {

@@ -12,12 +12,17 @@ use crate::{
     requests::job_json::JobJson,
 };
 
-pub fn render(facts: &StatusSnapshot, look: RenderContext) -> String {
-    screen::render(facts, &summary(facts), [queue_table(facts, look), failure_table(facts, look)], look)
+pub fn render(snapshot: &StatusSnapshot, context: RenderContext) -> String {
+    screen::render(
+        snapshot,
+        &summary(snapshot),
+        [queue_table(snapshot, context), failure_table(snapshot, context)],
+        context,
+    )
 }
 
-fn summary(facts: &StatusSnapshot) -> Vec<(&'static str, String)> {
-    let cluster = &facts.cluster;
+fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
+    let cluster = &snapshot.cluster;
     let members = &cluster.members;
     let up = members.iter().filter(|member| member.reachable != Some(false)).count();
     let mut summary = Vec::new();
@@ -28,40 +33,40 @@ fn summary(facts: &StatusSnapshot) -> Vec<(&'static str, String)> {
         }
         None => summary.push(("leader", "none".to_owned())),
     }
-    summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
+    summary.extend(snapshot.remarks.iter().map(|remark| ("", remark.clone())));
     summary.extend(security_warnings::insecure_warning(cluster).map(|warning| ("insecure", warning)));
-    if !facts.has_leader() {
+    if !snapshot.has_leader() {
         return summary;
     }
-    if facts.drain.drained {
-        let by = facts.drain.by.as_deref().unwrap_or("somebody");
-        let since = facts.drain.since.map(|at| relative_time(at.0, facts.at)).unwrap_or_default();
+    if snapshot.drain.drained {
+        let by = snapshot.drain.by.as_deref().unwrap_or("somebody");
+        let since = snapshot.drain.since.map(|at| relative_time(at.0, snapshot.at)).unwrap_or_default();
         summary.push(("closed", format!("{since} by {by}; `raftq drain off` opens it")));
     }
-    summary.push(("pool", screen::pool_summary(facts)));
-    summary.push(("jobs", job_summary(facts)));
+    summary.push(("pool", screen::pool_summary(snapshot)));
+    summary.push(("jobs", job_summary(snapshot)));
     summary
 }
 
-fn job_summary(facts: &StatusSnapshot) -> String {
-    let sum = |statuses: &[&str]| screen::count_live(facts, statuses);
+fn job_summary(snapshot: &StatusSnapshot) -> String {
+    let sum = |statuses: &[&str]| screen::count_live(snapshot, statuses);
     let later = Some(sum(&["delayed", "blocked"])).filter(|count| *count > 0);
     let later = later.map(|count| format!(", {count} delayed or blocked")).unwrap_or_default();
-    let rate = screen::throughput(facts).map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default();
+    let rate = screen::throughput(snapshot).map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default();
     format!("{} waiting{later}, {} running, {} buried{rate}", sum(&["queued"]), sum(&RUNNING), sum(&["buried"]))
 }
 
-fn queue_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
-    let busy = busy_queues(&facts.queues);
+fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
+    let busy = busy_queues(&snapshot.queues);
     let row = |queue: &&QueueView| {
         let name = &*queue.name;
-        let oldest = facts.oldest.get(name);
-        let is_paused = queue.paused || facts.queues.paused;
+        let oldest = snapshot.oldest.get(name);
+        let is_paused = queue.paused || snapshot.queues.paused;
         let remark = match is_paused {
             true => "paused".to_owned(),
             false => oldest.and_then(|job| wait_reason(job)).unwrap_or_default(),
         };
-        let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, look.now));
+        let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, context.now));
         let number = |statuses: &[&str], style| Cell::count(count_jobs(queue, statuses), style);
         vec![
             Cell::from(name),
@@ -87,7 +92,7 @@ fn queue_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
         0 => String::new(),
         more => format!("and {more} more: raftq queues\n"),
     };
-    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look) + &more)
+    (!rows.is_empty()).then(|| render_columns(&headings, &rows, context) + &more)
 }
 
 /// Why a queue's oldest job waits.
@@ -99,7 +104,7 @@ fn wait_reason(job: &JobView) -> Option<String> {
     }
 }
 
-fn failure_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
+fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
     let row = |job: &JobJson| {
         let reason = match (job.exit_code, job.fail_reason.as_deref()) {
             (Some(code), _) if code != 0 => format!("exit code {code}"),
@@ -109,18 +114,18 @@ fn failure_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> 
             (_, Some(reason)) => reason.to_owned(),
             (_, None) => job.status.clone().unwrap_or_default(),
         };
-        let said = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
-        let command = command(&job.ops) + &said.map(|line| format!(": {line}")).unwrap_or_default();
+        let last_error = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
+        let command = command(&job.ops) + &last_error.map(|line| format!(": {line}")).unwrap_or_default();
         let at = job.ended_at.or(job.changed_at);
         vec![
             Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
             reason.into(),
             job.id().to_string().into(),
             command.into(),
-            Cell::new(at.map(|at| relative_time(at, look.now)).unwrap_or_default(), Style::Dim),
+            Cell::new(at.map(|at| relative_time(at, context.now)).unwrap_or_default(), Style::Dim),
         ]
     };
-    let rows: Vec<Vec<Cell>> = facts.failures.iter().take(screen::ROWS_MAX).map(row).collect();
+    let rows: Vec<Vec<Cell>> = snapshot.failures.iter().take(screen::ROWS_MAX).map(row).collect();
     let headings = [
         ("FAILED", ColumnWidth::Content),
         ("WITH", ColumnWidth::Capped),
@@ -128,5 +133,5 @@ fn failure_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> 
         ("COMMAND", ColumnWidth::Fill),
         ("WHEN", ColumnWidth::Content),
     ];
-    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look))
+    (!rows.is_empty()).then(|| render_columns(&headings, &rows, context))
 }

@@ -16,36 +16,36 @@ const NAME_WIDTH: usize = 9;
 
 /// Renders the health report, the labeled `summary` lines, the `tables` that exist, the upcoming schedules and the notes.
 pub fn render(
-    facts: &StatusSnapshot,
+    snapshot: &StatusSnapshot,
     summary: &[(&str, String)],
     tables: [Option<String>; 2],
-    look: RenderContext,
+    context: RenderContext,
 ) -> String {
-    let style = match facts.health.level {
+    let style = match snapshot.health.level {
         HealthLevel::Ok => Style::Good,
         HealthLevel::Warning => Style::Held,
         HealthLevel::Critical | HealthLevel::Unknown => Style::Bad,
     };
-    let mut drawn = wrap_words(&sanitize_line(&health::health_messages(&facts.health)), look.width)
+    let mut rendered = wrap_words(&sanitize_line(&health::health_messages(&snapshot.health)), context.width)
         .iter()
-        .map(|line| style.paint(line, look.color) + "\n")
+        .map(|line| style.paint(line, context.color) + "\n")
         .collect::<String>();
-    drawn.push('\n');
+    rendered.push('\n');
     for (name, text) in summary {
-        let text = truncate_to_width(&sanitize_line(text), look.width.saturating_sub(NAME_WIDTH));
-        drawn.push_str(&format!("{}{text}\n", Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), look.color)));
+        let text = truncate_to_width(&sanitize_line(text), context.width.saturating_sub(NAME_WIDTH));
+        rendered.push_str(&format!("{}{text}\n", Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), context.color)));
     }
-    for table in tables.into_iter().chain([schedule_table(facts, look)]).flatten() {
-        drawn.push('\n');
-        drawn.push_str(&table);
+    for table in tables.into_iter().chain([schedule_table(snapshot, context)]).flatten() {
+        rendered.push('\n');
+        rendered.push_str(&table);
     }
-    for note in &facts.notes {
-        drawn.push('\n');
-        for line in wrap_words(&sanitize_line(&format!("Warning: {note}")), look.width) {
-            drawn.push_str(&(Style::Held.paint(&line, look.color) + "\n"));
+    for note in &snapshot.notes {
+        rendered.push('\n');
+        for line in wrap_words(&sanitize_line(&format!("Warning: {note}")), context.width) {
+            rendered.push_str(&(Style::Held.paint(&line, context.color) + "\n"));
         }
     }
-    drawn
+    rendered
 }
 
 /// Breaks a sentence between words.
@@ -63,11 +63,11 @@ fn wrap_words(text: &str, width: usize) -> Vec<String> {
 }
 
 /// `2 of 8 slots busy, for queues default; 3 other workers`
-pub fn pool_summary(facts: &StatusSnapshot) -> String {
-    let pool = &facts.pool;
+pub fn pool_summary(snapshot: &StatusSnapshot) -> String {
+    let pool = &snapshot.pool;
     let queues: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
     let off = if pool.active { "" } else { "off; " };
-    let others = facts.workers.workers.iter().filter(|worker| !is_pool(worker)).count();
+    let others = snapshot.workers.workers.iter().filter(|worker| !is_pool(worker)).count();
     let others = match others {
         0 => String::new(),
         others => format!("; {}", format::pluralize(others as u64, "other worker")),
@@ -78,21 +78,21 @@ pub fn pool_summary(facts: &StatusSnapshot) -> String {
 }
 
 /// Returns how many jobs in the cluster have one of the API `statuses`.
-pub fn count_live(facts: &StatusSnapshot, statuses: &[&str]) -> u64 {
-    statuses.iter().filter_map(|status| facts.stats.live.get(*status)).sum()
+pub fn count_live(snapshot: &StatusSnapshot, statuses: &[&str]) -> u64 {
+    statuses.iter().filter_map(|status| snapshot.stats.live.get(*status)).sum()
 }
 
 /// Returns the finished jobs per second, unless the rate is negligible.
-pub fn throughput(facts: &StatusSnapshot) -> Option<f64> {
-    Some(facts.stats.rates.ended_per_s).filter(|rate| *rate >= 0.1)
+pub fn throughput(snapshot: &StatusSnapshot) -> Option<f64> {
+    Some(snapshot.stats.rates.ended_per_s).filter(|rate| *rate >= 0.1)
 }
 
-fn schedule_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
-    let active = facts.schedules.schedules.iter().filter(|schedule| !schedule.paused);
+fn schedule_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
+    let active = snapshot.schedules.schedules.iter().filter(|schedule| !schedule.paused);
     let mut next: Vec<(u64, &str)> = active.filter_map(|schedule| Some((schedule.next_at?, &*schedule.name))).collect();
     next.sort_unstable();
-    let row = |(at, name): &(u64, &str)| vec![Cell::from(name), relative_time(*at, look.now).into()];
+    let row = |(at, name): &(u64, &str)| vec![Cell::from(name), relative_time(*at, context.now).into()];
     let rows: Vec<Vec<Cell>> = next.iter().take(ROWS_MAX).map(row).collect();
     (!rows.is_empty())
-        .then(|| render_columns(&[("SCHEDULE", ColumnWidth::Fill), ("DUE", ColumnWidth::Content)], &rows, look))
+        .then(|| render_columns(&[("SCHEDULE", ColumnWidth::Fill), ("DUE", ColumnWidth::Content)], &rows, context))
 }

@@ -15,58 +15,63 @@ use crate::{
     },
 };
 
-pub fn render(facts: &StatusSnapshot, look: RenderContext) -> String {
-    screen::render(facts, &summary(facts), [queue_table(facts, look), failure_table(facts, look)], look)
+pub fn render(snapshot: &StatusSnapshot, context: RenderContext) -> String {
+    screen::render(
+        snapshot,
+        &summary(snapshot),
+        [queue_table(snapshot, context), failure_table(snapshot, context)],
+        context,
+    )
 }
 
-fn summary(facts: &StatusSnapshot) -> Vec<(&'static str, String)> {
-    let members = &facts.cluster.members;
+fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
+    let members = &snapshot.cluster.members;
     let reachable = members.iter().filter(|member| member.reachable != Some(false)).count();
-    let leader = facts.cluster.leader.as_ref().map(|leader| {
+    let leader = snapshot.cluster.leader.as_ref().map(|leader| {
         format!("node {} at {}; {reachable} of {} members reachable", leader.id, leader.api, members.len())
     });
     let mut summary = vec![("Leader", leader.unwrap_or_else(|| "none".to_owned()))];
-    summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
-    summary.extend(security_warnings::insecure_warning(&facts.cluster).map(|warning| ("Insecure", warning)));
-    if !facts.has_leader() {
+    summary.extend(snapshot.remarks.iter().map(|remark| ("", remark.clone())));
+    summary.extend(security_warnings::insecure_warning(&snapshot.cluster).map(|warning| ("Insecure", warning)));
+    if !snapshot.has_leader() {
         return summary;
     }
-    if facts.drain.drained {
-        let by = facts.drain.by.as_deref().unwrap_or("an unknown user");
-        let since = facts.drain.since.map(|at| relative_time(at.0, facts.at)).unwrap_or_default();
+    if snapshot.drain.drained {
+        let by = snapshot.drain.by.as_deref().unwrap_or("an unknown user");
+        let since = snapshot.drain.since.map(|at| relative_time(at.0, snapshot.at)).unwrap_or_default();
         summary.push(("Drained", format!("{since} by {by}; accept new jobs with `raftq drain off`")));
     }
-    summary.push(("Pool", screen::pool_summary(facts)));
-    summary.push(("Jobs", job_summary(facts)));
+    summary.push(("Pool", screen::pool_summary(snapshot)));
+    summary.push(("Jobs", job_summary(snapshot)));
     summary
 }
 
 /// Summarizes the job counts: `12 waiting, 3 running, 5 failed; 1.5 jobs/s`. There is no ETA because it would include
 /// jobs that no worker can run. `raftq stats` shows an ETA.
-fn job_summary(facts: &StatusSnapshot) -> String {
-    let (waiting, running) = (screen::count_live(facts, &WAITING), screen::count_live(facts, &RUNNING));
-    let on_hold = facts.stats.aside;
-    let failed = screen::count_live(facts, &["buried"]).saturating_sub(on_hold);
+fn job_summary(snapshot: &StatusSnapshot) -> String {
+    let (waiting, running) = (screen::count_live(snapshot, &WAITING), screen::count_live(snapshot, &RUNNING));
+    let on_hold = snapshot.stats.aside;
+    let failed = screen::count_live(snapshot, &["buried"]).saturating_sub(on_hold);
     let mut summary = format!("{waiting} waiting, {running} running");
     // Failed jobs that have finished are not live, so "0 failed" would contradict the table of failures.
-    if failed > 0 || facts.failure_groups.is_empty() {
+    if failed > 0 || snapshot.failure_groups.is_empty() {
         summary += &format!(", {failed} failed");
     }
     if on_hold > 0 {
         summary += &format!(", {on_hold} on hold");
     }
-    summary + &screen::throughput(facts).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
+    summary + &screen::throughput(snapshot).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
 }
 
-fn queue_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
-    let busy = busy_queues(&facts.queues);
-    let backlogs: Vec<Backlog> = busy.iter().take(QUEUES_MAX).map(|queue| backlog(facts, queue)).collect();
+fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
+    let busy = busy_queues(&snapshot.queues);
+    let backlogs: Vec<Backlog> = busy.iter().take(QUEUES_MAX).map(|queue| backlog(snapshot, queue)).collect();
     let more = more_line(busy.len().saturating_sub(QUEUES_MAX), "more queue", "raftq queues");
-    (!busy.is_empty()).then(|| render_backlogs(&facts.queues, &backlogs, look) + &more)
+    (!busy.is_empty()).then(|| render_backlogs(&snapshot.queues, &backlogs, context) + &more)
 }
 
-fn backlog<'a>(facts: &StatusSnapshot, queue: &'a QueueView) -> Backlog<'a> {
-    let oldest = facts.oldest.get(&*queue.name);
+fn backlog<'a>(snapshot: &StatusSnapshot, queue: &'a QueueView) -> Backlog<'a> {
+    let oldest = snapshot.oldest.get(&*queue.name);
     let waiting_since = oldest.and_then(|job| job.changed_at);
     Backlog { queue, waiting_since, wait_reason: oldest.and_then(|job| wait_reason(job)) }
 }
@@ -82,11 +87,11 @@ fn wait_reason(job: &JobView) -> Option<String> {
     })
 }
 
-fn failure_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
-    let groups = &facts.failure_groups;
+fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
+    let groups = &snapshot.failure_groups;
     let shown = &groups[..groups.len().min(screen::ROWS_MAX)];
     let more = more_line(groups.len() - shown.len(), "more cause", "raftq failures");
-    (!shown.is_empty()).then(|| failures::view::render_table(shown, &facts.failures, look) + &more)
+    (!shown.is_empty()).then(|| failures::view::render_table(shown, &snapshot.failures, context) + &more)
 }
 
 /// Points to the command that shows the rows that a table omits.
@@ -212,8 +217,8 @@ mod tests {
 
     #[test]
     fn render_many_failure_groups_reports_the_omitted_groups() {
-        let facts = StatusSnapshot { failure_groups: vec![raftq_api::FailureGroupView::default(); 5], ..quiet() };
-        let screen = render(&facts, RenderContext { width: 80, color: false, now: NOW });
+        let snapshot = StatusSnapshot { failure_groups: vec![raftq_api::FailureGroupView::default(); 5], ..quiet() };
+        let screen = render(&snapshot, RenderContext { width: 80, color: false, now: NOW });
         assert!(screen.ends_with("\n2 more causes: raftq failures\n"), "{screen}");
     }
 
@@ -234,7 +239,7 @@ mod tests {
     #[test]
     fn status_screen_matches_expected_layout() {
         for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
-            let look = RenderContext { width, color: false, now: NOW };
+            let context = RenderContext { width, color: false, now: NOW };
             let health = sample(
                 json!({ "level": "critical", "text": "No node leads, so no job is accepted or started: more than half of the members must be up." }),
             );
@@ -243,11 +248,11 @@ mod tests {
                 cluster: sample(json!({ "leader": null, "members": [] })),
                 ..StatusSnapshot::default()
             };
-            let screens = [quiet(), troubled(), leaderless].map(|facts| render(&facts, look));
-            let drawn = screens.join("----\n");
-            assert!(drawn == golden, "at {width} columns:\n{drawn}");
-            assert!(drawn.lines().all(|line| line.chars().count() <= width), "{drawn}");
-            assert!(screens.iter().all(|screen| screen.lines().count() <= 24), "{drawn}");
+            let screens = [quiet(), troubled(), leaderless].map(|snapshot| render(&snapshot, context));
+            let rendered = screens.join("----\n");
+            assert!(rendered == golden, "at {width} columns:\n{rendered}");
+            assert!(rendered.lines().all(|line| line.chars().count() <= width), "{rendered}");
+            assert!(screens.iter().all(|screen| screen.lines().count() <= 24), "{rendered}");
         }
     }
 }

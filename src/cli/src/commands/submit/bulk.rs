@@ -34,7 +34,7 @@ pub struct BulkOptions {
     pub batch: usize,
     pub(super) waiting: Waiting,
     /// The dependencies and limit groups that the shared flags reference.
-    pub named: References,
+    pub references: References,
 }
 
 /// This limit is well below the maximum request size of 16 MiB.
@@ -52,39 +52,39 @@ struct SubmitProgress {
     created: Option<(u64, u64)>,
     existed: u64,
     refused: u64,
-    kept: IgnoredSettings,
+    ignored_settings: IgnoredSettings,
     /// The code of the last rejection, which determines the exit code if no job was accepted.
     code: Option<String>,
 }
 
-pub async fn run(context: &CliContext, plan: BulkOptions) -> CliResult {
-    validate_flags(&plan).map_err(CliError::with_flag_names)?;
-    let ahead = match &plan.jobs {
+pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
+    validate_flags(&options).map_err(CliError::with_flag_names)?;
+    let job_count = match &options.jobs {
         JobList::Array { indexes, .. } => Some(indexes.0.len() as u64),
         list if list.input().is_some_and(InputFile::is_stream) => None,
-        _ => Some(validate_file(context, &plan)?),
+        _ => Some(validate_file(context, &options)?),
     };
-    let progress = context.output.progress(ahead, "submitted");
+    let progress = context.output.progress(job_count, "submitted");
     let mut tally = SubmitProgress::default();
-    let mut batches = BatchReader::open(&plan)?;
+    let mut batches = BatchReader::open(&options)?;
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         let lines = &batch.lines;
-        let next = lines.first().map(|first| (plan.jobs.position_name(), *first));
+        let next = lines.first().map(|first| (options.jobs.position_name(), *first));
         let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
         batches.links.record_results(&mut answer.results);
-        tally.record(context, &plan, lines, answer.results)?;
+        tally.record(context, &options, lines, answer.results)?;
         progress.inc(lines.len() as u64);
     }
     progress.finish_and_clear();
-    tally.report(context, &plan)?;
+    tally.report(context, &options)?;
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
-        batches.named.warn(context, *first).await;
+        batches.references.warn(context, *first).await;
     }
     // A rejected line has no ID in the response, so its job would wrongly appear to be left behind.
     if tally.refused == 0 {
         batches.groups.warn_stale_failures(context, &tally.ids).await;
     }
-    let exit = match plan.waiting {
+    let exit = match options.waiting {
         Waiting::ForOutcome if !tally.ids.is_empty() => wait::wait_for_jobs(context, &tally.ids).await?,
         Waiting::WithOutput if !tally.ids.is_empty() => {
             logs::follow_many(context, &tally.ids, &OutputFilter::default()).await?
@@ -95,19 +95,19 @@ pub async fn run(context: &CliContext, plan: BulkOptions) -> CliResult {
 }
 
 /// Validates the flags that all jobs share, so that an invalid flag is reported once instead of once per job.
-fn validate_flags(plan: &BulkOptions) -> Result<(), CliError> {
-    let mut sample = match &plan.jobs {
+fn validate_flags(options: &BulkOptions) -> Result<(), CliError> {
+    let mut sample = match &options.jobs {
         JobList::Specs { .. } => return Ok(()),
         JobList::Commands { template, .. } => template.with_line("true".to_owned()),
         JobList::Array { template, .. } => template.with_index(0),
     };
-    plan.conflict.apply(&mut sample);
+    options.conflict.apply(&mut sample);
     sample.check().map_err(|rejection| CliError::Rejected(rejection.into()))
 }
 
 /// Validates the entire file as the cluster would and returns the number of jobs. Reports all errors together.
-fn validate_file(context: &CliContext, plan: &BulkOptions) -> Result<u64, CliError> {
-    let mut jobs = JobReader::open(&plan.jobs)?;
+fn validate_file(context: &CliContext, options: &BulkOptions) -> Result<u64, CliError> {
+    let mut jobs = JobReader::open(&options.jobs)?;
     let (mut count, mut faults) = (0, Vec::new());
     let mut links = DependencyResolver::default();
     while let Some(job) = jobs.next().map_err(|failed| note_nothing_submitted(syntax_failure(&failed)))? {
@@ -173,12 +173,12 @@ async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> 
 
 /// Splits the jobs of a file into requests, each as large as possible.
 struct BatchReader<'p> {
-    plan: &'p BulkOptions,
+    options: &'p BulkOptions,
     jobs: JobReader<'p>,
     atomic: bool,
     once: bool,
     links: DependencyResolver,
-    named: References,
+    references: References,
     groups: SubmittedGroups,
     /// A job that did not fit into the last batch.
     held: Option<InputJob>,
@@ -187,17 +187,17 @@ struct BatchReader<'p> {
 }
 
 impl<'p> BatchReader<'p> {
-    fn open(plan: &'p BulkOptions) -> Result<Self, CliError> {
-        let jobs = JobReader::open(&plan.jobs)?;
-        let (atomic, once) = (plan.atomic, plan.conflict.once);
-        let named = plan.named.clone();
+    fn open(options: &'p BulkOptions) -> Result<Self, CliError> {
+        let jobs = JobReader::open(&options.jobs)?;
+        let (atomic, once) = (options.atomic, options.conflict.once);
+        let references = options.references.clone();
         Ok(Self {
-            plan,
+            options,
             jobs,
             atomic,
             once,
             links: DependencyResolver::default(),
-            named,
+            references,
             groups: SubmittedGroups::default(),
             held: None,
             failed: None,
@@ -219,19 +219,19 @@ impl<'p> BatchReader<'p> {
             let text = match &job.what {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
-                    self.named.add_limits(spec.limits.iter().map(|limit| &**limit));
+                    self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
                     if self.once {
                         self.groups.add(spec);
                     }
                     let mut linked = self.links.resolve(spec, lines.len());
-                    self.plan.conflict.apply(&mut linked);
-                    if (self.once || self.plan.conflict.needs_key()) && spec.unique.is_none() {
+                    self.options.conflict.apply(&mut linked);
+                    if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
                     }
                     serialize_spec(&linked)
                 }
             };
-            let is_full = lines.len() >= self.plan.batch || list.len() + text.len() > BATCH_BYTES_MAX;
+            let is_full = lines.len() >= self.options.batch || list.len() + text.len() > BATCH_BYTES_MAX;
             if !lines.is_empty() && !self.atomic && is_full {
                 self.held = Some(job);
                 break;
@@ -248,7 +248,7 @@ impl<'p> BatchReader<'p> {
         if lines.is_empty() {
             return Ok(None);
         }
-        let environment = self.plan.jobs.template().and_then(|template| template.environment.as_ref());
+        let environment = self.options.jobs.template().and_then(|template| template.environment.as_ref());
         let environment = environment.map(|environment| format!(r#""environment":{},"#, json!(environment)));
         let environment = environment.unwrap_or_default();
         // Older nodes do not support `once`.
@@ -274,8 +274,8 @@ impl<'p> BatchReader<'p> {
 }
 
 /// Returns the group of an array's jobs, whose name may have been generated.
-fn array_group(plan: &BulkOptions) -> Option<&str> {
-    let JobList::Array { template, .. } = &plan.jobs else { return None };
+fn array_group(options: &BulkOptions) -> Option<&str> {
+    let JobList::Array { template, .. } = &options.jobs else { return None };
     template.spec.groups.first().map(|group| &**group)
 }
 
@@ -288,11 +288,11 @@ impl SubmitProgress {
     fn record(
         &mut self,
         context: &CliContext,
-        plan: &BulkOptions,
+        options: &BulkOptions,
         lines: &[u64],
         results: Vec<SubmitResult>,
     ) -> Result<(), CliError> {
-        let print_ids = plan.waiting == Waiting::No && !context.output.is_terminal();
+        let print_ids = options.waiting == Waiting::No && !context.output.is_terminal();
         for (line, result) in lines.iter().zip(results) {
             if let Some(id) = result.id {
                 self.ids.push(id.0);
@@ -301,17 +301,17 @@ impl SubmitProgress {
                 } else {
                     self.created = Some((self.created.map_or(id.0, |(first, _)| first), id.0));
                 }
-                self.kept.add(&result);
+                self.ignored_settings.add(&result);
             }
             if let Some(error) = &result.error {
                 self.refused += 1;
                 self.code = Some(error.code.to_string());
-                context.output.report_rejection(plan.jobs.position_name(), *line, error);
+                context.output.report_rejection(options.jobs.position_name(), *line, error);
             }
             if context.output.is_json() {
                 let mut value = json!(result);
-                value[plan.jobs.position_name()] = Value::from(*line);
-                if let Some(group) = array_group(plan) {
+                value[options.jobs.position_name()] = Value::from(*line);
+                if let Some(group) = array_group(options) {
                     value["group"] = group.into();
                 }
                 context.output.json(&value)?;
@@ -323,19 +323,19 @@ impl SubmitProgress {
     }
 
     /// Prints a summary on a terminal. In a pipe, the IDs were already printed.
-    fn report(&self, context: &CliContext, plan: &BulkOptions) -> Result<(), CliError> {
-        if let Some(input) = plan.jobs.input().filter(|_| self.ids.is_empty() && self.refused == 0) {
+    fn report(&self, context: &CliContext, options: &BulkOptions) -> Result<(), CliError> {
+        if let Some(input) = options.jobs.input().filter(|_| self.ids.is_empty() && self.refused == 0) {
             context.output.note(&format!("there are no jobs in {}", input.name()));
         }
         if self.refused > 0 && !self.ids.is_empty() {
-            let advice = if plan.conflict.once {
+            let advice = if options.conflict.once {
                 "fix the errors and submit the whole list again"
             } else {
                 "resubmit only the rejected jobs"
             };
             context.output.note(&format!("the other jobs were submitted; {advice}"));
         }
-        self.kept.warnings().for_each(|remark| context.output.note(&remark));
+        self.ignored_settings.warnings().for_each(|remark| context.output.note(&remark));
         if !context.output.is_terminal() {
             return Ok(());
         }
@@ -347,7 +347,7 @@ impl SubmitProgress {
         let new = self.ids.len() as u64 - self.existed;
         let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|(many, _)| *many > 0);
         let others: String = others.map(|(many, what)| format!("; {many} {what}")).collect();
-        let group = array_group(plan).map(|group| format!(", in group {group}")).unwrap_or_default();
+        let group = array_group(options).map(|group| format!(", in group {group}")).unwrap_or_default();
         context.output.line(&format!("{} submitted{range}{group}{others}", pluralize(new, "job")))?;
         Ok(())
     }

@@ -198,8 +198,8 @@ impl JsonSplitter {
             return Ok(());
         }
         let batch: RawBatch<'_> = serde_json::from_str(text).map_err(|error| {
-            let told = decode::<SubmitRequest>(text.as_bytes()).err().map(|refusal| refusal.to_string());
-            SyntaxError { line, what: told.unwrap_or_else(|| error.to_string()) }
+            let message = decode::<SubmitRequest>(text.as_bytes()).err().map(|refusal| refusal.to_string());
+            SyntaxError { line, what: message.unwrap_or_else(|| error.to_string()) }
         })?;
         self.atomic |= batch.atomic;
         self.once |= batch.once;
@@ -349,8 +349,8 @@ mod tests {
             ("{\"a\":1}\n17\n", "1:{\"a\":1} line 2: a spec must be a JSON object, not `17`"),
             ("{\"jobs\": [], \"atomc\": true}", "line 1: atomc: there is no such field"),
         ] {
-            let told = read(text);
-            assert!(told.starts_with(expect), "{text:?}: {told}");
+            let message = read(text);
+            assert!(message.starts_with(expect), "{text:?}: {message}");
         }
     }
 }

@@ -97,7 +97,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         context.output.note("--timeout limits how long this command waits; to limit the job, use --time-limit");
     }
     let SubmitArgs { conflict, atomic, wait, follow, .. } = args;
-    let (named, queue) = (args.spec.references(), args.spec.queue());
+    let (references, queue) = (args.spec.references(), args.spec.queue());
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array) {
         (Some(file), ..) => {
@@ -116,14 +116,15 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             print_job_id(context, id, existed, follow)
                 .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
             if !existed {
-                named.warn(context, id).await;
+                references.warn(context, id).await;
                 no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
             }
             return await_job(context, id, Waiting::from_flags(wait, follow)).await;
         }
     };
     let waiting = Waiting::from_flags(wait, follow);
-    bulk::run(context, bulk::BulkOptions { jobs, atomic, conflict, batch: args.batch as usize, waiting, named }).await
+    bulk::run(context, bulk::BulkOptions { jobs, atomic, conflict, batch: args.batch as usize, waiting, references })
+        .await
 }
 
 /// What the command does after the submission.

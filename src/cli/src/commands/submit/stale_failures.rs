@@ -27,7 +27,7 @@ impl SubmittedGroups {
     }
 
     /// Reports failed jobs in these groups that are not part of the list. Ignores read errors.
-    pub async fn warn_stale_failures(&self, context: &CliContext, of_list: &[u64]) {
+    pub async fn warn_stale_failures(&self, context: &CliContext, submitted: &[u64]) {
         if self.0.is_empty() {
             return;
         }
@@ -35,15 +35,15 @@ impl SubmittedGroups {
         let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
         query.push(("limit", BURIED_SCANNED_MAX.to_string()));
         let Ok(page) = context.read::<JobPage<JobView>>("/v1/jobs", &query).await else { return };
-        if let Some(remark) = self.stale_failure_warning(&page.jobs, &of_list.iter().copied().collect()) {
+        if let Some(remark) = self.stale_failure_warning(&page.jobs, &submitted.iter().copied().collect()) {
             context.output.note(&remark);
         }
     }
 
-    fn stale_failure_warning(&self, buried: &[JobView], of_list: &BTreeSet<u64>) -> Option<String> {
+    fn stale_failure_warning(&self, buried: &[JobView], submitted: &BTreeSet<u64>) -> Option<String> {
         let stale = buried
             .iter()
-            .filter(|job| job_json::suspension(job) == Some(Suspension::Failed) && !of_list.contains(&job.id));
+            .filter(|job| job_json::suspension(job) == Some(Suspension::Failed) && !submitted.contains(&job.id));
         let left: BTreeMap<u64, &String> =
             stale.filter_map(|job| Some((job.id, job.groups.iter().find_map(|name| self.0.get(name))?))).collect();
         let (first, group) = left.first_key_value()?;
@@ -72,14 +72,14 @@ mod tests {
     fn stale_failed_jobs_in_submitted_groups_are_reported() {
         let groups = SubmittedGroups(["parts".to_owned()].into());
         let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
-        let told = |jobs: Vec<Value>| {
+        let warning = |jobs: Vec<Value>| {
             let jobs: Vec<JobView> = serde_json::from_value(jobs.into()).expect("a list of jobs");
             groups.stale_failure_warning(&jobs, &[7].into()).unwrap_or_default()
         };
-        let aside = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
-        assert_eq!(told(vec![job(7, "parts"), job(6, "other"), aside]), "");
-        let two = told(vec![job(4, "parts"), job(2, "parts")]);
+        let on_hold = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
+        assert_eq!(warning(vec![job(7, "parts"), job(6, "other"), on_hold]), "");
+        let two = warning(vec![job(4, "parts"), job(2, "parts")]);
         assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.ends_with("`raftq delete 2 4`"), "{two}");
-        assert!(told((10..99).map(|id| job(id, "parts")).collect()).ends_with(" 28 29`, and so on"));
+        assert!(warning((10..99).map(|id| job(id, "parts")).collect()).ends_with(" 28 29`, and so on"));
     }
 }

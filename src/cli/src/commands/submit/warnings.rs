@@ -238,15 +238,16 @@ mod tests {
 
     #[test]
     fn unchanged_jobs_are_reported_together() {
-        let mut kept = IgnoredSettings::default();
+        let mut ignored = IgnoredSettings::default();
         for (id, differs) in [(17, &["retries"][..]), (18, &["retries"]), (19, &[]), (20, &["cwd", "env"])] {
-            kept.add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
+            ignored
+                .add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
         }
-        let told = [
+        let expected = [
             "job 20 already exists and keeps its own cwd, env",
             "job 17 and 1 more already exist and keep their own retries",
         ];
-        assert_eq!(kept.warnings().collect::<Vec<_>>(), told);
+        assert_eq!(ignored.warnings().collect::<Vec<_>>(), expected);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct TokenArgs {
     #[command(subcommand)]
-    what: Option<TokenCommand>,
+    command: Option<TokenCommand>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -152,7 +152,7 @@ fn time_from_now(time: Duration) -> WallMs {
 }
 
 pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
-    match args.what.unwrap_or(TokenCommand::List) {
+    match args.command.unwrap_or(TokenCommand::List) {
         TokenCommand::Create(args) => create(context, args).await,
         TokenCommand::List => list(context).await,
         TokenCommand::Draw => {
@@ -229,7 +229,7 @@ fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
         let with = limited.iter().filter(|token| token.roles.iter().any(|has| **has == *role));
         with.map(|token| &*token.id).collect::<Vec<_>>().join(", ")
     };
-    let told = [
+    let warnings = [
         (
             "admin",
             "admin rights for some queues only, which allows little more than pausing them; grant all rights with \
@@ -241,7 +241,8 @@ fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
                      to all queues",
         ),
     ];
-    told.into_iter()
+    warnings
+        .into_iter()
         .map(|(role, what)| (with(role), what))
         .filter(|(ids, _)| !ids.is_empty())
         .map(|(ids, what)| format!("{ids}: {what}"))
@@ -337,10 +338,10 @@ mod tests {
 
     #[test]
     fn token_expires_after_one_year_by_default() {
-        for (said, days) in
+        for (flags, days) in
             [(&[][..], Some(365)), (&["--expires", "90d"][..], Some(90)), (&["--expires", "never"][..], None)]
         {
-            let create = Create::parse_from([&["create", "ci", "--role", "submit"][..], said].concat());
+            let create = Create::parse_from([&["create", "ci", "--role", "submit"][..], flags].concat());
             assert_eq!(create.args.expires.0, days.map(|days| Duration::from_secs(days * 86_400)));
         }
     }
@@ -355,8 +356,8 @@ mod tests {
             serde_json::from_value(token).expect("a token")
         };
         let tokens = [("a", "admin", "q"), ("b", "operate", "q"), ("c", "operate", "*"), ("d", "submit", "q")];
-        let told = restricted_tokens_note(&tokens.map(|(id, role, queue)| token(id, role, queue)));
-        let begins = told.iter().map(|told| told.split(" rights").next().unwrap_or_default()).collect::<Vec<_>>();
+        let notes = restricted_tokens_note(&tokens.map(|(id, role, queue)| token(id, role, queue)));
+        let begins = notes.iter().map(|notes| notes.split(" rights").next().unwrap_or_default()).collect::<Vec<_>>();
         assert_eq!(begins, ["a: admin", "b: operate"]);
     }
 

@@ -35,12 +35,12 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     let RevokeArgs { ids, release, cancel_jobs, user } = args;
     let (release, cancel_jobs) = (release || user.is_some(), cancel_jobs || user.is_some());
     let known = fetch_tokens(context).await?;
-    let is_his = |his: &str| user.as_deref().is_some_and(|user| *user == *his);
+    let is_selected_user = |name: &str| user.as_deref().is_some_and(|user| *user == *name);
     let (revoked, valid): (Vec<_>, Vec<_>) =
-        known.iter().filter(|token| is_his(&token.user)).partition(|token| token.revoked_at.is_some());
+        known.iter().filter(|token| is_selected_user(&token.user)).partition(|token| token.revoked_at.is_some());
     // The user's workers can hold jobs even if all tokens are revoked. Revoking a token again releases those jobs.
-    let all_his = revoked.into_iter().take(usize::from(valid.is_empty())).chain(valid);
-    let ids: Vec<String> = all_his.map(|token| token.id.to_string()).chain(ids).collect();
+    let user_tokens = revoked.into_iter().take(usize::from(valid.is_empty())).chain(valid);
+    let ids: Vec<String> = user_tokens.map(|token| token.id.to_string()).chain(ids).collect();
     let users = known.iter().filter(|token| ids.iter().any(|id| **id == *token.id)).map(|token| token.user.to_string());
     let users: BTreeSet<String> = users.chain(user).collect();
 
@@ -97,8 +97,8 @@ async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> 
 /// Returns the user's schedules that are not paused.
 async fn user_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {
     let known = context.read::<ScheduleListResponse>("/v1/schedules", &[]).await?.schedules;
-    let his = known.into_iter().filter(|schedule| *schedule.created_by == *user && !schedule.paused);
-    Ok(his.map(|schedule| schedule.name.to_string()).collect())
+    let active = known.into_iter().filter(|schedule| *schedule.created_by == *user && !schedule.paused);
+    Ok(active.map(|schedule| schedule.name.to_string()).collect())
 }
 
 async fn pause_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {

@@ -8,19 +8,19 @@ use crate::requests::job_json::JobJson;
 /// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
 pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     // A result is the user's JSON, so its `jobs` field can have any shape.
-    let left: Vec<&Value> = job.ops.iter().filter_map(|op| op.result["jobs"].as_array()).flatten().collect();
-    let submitted: Vec<String> = left.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
-    let refused: Vec<&Value> = left.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
-    let (kept, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|why| why["code"] == KEPT);
+    let results: Vec<&Value> = job.ops.iter().filter_map(|op| op.result["jobs"].as_array()).flatten().collect();
+    let submitted: Vec<String> = results.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
+    let refused: Vec<&Value> = results.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
+    let (deferred, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|error| error["code"] == KEPT);
     let mut parts = Vec::new();
     if !submitted.is_empty() {
         parts.push(format!("submitted {}", format_job_list(&submitted)));
     }
-    if let [why, ..] = kept[..] {
-        parts.push(format!("{} not submitted yet: {}", format_job_count(kept.len()), text(why)));
+    if let [error, ..] = deferred[..] {
+        parts.push(format!("{} not submitted yet: {}", format_job_count(deferred.len()), text(error)));
     }
-    if let [why, ..] = refused[..] {
-        parts.push(format!("{} rejected: {}", format_job_count(refused.len()), text(why)));
+    if let [error, ..] = refused[..] {
+        parts.push(format!("{} rejected: {}", format_job_count(refused.len()), text(error)));
     }
     (!parts.is_empty()).then(|| format!("job {}: {}", job.id(), parts.join("; ")))
 }
@@ -39,8 +39,8 @@ fn format_job_count(jobs: usize) -> String {
     if jobs == 1 { "1 child job was".to_owned() } else { format!("{jobs} child jobs were") }
 }
 
-fn text(why: &Value) -> &str {
-    why["message"].as_str().unwrap_or("no reason was given")
+fn text(error: &Value) -> &str {
+    error["message"].as_str().unwrap_or("no reason was given")
 }
 
 #[cfg(test)]

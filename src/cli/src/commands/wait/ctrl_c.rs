@@ -67,13 +67,13 @@ mod tests {
 
     #[test]
     fn remaining_jobs_are_listed_as_cancel_arguments() {
-        for (ids, told) in [
+        for (ids, expected) in [
             (vec![], None),
             (vec![17], Some("job 17 is still active; to stop it: raftq cancel --kill 17")),
             (vec![3, 4, 5, 9], Some("4 jobs are still active; to stop them: raftq cancel --kill 3-5 9")),
             (vec![1, 3, 5, 7, 9, 11], Some("6 jobs are still active; to stop them: raftq cancel --kill ID...")),
         ] {
-            assert_eq!(interrupt_message(&ids.into_iter().collect()).as_deref(), told);
+            assert_eq!(interrupt_message(&ids.into_iter().collect()).as_deref(), expected);
         }
     }
 }

@@ -173,7 +173,7 @@ async fn until_all_settled(
         Some(_) => ProgressBar::hidden(),
         None => context.output.job_progress(ids.len() as u64, "finished"),
     };
-    let (mut open, mut failed, mut holds) = (ids.to_vec(), 0, BlockerReporter::default());
+    let (mut open, mut failed, mut reporter) = (ids.to_vec(), 0, BlockerReporter::default());
     let mut report_at = Instant::now() + BATCH_POLL_INTERVAL;
     while !open.is_empty() {
         let read_at = Instant::now();
@@ -206,7 +206,7 @@ async fn until_all_settled(
             }
         }
         if Instant::now() >= report_at {
-            holds.report_for_jobs(context, &live).await;
+            reporter.report_for_jobs(context, &live).await;
             report_at = Instant::now() + REPORT_INTERVAL;
         }
         if let Some(job) = live.first() {
@@ -272,14 +272,14 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
 /// Waits until the job is final or buried.
 pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson, CliError> {
     let mut known = LastSeen::default();
-    let mut obstacles = BlockerLookup::default();
+    let mut blockers = BlockerLookup::default();
     loop {
         let answer = poll_once(context, id, known, LONG_POLL_TIMEOUT).await?;
         let job = answer.job;
         known.version = job.as_ref().map(JobJson::version).or(known.version);
         match job {
             Some(job) if job.is_settled() => return Ok(job),
-            job => obstacles.warn(context, id, job.as_ref()).await?,
+            job => blockers.warn(context, id, job.as_ref()).await?,
         }
     }
 }
@@ -294,9 +294,9 @@ pub struct BlockerLookup {
 
 impl BlockerLookup {
     /// Prints each reason for a potentially long wait once. `seen` is the job if it has changed.
-    pub async fn warn(&mut self, context: &CliContext, id: u64, seen: Option<&JobJson>) -> Result<(), CliError> {
-        self.status = seen.map_or_else(|| std::mem::take(&mut self.status), |job| job.status().to_owned());
-        match (&*self.status, seen) {
+    pub async fn warn(&mut self, context: &CliContext, id: u64, changed: Option<&JobJson>) -> Result<(), CliError> {
+        self.status = changed.map_or_else(|| std::mem::take(&mut self.status), |job| job.status().to_owned());
+        match (&*self.status, changed) {
             ("blocked", _) => self.warn_of_buried(context, id).await,
             // Most queued jobs run soon. So the reason is printed only if the job has not changed during a whole poll.
             ("queued", None) => self.warn_of_reasons(context, id).await,

@@ -172,10 +172,10 @@ mod tests {
     fn start_failure_is_explained() {
         let error = "./part: its interpreter /bin/sh\\r is not there; convert it with dos2unix";
         let attempt = json!([{ "exit_code": 127, "fail_reason": "not_found", "error": error }]);
-        let told = "job 17 has failed (not_found, exit code 127): ./part: its interpreter /bin/sh\\r is not there; convert it \
+        let expected = "job 17 has failed (not_found, exit code 127): ./part: its interpreter /bin/sh\\r is not there; convert it \
                     with dos2unix; see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
-        assert_eq!(describe_failure(&job("buried", attempt.clone())), told);
-        assert_eq!(describe_outcome(&job("buried", attempt.clone())), told);
+        assert_eq!(describe_failure(&job("buried", attempt.clone())), expected);
+        assert_eq!(describe_outcome(&job("buried", attempt.clone())), expected);
         assert!(describe_failure(&job("error", attempt)).ends_with("convert it with dos2unix"));
     }
 }

@@ -61,10 +61,10 @@ const LOG_LINES_MAX: usize = 1_000;
 /// Like `follow`, but for a selection of the output. Log lines are printed only if everything is selected.
 pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFilter) -> CliResult {
     let mut known = LastSeen { version: None, log_serial: Some(0) };
-    let mut obstacles = BlockerLookup::default();
-    let mut shown = OutputFollower::new(selection);
+    let mut blockers = BlockerLookup::default();
+    let mut follower = OutputFollower::new(selection);
     if let Some(lines) = selection.tail {
-        shown.begin_with_last_lines(context, id, lines).await?;
+        follower.begin_with_last_lines(context, id, lines).await?;
     }
     let mut poll = wait::LONG_POLL_TIMEOUT;
     loop {
@@ -77,7 +77,7 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
         }
         let job = answer.job;
         if let Some(job) = &job {
-            shown.print_finished(context, job).await?;
+            follower.print_finished(context, job).await?;
         }
         known.version = job.as_ref().map(JobJson::version).or(known.version);
         if let Some(job) = &job {
@@ -85,13 +85,13 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
         }
         match job {
             Some(job) if job.is_settled() && answer.log.len() < LOG_LINES_MAX => {
-                shown.report_omissions(context);
+                follower.report_omissions(context);
                 return report_outcome(context, &job);
             }
-            job => obstacles.warn(context, id, job.as_ref()).await?,
+            job => blockers.warn(context, id, job.as_ref()).await?,
         }
         if poll != wait::LONG_POLL_TIMEOUT {
-            let bytes = shown.print_live(context, id).await?;
+            let bytes = follower.print_live(context, id).await?;
             poll = if bytes > BUSY_THRESHOLD_BYTES { BUSY_POLL } else { LIVE_POLL };
         }
         context.output.check_stdout_open()?;
@@ -254,14 +254,15 @@ impl<'a> OutputFollower<'a> {
         let attempts = ops.flat_map(|(index, op)| op.history.iter().map(move |report| (index, report)));
         let outputs: Vec<AttemptOutput> =
             attempts.map(|(index, report)| AttemptOutput::from_record(index as u64, report)).collect();
-        for kept in outputs {
-            let of = kept.attempt_ref();
+        for stored in outputs {
+            let of = stored.attempt_ref();
             if context.output.is_json() || self.ended.contains(&of.lease) {
                 continue;
             }
-            let asks_leader = kept.is_truncated() && self.is_without_files;
+            let asks_leader = stored.is_truncated() && self.is_without_files;
             let more = if asks_leader { self.fetch_output(context, job.id()).await? } else { None };
-            let output = more.filter(|more| more.complete && more.attempt_ref().sort_key(&of).is_eq()).unwrap_or(kept);
+            let output =
+                more.filter(|more| more.complete && more.attempt_ref().sort_key(&of).is_eq()).unwrap_or(stored);
             self.print(context, job.id(), of, &output).await?;
             self.finish_attempt(context, of.lease)?;
         }
@@ -343,12 +344,12 @@ async fn print_stored_output(
 ) -> Result<bool, CliError> {
     loop {
         let at = printed.stream(stream.name).bytes;
-        let piece = match stream.read(context, ByteRange::From(at)).await {
+        let chunk = match stream.read(context, ByteRange::From(at)).await {
             // The job has been deleted.
             Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => return Ok(true),
-            piece => piece?,
+            chunk => chunk?,
         };
-        match piece {
+        match chunk {
             StreamChunk::Unsupported => return Ok(false),
             StreamChunk::Empty { absent, .. } => {
                 // Without any output, there is no sign that the attempt wrote files.

@@ -102,8 +102,8 @@ impl StreamProgress {
     }
 
     /// Whether to wait a little longer for bytes that are missing.
-    pub fn should_wait_for_gap(&mut self, patience: Duration) -> bool {
-        self.gap_since.get_or_insert_with(Instant::now).elapsed() < patience
+    pub fn should_wait_for_gap(&mut self, timeout: Duration) -> bool {
+        self.gap_since.get_or_insert_with(Instant::now).elapsed() < timeout
     }
 
     /// Records `count` printed bytes starting at `begins`. Returns the notice to print first if bytes are missing.

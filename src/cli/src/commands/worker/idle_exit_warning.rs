@@ -56,9 +56,9 @@ mod tests {
             queue("idle", json!({ "buried": 1 })),
         ]);
         let queues: Vec<QueueView> = serde_json::from_value(queues).expect("queues");
-        let told = waiting_job_warnings(&queues, &["burst", "etl", "idle"].map(str::to_owned));
-        assert_eq!(told.len(), 2, "{told:?}");
-        assert!(told[0].starts_with("queue burst still has 1 delayed job: "), "{told:?}");
-        assert!(told[1].starts_with("queue etl still has 2 delayed, 1 blocked jobs: "), "{told:?}");
+        let warnings = waiting_job_warnings(&queues, &["burst", "etl", "idle"].map(str::to_owned));
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].starts_with("queue burst still has 1 delayed job: "), "{warnings:?}");
+        assert!(warnings[1].starts_with("queue etl still has 2 delayed, 1 blocked jobs: "), "{warnings:?}");
     }
 }

@@ -93,11 +93,11 @@ mod tests {
 
     #[test]
     fn finish_line_reports_command_outcome() {
-        let told = |item: Value| outcome(&serde_json::from_value::<LeaseItem>(item).expect("an item"));
-        assert_eq!(told(json!({"job": 1, "lease": 1, "do": "finish", "outcome": "success"})), "succeeded");
+        let describe = |item: Value| outcome(&serde_json::from_value::<LeaseItem>(item).expect("an item"));
+        assert_eq!(describe(json!({"job": 1, "lease": 1, "do": "finish", "outcome": "success"})), "succeeded");
         let failed = json!({"job": 1, "lease": 1, "do": "finish", "outcome": "failure", "exit_code": 3});
-        assert_eq!(told(failed), "failed with exit code 3");
+        assert_eq!(describe(failed), "failed with exit code 3");
         let killed = json!({"job": 1, "lease": 1, "do": "finish", "outcome": "failure", "fail_reason": "signal"});
-        assert_eq!(told(killed), "failed: signal");
+        assert_eq!(describe(killed), "failed: signal");
     }
 }
