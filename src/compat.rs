@@ -21,10 +21,10 @@ pub mod beanstalkd {
 
 #[deprecated = "only raftq::api and raftq::client are stable"]
 pub mod calendar {
-    pub use raftq_server::calendar::{Calendar, Direction as Toward, ReferenceTime as Present};
+    pub use raftq_calendar::{Calendar, Direction as Toward, ReferenceTime as Present};
 
     pub mod definition {
-        pub use raftq_server::calendar::definition::{to_stored_form as stored, to_typed_form as typed};
+        pub use raftq_calendar::definition::{to_stored_form as stored, to_typed_form as typed};
     }
 }
 
@@ -96,7 +96,7 @@ pub mod json {
 
 #[deprecated = "only raftq::api and raftq::client are stable"]
 pub mod judge {
-    pub use raftq_common::checker::{
+    pub use raftq_checker::{
         CallOutcome as Outcome, CallSpan as Span, DrainOperation as DoorCall, FinishKind as How, History, JobId,
         NEVER_COMPLETED as OPEN, Observations as Told, Operation as Ask, ResponseTime as Wait,
         check_guarantees as judge,
@@ -134,7 +134,7 @@ pub mod load {
 
 #[deprecated = "only raftq::api and raftq::client are stable"]
 pub mod output {
-    pub use raftq_common::output_store::{
+    pub use raftq_output::{
         AttemptId as Run, OutputChunk as Piece, OutputLimits as Limits, OutputStore as Outputs, StoreError as NotKept,
         Stream, UploadChunk as Parcel,
     };

@@ -3,7 +3,8 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use openraft::{Config, SnapshotPolicy};
-use raftq_common::{clock::Clock, output_store::OutputStore, tls::TlsPorts};
+use raftq_common::{clock::Clock, tls::TlsPorts};
+use raftq_output::OutputStore;
 use raftq_types::feature_level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 

@@ -4,11 +4,9 @@
 //! - `config` loads and validates the configuration.
 //! - `http` serves the API. `views` computes the responses to reads, and `waiters` wakes waiting requests.
 //! - `leader` has the tasks that run only on the leader, including the built-in worker pool.
-//! - `calendar` computes when schedules are due.
 //! - `metrics` and `history` report the current and past activity of the node and the queue.
 
 // Leader-only tasks and command execution.
-pub mod calendar;
 // The node as a process.
 pub mod config;
 mod history;

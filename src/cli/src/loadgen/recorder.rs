@@ -1,10 +1,10 @@
 //! Records the responses that the load loops receive, while concurrently reading their jobs from each member.
-//! [`raftq_common::checker`] then checks the history against the cluster's guarantees.
+//! [`raftq_checker`] then checks the history against the cluster's guarantees.
 
 use std::time::Duration;
 
 use raftq_api::ErrorBody;
-use raftq_common::checker::{self, CallOutcome, History, JobId, Operation};
+use raftq_checker::{self as checker, CallOutcome, History, JobId, Operation};
 use serde::Deserialize;
 
 use super::{

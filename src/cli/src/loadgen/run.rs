@@ -5,7 +5,7 @@ use std::{rc::Rc, time::Duration};
 use futures::{StreamExt, stream::FuturesUnordered};
 use nix::sys::resource::{UsageWho, getrusage};
 use raftq_api::{ClaimAnswer, ClaimedJob, LeasesAnswer, SubmitAnswer};
-use raftq_common::checker::{FinishKind, JobId, Operation};
+use raftq_checker::{FinishKind, JobId, Operation};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::Instant;

@@ -11,11 +11,9 @@ use std::{
 use clap::builder::{PathBufValueParser, StringValueParser, TypedValueParser};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
+use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::clock::Clock;
-use raftq_server::{
-    calendar::{Direction, ReferenceTime},
-    config::{ConfigError, home},
-};
+use raftq_server::config::{ConfigError, home};
 
 /// Parses `90`, `90s`, `1500ms`, `5m`, `6h` or `2d`. A bare number means seconds. Also accepts `1h30m`, which raftq
 /// prints, and Slurm's `1:00:00` and `2-12:00:00`.

@@ -4,7 +4,7 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raftq_common::output_store::{AttemptId, Inventory, IoClass, OutputChunk, OutputStore, Stream};
+use raftq_output::{AttemptId, Inventory, IoClass, OutputChunk, OutputStore, Stream};
 use tokio::time::timeout;
 
 use crate::{

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
-use raftq_common::output_store::{
+use raftq_output::{
     AttemptId, AttemptInventory, ChunkOrigin, CorruptSegment, DueAttempt, Inventory, IoClass, OutputChunk,
     ReplicaCapacity, Stream, StreamInventory, UploadChunk,
 };

@@ -1,6 +1,6 @@
 //! Messages between nodes: the envelope of every request, and the requests and responses that openraft does not define.
 
-use raftq_common::output_store::{AttemptId, DiskUsage, Stream};
+use raftq_output::{AttemptId, DiskUsage, Stream};
 use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub enum RpcKind {
     HasFile,
     /// Releases up to a4ce49b do not support this topic and reject it as undecodable.
     Output,
-    /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_common::output_store::UploadChunk`],
+    /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_output::UploadChunk`],
     /// and the response is the offset of the first byte that the receiver is missing.
     KeepOutput,
     /// Releases up to a4ce49b do not support this topic and reject it as undecodable.
@@ -261,7 +261,7 @@ pub struct FileExistsRequest {
 }
 
 /// Requests a range of a command's output from a member. The response is an optional
-/// [`raftq_common::output_store::OutputChunk`].
+/// [`raftq_output::OutputChunk`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct OutputRequest {
     pub run: AttemptId,
@@ -273,7 +273,7 @@ pub struct OutputRequest {
 }
 
 /// Queries which parts of these outputs a member stores intact. The response is a
-/// [`raftq_common::output_store::Inventory`].
+/// [`raftq_output::Inventory`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InventoryRequest {
     pub runs: Vec<AttemptId>,

@@ -13,7 +13,8 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use futures::{Stream, TryStreamExt};
-use raftq_common::{os::disk::disk_space, output_store::OutputStore};
+use raftq_common::os::disk::disk_space;
+use raftq_output::OutputStore;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, mpsc},
     time::{Instant, sleep},

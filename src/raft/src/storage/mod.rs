@@ -16,7 +16,7 @@
 //!   state/00000001/     the state store
 //!   snapshot/           the temporary files of a restore or a recovery
 //!   superseded          exists if another member has replaced the cluster in a recovery
-//!   output/             what commands have written ([`raftq_common::output_store`])
+//!   output/             what commands have written ([`raftq_output`])
 //! ```
 //!
 //! Nothing is ever deleted because it could not be opened. Unreadable data stops the node, and an operator decides.

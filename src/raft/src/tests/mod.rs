@@ -24,12 +24,9 @@ mod tokens;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
-use raftq_common::{
-    clock::Clock,
-    output_store::{OutputLimits, OutputStore},
-    tls::TlsPorts,
-};
+use raftq_common::{clock::Clock, tls::TlsPorts};
 use raftq_core::rows::live;
+use raftq_output::{OutputLimits, OutputStore};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, CommandRequest},

@@ -1,7 +1,7 @@
 //! Tests the removal of members that store command output.
 
 use futures::FutureExt;
-use raftq_common::output_store::{AttemptId, IoClass, Stream};
+use raftq_output::{AttemptId, IoClass, Stream};
 use raftq_types::ids::LeaseId;
 
 use super::*;

@@ -2,7 +2,8 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use raftq_common::{net::local_users::LocalUsers, output_store::OutputLimits};
+use raftq_common::net::local_users::LocalUsers;
+use raftq_output::OutputLimits;
 use raftq_raft::Timers;
 
 use super::{

@@ -29,7 +29,8 @@ use std::{
     str::FromStr,
 };
 
-use raftq_common::{net::local_users::LocalUsers, output_store::OutputLimits, tls::TlsSettings};
+use raftq_common::{net::local_users::LocalUsers, tls::TlsSettings};
+use raftq_output::OutputLimits;
 use raftq_raft::{FeatureLevel, Timers};
 use raftq_types::limits::{POOL_SIZE_MAX, check_queue};
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};

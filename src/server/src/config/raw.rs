@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::{encoding, output_store::OutputLimits};
+use raftq_common::encoding;
+use raftq_output::OutputLimits;
 use serde::Deserialize;
 
 use super::{ConfigError, commands::RawCommands, macros::settings, tls::RawTls};

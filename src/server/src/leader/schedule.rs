@@ -29,7 +29,7 @@ use super::{
     queue_handle::{ProposalOutcome, QueueHandle},
     term::run_in_each_term,
 };
-use crate::calendar::Calendar;
+use raftq_calendar::Calendar;
 
 /// How often the leader checks for due slots, which bounds the submission delay on a healthy cluster. A check that
 /// finds nothing is very cheap.

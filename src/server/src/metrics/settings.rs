@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeMap, fs};
 
-use raftq_common::output_store::OutputStore;
 use raftq_core::State;
+use raftq_output::OutputStore;
 use raftq_types::{
     access::TokenValidity,
     ids::{Index, WallMs},

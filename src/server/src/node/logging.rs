@@ -11,24 +11,25 @@ use tracing_subscriber::{
 
 use crate::config::{Config, LogConfig, LogFormat};
 
-/// The modules below `raftq::` that the log filters of releases could name, and their current targets.
+/// The modules that the log filters of releases could name, and their current targets.
 const RELEASED_TARGETS: &[(&str, &str)] = &[
-    ("answers", "raftq_server::views"),
-    ("beanstalkd", "raftq_beanstalkd"),
-    ("cli", "raftq_cli"),
-    ("client", "raftq_client"),
-    ("connect", "raftq_common::net"),
-    ("http", "raftq_server::http"),
-    ("leader", "raftq_server::leader"),
-    ("output", "raftq_common::output_store"),
-    ("queue", "raftq_core"),
-    ("raft", "raftq_raft"),
-    ("runners", "raftq_worker::autoscaler"),
-    ("server", "raftq_server::node"),
-    ("storage", "raftq_raft::storage"),
-    ("tls", "raftq_common::tls"),
-    ("waiters", "raftq_server::waiters"),
-    ("worker", "raftq_worker"),
+    ("raftq::answers", "raftq_server::views"),
+    ("raftq::beanstalkd", "raftq_beanstalkd"),
+    ("raftq::cli", "raftq_cli"),
+    ("raftq::client", "raftq_client"),
+    ("raftq::connect", "raftq_common::net"),
+    ("raftq::http", "raftq_server::http"),
+    ("raftq::leader", "raftq_server::leader"),
+    ("raftq::output", "raftq_output"),
+    ("raftq::queue", "raftq_core"),
+    ("raftq::raft", "raftq_raft"),
+    ("raftq::runners", "raftq_worker::autoscaler"),
+    ("raftq::server", "raftq_server::node"),
+    ("raftq::storage", "raftq_raft::storage"),
+    ("raftq::tls", "raftq_common::tls"),
+    ("raftq::waiters", "raftq_server::waiters"),
+    ("raftq::worker", "raftq_worker"),
+    ("raftq_common::output_store", "raftq_output"),
 ];
 
 /// Starts logging. If this process (a test) logs already, nothing changes.
@@ -89,7 +90,7 @@ fn with_quiet_raft(level: &str) -> String {
 fn with_current_targets(filter: &str) -> String {
     let translate = |directive: &str| {
         let moved = |(old, new): &(&str, &str)| {
-            let rest = directive.trim().strip_prefix("raftq::")?.strip_prefix(old)?;
+            let rest = directive.trim().strip_prefix(old)?;
             (rest.is_empty() || rest.starts_with([':', '=', '['])).then(|| format!("{new}{rest}"))
         };
         RELEASED_TARGETS.iter().find_map(moved).unwrap_or_else(|| directive.to_owned())

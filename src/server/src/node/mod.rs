@@ -35,7 +35,8 @@ mod terminal;
 use std::{sync::Arc, time::Duration};
 
 use nix::sys::stat::{Mode, umask};
-use raftq_common::{os::rlimit, output_store::OutputStore};
+use raftq_common::os::rlimit;
+use raftq_output::OutputStore;
 use raftq_worker::{OutputSink, SupervisorHandle};
 
 use self::{

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use raftq_common::output_store::{AttemptId, IoClass, OutputStore};
 use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_output::{AttemptId, IoClass, OutputStore};
 use raftq_raft::Node;
 use raftq_types::{
     ids::{JobId, LeaseId},

@@ -2,7 +2,7 @@
 //! over a dedicated socket, so that a flood of output cannot delay other messages. A thread in the node writes them to
 //! files.
 
-use raftq_common::output_store::{AttemptId, Stream};
+use raftq_output::{AttemptId, Stream};
 use raftq_types::ids::{JobId, LeaseId};
 
 pub const HEADER_BYTES: usize = 5 * 8;

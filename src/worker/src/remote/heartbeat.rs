@@ -5,7 +5,7 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 use super::config::WorkerContext;
 use raftq_api::{FreeSpec, LOSES_OUTPUT, NamedResources, WorkerListResponse};
 use raftq_client::{Call, ClientError, Method};
-use raftq_common::output_store::OutputStore;
+use raftq_output::OutputStore;
 use raftq_types::resources::Supplies;
 use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior};

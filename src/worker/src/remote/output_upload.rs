@@ -7,10 +7,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::config::WorkerContext;
 use raftq_api::{ErrorBody, UploadResponse};
 use raftq_client::{Call, Client, ClientError, path_with_query};
-use raftq_common::{
-    clock::Clock,
-    output_store::{AttemptId, EvictionStats, IoClass, OutputStore, UploadChunk},
-};
+use raftq_common::clock::Clock;
+use raftq_output::{AttemptId, EvictionStats, IoClass, OutputStore, UploadChunk};
 use tokio::time::Instant;
 
 /// How often to look for new output.

@@ -25,7 +25,8 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic, output_store::OutputStore};
+use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic};
+use raftq_output::OutputStore;
 use raftq_types::ids::{JobId, LeaseId};
 use tokio::{
     runtime,

@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use raftq_common::output_store::{AttemptId, OutputStore, StoreError};
+use raftq_output::{AttemptId, OutputStore, StoreError};
 
 use super::RunnerInner;
 use crate::protocol::{

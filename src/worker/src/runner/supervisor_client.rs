@@ -14,7 +14,7 @@ use std::{
 };
 
 use nix::sys::resource::{Resource, getrlimit};
-use raftq_common::output_store::{OutputLimits, OutputStore};
+use raftq_output::{OutputLimits, OutputStore};
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::Notify,

@@ -9,10 +9,8 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use raftq_common::{
-    clock::boottime::Boottime,
-    output_store::{AttemptId, Stream as Name},
-};
+use raftq_common::clock::boottime::Boottime;
+use raftq_output::{AttemptId, Stream as Name};
 use raftq_types::ids::{JobId, LeaseId};
 
 use super::{

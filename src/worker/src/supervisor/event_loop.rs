@@ -8,7 +8,8 @@ use std::{
 };
 
 use nix::sys::{epoll::EpollTimeout, signal::Signal, signalfd::SignalFd};
-use raftq_common::{clock::boottime::Boottime, output_store::Stream};
+use raftq_common::clock::boottime::Boottime;
+use raftq_output::Stream;
 
 use super::{
     super::{
@@ -333,7 +334,7 @@ mod tests {
     use std::{fs::File, io::Read};
 
     use nix::sys::{signal::SigSet, signalfd::SfdFlags};
-    use raftq_common::output_store::AttemptId;
+    use raftq_output::AttemptId;
     use raftq_types::ids::{JobId, LeaseId};
 
     use super::{super::super::protocol::output_frame::HEADER_BYTES, *};

@@ -8,10 +8,8 @@ use std::{
     os::unix::net::UnixStream,
 };
 
-use raftq_common::{
-    clock::boottime::Boottime,
-    output_store::{AttemptId, Stream},
-};
+use raftq_common::clock::boottime::Boottime;
+use raftq_output::{AttemptId, Stream};
 
 use super::super::protocol::output_frame::{FrameHeader, FrameKind, HEADER_BYTES};
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
-use raftq_common::output_store::{AttemptId, Stream as Name};
+use raftq_output::{AttemptId, Stream as Name};
 
 use super::{super::protocol::capture::StreamCapture, output_socket::OutputSocket};
 

@@ -3,7 +3,7 @@
 //! The load submits, claims and finishes jobs. Each round is one disruption: a leadership transfer or a user's command
 //! (`--do 'scripts/cluster kill-leader'`). The gap of a round is the longest period without any response from the
 //! cluster before the next round. The drill fails if an acknowledged job is missing, or if a job was granted again
-//! during a valid lease. The drill also reads from all members, and [`raftq_common::checker`] checks the observed job states
+//! during a valid lease. The drill also reads from all members, and [`raftq_checker`] checks the observed job states
 //! against docs/about/guarantees.md.
 
 use std::{collections::HashMap, time::Duration};

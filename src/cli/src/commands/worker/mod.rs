@@ -27,7 +27,7 @@ use std::{
 };
 
 use raftq_api::Cores;
-use raftq_common::output_store::OutputLimits;
+use raftq_output::OutputLimits;
 use raftq_worker::{
     OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions, parse_variable_name,
     remote::{self, RemoteWorkerConfig, SLOTS_MAX, WorkerContext},

@@ -5,7 +5,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use raftq_common::checker::{CallOutcome, Operation};
+use raftq_checker::{CallOutcome, Operation};
 use raftq_core::state::invariants;
 use raftq_types::{command::PolicyChange, job::Status};
 

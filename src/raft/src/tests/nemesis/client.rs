@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use raftq_common::checker::{
+use raftq_checker::{
     CallOutcome, CallSpan, DrainOperation, FinishKind, History, NEVER_COMPLETED, Operation, ResponseTime,
 };
 use raftq_core::rows::{Row, RowKey, RowReader};

@@ -1,6 +1,6 @@
 //! Large command output, which is written and copied between nodes while everything else happens.
 
-use raftq_common::output_store::{AttemptId, Stream};
+use raftq_output::{AttemptId, Stream};
 use raftq_types::ids::LeaseId;
 
 use super::{

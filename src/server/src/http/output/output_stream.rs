@@ -5,7 +5,7 @@ use std::{char::REPLACEMENT_CHARACTER, collections::BTreeSet, sync::Arc, time::D
 
 use axum::body::Bytes;
 use raftq_api::{JobParts, Written};
-use raftq_common::output_store::{AttemptId, Stream};
+use raftq_output::{AttemptId, Stream};
 use raftq_raft::{CHUNK_BYTES_MAX, OutputLocation};
 use raftq_types::{
     fail_reason::LOST_CONTACT,

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
-use raftq_common::output_store::{AttemptId, Stream};
+use raftq_output::{AttemptId, Stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -39,10 +39,8 @@ use super::{
     request::headers::{FollowerPolicy, RequestOptions, TIME_ZONE, forwarded_headers},
     state::request_summary,
 };
-use crate::{
-    calendar::{Direction, ReferenceTime},
-    views::{read_scope::ReadScope, redaction::Redaction},
-};
+use crate::views::{read_scope::ReadScope, redaction::Redaction};
+use raftq_calendar::{Direction, ReferenceTime};
 
 /// The maximum request body size (docs/reference/http-api.md, Limits). This is enough for 10,000 typical jobs, and many
 /// bodies of this size fit in memory concurrently.

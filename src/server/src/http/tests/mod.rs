@@ -40,11 +40,8 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
 };
-use raftq_common::{
-    clock::Clock,
-    output_store::{OutputLimits, OutputStore},
-    tls::TlsPorts,
-};
+use raftq_common::{clock::Clock, tls::TlsPorts};
+use raftq_output::{OutputLimits, OutputStore};
 use raftq_raft::{Exposure, InitialMember, LevelLimit, Node, NodeOptions, RaftOptions};
 use raftq_types::{
     command::{Command, PolicyChange},

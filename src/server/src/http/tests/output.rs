@@ -1,10 +1,8 @@
 //! Reading command output from any node, regardless of which node has the files.
 
 use hyper::body::Incoming;
-use raftq_common::{
-    output_store::{AttemptId, Stream},
-    token::Secret,
-};
+use raftq_common::token::Secret;
+use raftq_output::{AttemptId, Stream};
 use raftq_types::ids::LeaseId;
 use serde_json::json;
 

@@ -13,7 +13,6 @@ use raftq_types::{
 };
 
 use crate::{
-    calendar::{Calendar, definition},
     history::History,
     views::{
         jobs::read::{self, AtIndex, WithRows, query_and_pin},
@@ -21,6 +20,7 @@ use crate::{
         redaction::Redaction,
     },
 };
+use raftq_calendar::{Calendar, definition};
 
 /// The number of upcoming runs listed for a schedule.
 const UPCOMING_RUNS_SHOWN: usize = 5;

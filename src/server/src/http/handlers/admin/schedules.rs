@@ -16,7 +16,6 @@ use raftq_types::{
 };
 
 use crate::{
-    calendar::{Calendar, definition},
     http::{
         error::ApiError,
         handlers::jobs::submit::store_environment,
@@ -32,6 +31,7 @@ use crate::{
         queues::schedules::{self, ScheduleWithRows},
     },
 };
+use raftq_calendar::{Calendar, definition};
 
 pub async fn schedules(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;

@@ -2,8 +2,8 @@
 //! node that receives the request stores the output, whether or not that node is the leader.
 
 use raftq_api::{ErrorBody, Field, UploadResponse, endpoints::UploadQuery};
-use raftq_common::output_store::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_output::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     access::denial::Denial,

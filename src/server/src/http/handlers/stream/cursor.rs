@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use futures::stream;
 use raftq_api::Field;
-use raftq_common::output_store::AttemptId;
+use raftq_output::AttemptId;
 use raftq_raft::Consistency;
 use tokio::time::Instant;
 

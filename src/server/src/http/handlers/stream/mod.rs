@@ -16,7 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use raftq_api::{ErrorBody, ErrorEnvelope, Field, endpoints::StreamQuery};
-use raftq_common::output_store::{AttemptId, Stream};
+use raftq_output::{AttemptId, Stream};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::ids::{JobId, LeaseId};
 use tokio::time::Instant;

@@ -7,8 +7,8 @@
 //!
 //! Time zones come from the built-in tz database. Fixed intervals are measured from when the schedule was defined.
 //!
-//! The leader computes the next slot and writes it to the log. The API uses this module to validate definitions.
-//! Nothing in this module reads a clock.
+//! The leader computes the next slot and writes it to the log. The API uses this crate to validate definitions.
+//! Nothing in this crate reads a clock.
 
 mod cron;
 pub mod definition;
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(slots(&cron_in(zone, expression), from, expect.len()), expect, "{expression} in {zone}");
     }
 
-    /// Checks one line of `tests/fixtures/cron.tsv`.
+    /// Checks one line of `cron.tsv`.
     fn check_line(line: &str) -> Result<(), String> {
         let [expression, zone, from, expect] = line.split('\t').collect::<Vec<_>>()[..] else {
             return Err("want four columns, with tabs in between".into());
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn occurrences_match_table() {
-        let table = include_str!("../../../../tests/fixtures/cron.tsv");
+        let table = include_str!("cron.tsv");
         let cases = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let wrong: Vec<String> = cases.filter_map(|line| check_line(line).err()).collect();
         assert!(wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));

@@ -127,7 +127,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::output_store::OutputLimits;
+    use crate::OutputLimits;
 
     #[tokio::test]
     async fn upload_completes_despite_lost_messages() {

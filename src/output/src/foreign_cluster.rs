@@ -35,7 +35,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::output_store::{AttemptId, OutputLimits, Stream};
+    use crate::{AttemptId, OutputLimits, Stream};
 
     #[test]
     fn foreign_cluster_output_is_moved_aside_and_restorable() {

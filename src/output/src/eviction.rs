@@ -11,7 +11,7 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path, sync::atomic::Ordering, time::Duration};
 
-use crate::os::disk::{DiskSpace, disk_space, usable_disk_space};
+use raftq_common::os::disk::{DiskSpace, disk_space, usable_disk_space};
 
 use super::{
     AttemptId, OutputStore, ReplicaCapacity,
