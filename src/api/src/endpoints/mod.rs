@@ -1,4 +1,4 @@
-//! Every operation of the HTTP API, defined once in `table.rs`. The router and the Rust client are built from the table.
+//! Every operation of the HTTP API, defined once in `table.rs`. The router and the Rust client use that table.
 //!
 //! Each operation is a type that implements [`Endpoint`], and a value of that type holds the path parameter:
 //!
@@ -33,6 +33,8 @@ const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').r
 /// One operation of the API.
 pub trait Endpoint {
     const ROUTE: Route;
+    /// The parameter in the path, or `()` if there is none.
+    type PathParameter;
     /// The query parameters, or `()` if there are none.
     type Query: Serialize;
     /// The request body, or `()` if there is none.
@@ -58,6 +60,22 @@ pub struct Route {
     pub path: &'static str,
     pub permission: Permission,
     pub has_query: bool,
+}
+
+/// Code that is generic over the operations. See [`visit_endpoints`].
+pub trait EndpointVisitor {
+    fn visit<E: Endpoint>(&mut self, docs: &EndpointDocs);
+}
+
+/// The parts of a table entry that only the documentation needs.
+#[derive(Clone, Copy, Debug)]
+pub struct EndpointDocs {
+    /// The name of the type, which is the capitalized operation ID.
+    pub name: &'static str,
+    pub tag: &'static str,
+    /// The doc comment. Each line that is not empty starts with a space.
+    pub comment: &'static str,
+    pub requires_body: bool,
 }
 
 /// The HTTP methods that the API uses.
@@ -99,7 +117,8 @@ fn fill_path(pattern: &str, value: &dyn Display) -> String {
     format!("{start}{}{end}", utf8_percent_encode(&value.to_string(), ESCAPED_IN_PATH))
 }
 
-/// Defines a type for each operation, and the list of all routes. The entries are grouped by their OpenAPI tag:
+/// Defines a type for each operation, [`ROUTES`] and [`visit_endpoints`]. The entries are grouped by the prefix of
+/// their paths, and then by their OpenAPI tag:
 ///
 /// ```text
 /// Name(PathParameter) = Method "path", Permission, query: Query, body: Body => Response;
@@ -108,12 +127,12 @@ fn fill_path(pattern: &str, value: &dyn Display) -> String {
 /// The permission is `Public`, `AnyToken` or an [`AccessAction`]. The path parameter, the query and the body can be
 /// left out, and `optional_body` instead of `body` means that a request can have an empty body.
 macro_rules! endpoints {
-    ($($tag:literal {$(
+    ($(under $prefix:literal: $($tag:literal {$(
         $(#[doc = $doc:literal])+
         $name:ident $(($parameter:ty))? = $method:ident $path:literal, $permission:ident
             $(, query: $query:ty)? $(, body: $body:ty)? $(, optional_body: $optional_body:ty)? => $response:ty;
-    )*})*) => {
-        $($(
+    )*})*)*) => {
+        $($($(
             $(#[doc = $doc])+
             #[derive(Clone, Debug)]
             pub struct $name $((pub $parameter))?;
@@ -121,22 +140,33 @@ macro_rules! endpoints {
             impl super::Endpoint for $name {
                 const ROUTE: super::Route = super::Route {
                     method: super::Method::$method,
-                    path: $path,
+                    path: concat!($prefix, $path),
                     permission: endpoints!(@permission $permission),
                     has_query: endpoints!(@is_present $($query)?),
                 };
+                type PathParameter = endpoints!(@or_unit $($parameter)?);
                 type Query = endpoints!(@or_unit $($query)?);
                 type Body = endpoints!(@or_unit $($body)? $($optional_body)?);
                 type Response = $response;
 
                 fn path(&self) -> String {
-                    endpoints!(@path self $path $($parameter)?)
+                    endpoints!(@path self $($parameter)?)
                 }
             }
-        )*)*
+        )*)*)*
 
         /// The routes of all operations.
-        pub const ROUTES: &[super::Route] = &[$($(<$name as super::Endpoint>::ROUTE,)*)*];
+        pub const ROUTES: &[super::Route] = &[$($($(<$name as super::Endpoint>::ROUTE,)*)*)*];
+
+        /// Calls the visitor for each operation, in the order of the table.
+        pub fn visit_endpoints(visitor: &mut impl super::EndpointVisitor) {
+            $($($(visitor.visit::<$name>(&super::EndpointDocs {
+                name: stringify!($name),
+                tag: $tag,
+                comment: concat!($($doc, "\n"),+),
+                requires_body: endpoints!(@is_present $($body)?),
+            });)*)*)*
+        }
     };
     (@permission Public) => { super::Permission::Public };
     (@permission AnyToken) => { super::Permission::AnyToken };
@@ -145,8 +175,8 @@ macro_rules! endpoints {
     (@is_present $type:ty) => { true };
     (@or_unit) => { () };
     (@or_unit $type:ty) => { $type };
-    (@path $endpoint:ident $path:literal) => { $path.to_owned() };
-    (@path $endpoint:ident $path:literal $parameter:ty) => { super::fill_path($path, &$endpoint.0) };
+    (@path $endpoint:ident) => { Self::ROUTE.path.to_owned() };
+    (@path $endpoint:ident $parameter:ty) => { super::fill_path(Self::ROUTE.path, &$endpoint.0) };
 }
 use endpoints;
 

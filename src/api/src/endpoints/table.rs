@@ -5,339 +5,341 @@ use super::{bodies, endpoints, queries};
 use crate::{self as api, JobId};
 
 endpoints! {
+    under "/v1":
+
     "jobs" {
         /// Submits a job or a batch.
         ///
         /// A batch returns 200 with one result per job. A single rejected job returns the status of the error.
-        SubmitJobs = Post "/v1/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer;
+        SubmitJobs = Post "/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer;
 
         /// Lists jobs.
         ///
         /// All conditions must match. A page can be short or empty and still have a `next` cursor.
-        ListJobs = Get "/v1/jobs", ReadJobs, query: queries::JobListQuery => bodies::JobListResponse;
+        ListJobs = Get "/jobs", ReadJobs, query: queries::JobListQuery => bodies::JobListResponse;
 
         /// Applies an action to many jobs.
         ///
         /// Each request changes a bounded number of jobs. Repeat the request with `after` until `next` is null. A
         /// delete without `limit` starts with the newest jobs.
-        ChangeJobs = Post "/v1/jobs/bulk", ChangeJobs, body: api::BulkRequest => api::NamedAnswer;
+        ChangeJobs = Post "/jobs/bulk", ChangeJobs, body: api::BulkRequest => api::NamedAnswer;
 
         /// Submits copies of several jobs in one step.
         ///
         /// Dependencies among the jobs also apply to the copies. Other dependencies are dropped.
-        RerunJobs = Post "/v1/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest => api::RerunJobsResponse;
+        RerunJobs = Post "/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest => api::RerunJobsResponse;
 
         /// Shows a job.
-        ShowJob(JobId) = Get "/v1/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobView;
+        ShowJob(JobId) = Get "/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobView;
 
         /// Edits a job that no worker holds.
         ///
         /// Objects are merged field by field, and lists are replaced. Concurrent edits do not overwrite each other.
-        EditJob(JobId) = Patch "/v1/jobs/{id}", ChangeJobs, body: bodies::EditRequest => api::JobAnswer;
+        EditJob(JobId) = Patch "/jobs/{id}", ChangeJobs, body: bodies::EditRequest => api::JobAnswer;
 
         /// Deletes a job that no worker holds.
-        DeleteJob(JobId) = Delete "/v1/jobs/{id}", ChangeJobs => api::JobAnswer;
+        DeleteJob(JobId) = Delete "/jobs/{id}", ChangeJobs => api::JobAnswer;
 
         /// Explains why a job is not running, or how the job finished.
-        WhyJob(JobId) = Get "/v1/jobs/{id}/why", ReadJobs => api::WhyResponse;
+        WhyJob(JobId) = Get "/jobs/{id}/why", ReadJobs => api::WhyResponse;
 
         /// Shows the log of a job.
-        ShowLog(JobId) = Get "/v1/jobs/{id}/log", ReadJobs, query: queries::LogQuery => bodies::LogResponse;
+        ShowLog(JobId) = Get "/jobs/{id}/log", ReadJobs, query: queries::LogQuery => bodies::LogResponse;
 
         /// Returns a job's output, updated live while the job runs.
-        ShowOutput(JobId) = Get "/v1/jobs/{id}/output", ReadJobs, query: queries::OutputQuery => bodies::OutputResponse;
+        ShowOutput(JobId) = Get "/jobs/{id}/output", ReadJobs, query: queries::OutputQuery => bodies::OutputResponse;
 
         /// Downloads a job's full standard output, byte for byte.
         ///
         /// The `range` header selects a part: `bytes=0-999`, `bytes=1000-` or `bytes=-500`. Offsets refer to the
         /// original stream, even if some bytes are no longer stored.
-        ReadStdout(JobId) = Get "/v1/jobs/{id}/output/stdout", ReadJobs,
+        ReadStdout(JobId) = Get "/jobs/{id}/output/stdout", ReadJobs,
             query: queries::StreamQuery => bodies::TextBody;
 
         /// Downloads a job's full standard error, byte for byte.
         ///
         /// The `range` header selects a part: `bytes=0-999`, `bytes=1000-` or `bytes=-500`. Offsets refer to the
         /// original stream, even if some bytes are no longer stored.
-        ReadStderr(JobId) = Get "/v1/jobs/{id}/output/stderr", ReadJobs,
+        ReadStderr(JobId) = Get "/jobs/{id}/output/stderr", ReadJobs,
             query: queries::StreamQuery => bodies::TextBody;
 
         /// Waits until a job changes or finishes.
-        WaitJob(JobId) = Get "/v1/jobs/{id}/wait", ReadJobs, query: queries::WaitQuery => bodies::WaitResponse;
+        WaitJob(JobId) = Get "/jobs/{id}/wait", ReadJobs, query: queries::WaitQuery => bodies::WaitResponse;
 
         /// Cancels a job.
         ///
         /// Canceling a running job requires `kill` or `after_op`.
-        CancelJob(JobId) = Post "/v1/jobs/{id}/cancel", ChangeJobs,
+        CancelJob(JobId) = Post "/jobs/{id}/cancel", ChangeJobs,
             optional_body: api::CancelRequest => api::CancelResponse;
 
         /// Retries a job that has failed or was canceled.
         ///
         /// This route also lifts a hold and ends a delay, as `kick` does.
-        RetryJob(JobId) = Post "/v1/jobs/{id}/retry", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
+        RetryJob(JobId) = Post "/jobs/{id}/retry", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
 
         /// Requeues a job that has failed, is on hold, is delayed or was canceled.
-        KickJob(JobId) = Post "/v1/jobs/{id}/kick", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
+        KickJob(JobId) = Post "/jobs/{id}/kick", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
 
         /// Submits a copy of a job, regardless of the job's outcome.
-        RerunJob(JobId) = Post "/v1/jobs/{id}/rerun", ChangeJobs, optional_body: api::RerunRequest => api::SubmitResult;
+        RerunJob(JobId) = Post "/jobs/{id}/rerun", ChangeJobs, optional_body: api::RerunRequest => api::SubmitResult;
 
         /// Hides a finished job from the default list.
-        ArchiveJob(JobId) = Post "/v1/jobs/{id}/archive", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
+        ArchiveJob(JobId) = Post "/jobs/{id}/archive", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
 
         /// Sets the priority of the job's remaining ops.
-        SetPriority(JobId) = Post "/v1/jobs/{id}/priority", ChangeJobs, body: api::PriorityRequest => api::JobAnswer;
+        SetPriority(JobId) = Post "/jobs/{id}/priority", ChangeJobs, body: api::PriorityRequest => api::JobAnswer;
 
         /// Puts a job on hold.
-        BuryJob(JobId) = Post "/v1/jobs/{id}/bury", ChangeJobs, optional_body: api::BuryRequest => api::JobAnswer;
+        BuryJob(JobId) = Post "/jobs/{id}/bury", ChangeJobs, optional_body: api::BuryRequest => api::JobAnswer;
 
         /// Archives finished jobs by age.
         ///
         /// Each request archives a bounded number of jobs. Repeat the request with `after` until `left` is 0.
-        Autoarchive = Post "/v1/archive", OperateAll, body: api::ArchiveRequest => api::ArchiveAnswer;
+        Autoarchive = Post "/archive", OperateAll, body: api::ArchiveRequest => api::ArchiveAnswer;
 
         /// Lists groups with their progress.
-        ListGroups = Get "/v1/groups", ReadCluster, query: queries::GroupListQuery => api::GroupListResponse;
+        ListGroups = Get "/groups", ReadCluster, query: queries::GroupListQuery => api::GroupListResponse;
 
         /// Returns a group's progress and outcome.
-        ShowGroup(String) = Get "/v1/groups/{name}", ReadCluster, query: queries::GroupQuery => api::GroupView;
+        ShowGroup(String) = Get "/groups/{name}", ReadCluster, query: queries::GroupQuery => api::GroupView;
     }
 
     "workers" {
         /// Uploads standard output that is too large for the finish report.
         ///
         /// The receiving node stores the chunk, even if the node is not the leader. A chunk can be resent to any node.
-        KeepStdout(JobId) = Put "/v1/jobs/{id}/output/stdout", Work,
+        KeepStdout(JobId) = Put "/jobs/{id}/output/stdout", Work,
             query: queries::UploadQuery, optional_body: bodies::OctetStream => api::UploadResponse;
 
         /// Uploads standard error that is too large for the finish report.
         ///
         /// The receiving node stores the chunk, even if the node is not the leader. A chunk can be resent to any node.
-        KeepStderr(JobId) = Put "/v1/jobs/{id}/output/stderr", Work,
+        KeepStderr(JobId) = Put "/jobs/{id}/output/stderr", Work,
             query: queries::UploadQuery, optional_body: bodies::OctetStream => api::UploadResponse;
 
         /// Claims jobs for a worker, optionally waiting until a job is available.
         ///
         /// The lease duration counts from when the claim was sent.
-        Claim = Post "/v1/claim", Work, body: api::ClaimRequest => api::ClaimAnswer;
+        Claim = Post "/claim", Work, body: api::ClaimRequest => api::ClaimAnswer;
 
         /// Starts, touches, finishes, releases or buries jobs that a worker holds.
         ///
         /// The same request can also claim the next jobs.
-        UpdateLeases = Post "/v1/leases", Work, body: api::LeasesRequest => api::LeasesAnswer;
+        UpdateLeases = Post "/leases", Work, body: api::LeasesRequest => api::LeasesAnswer;
 
         /// Lists the registered workers.
-        ListWorkers = Get "/v1/workers", ReadCluster => api::WorkerListResponse;
+        ListWorkers = Get "/workers", ReadCluster => api::WorkerListResponse;
 
         /// Registers a worker, or renews a registration.
-        EnterWorker(String) = Put "/v1/workers/{id}", Work, body: api::WorkerRequest => api::WorkerRegisteredResponse;
+        EnterWorker(String) = Put "/workers/{id}", Work, body: api::WorkerRequest => api::WorkerRegisteredResponse;
 
         /// Removes a worker's registration.
         ///
         /// A live worker registers again.
-        RemoveWorker(String) = Delete "/v1/workers/{id}", Work => api::WorkerRemovedResponse;
+        RemoveWorker(String) = Delete "/workers/{id}", Work => api::WorkerRemovedResponse;
 
         /// Stops granting jobs to a worker.
         ///
         /// The worker's running jobs continue. The pause outlasts the worker's registration.
-        PauseWorker(String) = Post "/v1/workers/{id}/pause", AdministerAll,
+        PauseWorker(String) = Post "/workers/{id}/pause", AdministerAll,
             optional_body: api::Nothing => api::WorkerPauseResponse;
 
         /// Resumes a paused worker.
-        ResumeWorker(String) = Post "/v1/workers/{id}/resume", AdministerAll,
+        ResumeWorker(String) = Post "/workers/{id}/resume", AdministerAll,
             optional_body: api::Nothing => api::WorkerPauseResponse;
 
         /// Removes a dead worker and expires its leases in one step.
         ///
         /// Without `force`, the request is rejected with `conflict` while the worker holds jobs and may still be alive.
-        EvictWorker(String) = Post "/v1/workers/{id}/evict", Work,
+        EvictWorker(String) = Post "/workers/{id}/evict", Work,
             optional_body: api::EvictRequest => api::EvictResponse;
 
         /// Shows jobs that could run now if there were workers.
         ///
         /// For autoscalers. The capacity of a limit group is counted once, so all of these jobs can run concurrently.
-        ShowDemand = Get "/v1/demand", ReadCluster, query: queries::DemandQuery => api::DemandAnswer;
+        ShowDemand = Get "/demand", ReadCluster, query: queries::DemandQuery => api::DemandAnswer;
     }
 
     "operate" {
         /// Groups the newest failures by reason, exit code and last line.
         ///
         /// Lines that differ only in numbers belong to one group. Each request examines up to 2,000 failed jobs.
-        ListFailures = Get "/v1/failures", ReadCluster, query: queries::FailuresQuery => api::FailuresResponse;
+        ListFailures = Get "/failures", ReadCluster, query: queries::FailuresQuery => api::FailuresResponse;
 
         /// Counts jobs by queue and status.
-        ListQueues = Get "/v1/queues", ReadCluster => api::QueueList;
+        ListQueues = Get "/queues", ReadCluster => api::QueueList;
 
         /// Pauses or resumes a queue, or sets whether the queue is fair.
         ///
         /// The name `*` means all queues.
-        SetQueue(String) = Put "/v1/queues/{queue}", Administer, body: api::PauseRequest => api::PauseResponse;
+        SetQueue(String) = Put "/queues/{queue}", Administer, body: api::PauseRequest => api::PauseResponse;
 
         /// Removes a queue's totals, so that the queue no longer counts toward the limit on queues.
-        ForgetQueue(String) = Delete "/v1/queues/{queue}", Operate => api::ResetResponse;
+        ForgetQueue(String) = Delete "/queues/{queue}", Operate => api::ResetResponse;
 
         /// Reports whether submissions are closed.
-        ShowDrain = Get "/v1/drain", ReadCluster => api::DrainView;
+        ShowDrain = Get "/drain", ReadCluster => api::DrainView;
 
         /// Closes or opens submissions.
-        SetDrain = Put "/v1/drain", AdministerAll, body: api::DrainRequest => api::DrainView;
+        SetDrain = Put "/drain", AdministerAll, body: api::DrainRequest => api::DrainView;
 
         /// Returns the settings of the built-in pool.
-        ShowPool = Get "/v1/pool", ReadCluster => api::PoolView;
+        ShowPool = Get "/pool", ReadCluster => api::PoolView;
 
         /// Changes the settings of the built-in pool.
-        SetPool = Put "/v1/pool", AdministerAll, body: api::PoolRequest => api::PoolView;
+        SetPool = Put "/pool", AdministerAll, body: api::PoolRequest => api::PoolView;
 
         /// Lists limit groups.
-        ListLimits = Get "/v1/limits", ReadCluster => api::LimitListResponse;
+        ListLimits = Get "/limits", ReadCluster => api::LimitListResponse;
 
         /// Shows a limit group.
         ///
         /// An unknown group is unlimited.
-        ShowLimit(String) = Get "/v1/limits/{name}", ReadCluster => api::LimitGroupView;
+        ShowLimit(String) = Get "/limits/{name}", ReadCluster => api::LimitGroupView;
 
         /// Sets a limit group's concurrency limit, rate or delay.
-        SetLimit(String) = Put "/v1/limits/{name}", OperateAll, body: api::EditLimitRequest => api::LimitGroupView;
+        SetLimit(String) = Put "/limits/{name}", OperateAll, body: api::EditLimitRequest => api::LimitGroupView;
 
         /// Returns the cluster policy.
-        ShowPolicy = Get "/v1/policy", ReadCluster => api::PolicyView;
+        ShowPolicy = Get "/policy", ReadCluster => api::PolicyView;
 
         /// Changes the cluster policy.
-        SetPolicy = Put "/v1/policy", AdministerAll, body: api::PolicyRequest => api::PolicyResponse;
+        SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => api::PolicyResponse;
 
         /// Returns totals, rates and learned resource usage.
-        ShowStats = Get "/v1/stats", ReadCluster => api::StatsResponse;
+        ShowStats = Get "/stats", ReadCluster => api::StatsResponse;
 
         /// Returns statistics for the last hour, day, week or year.
-        ShowHistory = Get "/v1/stats/history", ReadCluster, query: queries::HistoryQuery => api::HistoryResponse;
+        ShowHistory = Get "/stats/history", ReadCluster, query: queries::HistoryQuery => api::HistoryResponse;
 
         /// Removes a resource group and its learned usage.
-        ForgetResourceGroup(String) = Delete "/v1/stats/groups/{name}", OperateAll => api::ResetResponse;
+        ForgetResourceGroup(String) = Delete "/stats/groups/{name}", OperateAll => api::ResetResponse;
 
         /// Streams job and schedule events.
         ///
         /// The response uses server-sent events. Each `data` is an `Event`, and each `id` is valid on every node. An
         /// `id` without `data` only updates the position from which to resume.
-        FollowEvents = Get "/v1/events", ReadCluster, query: queries::EventsQuery => bodies::TextBody;
+        FollowEvents = Get "/events", ReadCluster, query: queries::EventsQuery => bodies::TextBody;
 
         /// Reports the cluster's health and problems.
         ///
         /// Any node responds, even without a leader.
-        ShowHealth = Get "/v1/health", ReadCluster => api::HealthResponse;
+        ShowHealth = Get "/health", ReadCluster => api::HealthResponse;
     }
 
     "schedules" {
         /// Lists schedules.
-        ListSchedules = Get "/v1/schedules", ReadCluster => api::ScheduleListResponse;
+        ListSchedules = Get "/schedules", ReadCluster => api::ScheduleListResponse;
 
         /// Returns a schedule with its spec and next occurrences.
-        ShowSchedule(String) = Get "/v1/schedules/{name}", ReadCluster,
+        ShowSchedule(String) = Get "/schedules/{name}", ReadCluster,
             query: queries::ScheduleQuery => api::ScheduleView;
 
         /// Creates or replaces a schedule.
         ///
         /// The history of earlier occurrences is retained.
-        AddSchedule(String) = Put "/v1/schedules/{name}", Operate, body: api::ScheduleRequest => api::ScheduleView;
+        AddSchedule(String) = Put "/schedules/{name}", Operate, body: api::ScheduleRequest => api::ScheduleView;
 
         /// Removes a schedule. Jobs that the schedule submitted remain.
-        RemoveSchedule(String) = Delete "/v1/schedules/{name}", Operate => api::ScheduleRemovedResponse;
+        RemoveSchedule(String) = Delete "/schedules/{name}", Operate => api::ScheduleRemovedResponse;
 
         /// Pauses a schedule.
-        PauseSchedule(String) = Post "/v1/schedules/{name}/pause", Operate,
+        PauseSchedule(String) = Post "/schedules/{name}/pause", Operate,
             optional_body: api::Nothing => api::ScheduleView;
 
         /// Resumes a schedule from the current time.
-        ResumeSchedule(String) = Post "/v1/schedules/{name}/resume", Operate,
+        ResumeSchedule(String) = Post "/schedules/{name}/resume", Operate,
             optional_body: api::Nothing => api::ScheduleView;
 
         /// Submits a schedule's job now, regardless of the timing.
-        RunSchedule(String) = Post "/v1/schedules/{name}/run", Operate, optional_body: api::Nothing => api::RunAnswer;
+        RunSchedule(String) = Post "/schedules/{name}/run", Operate, optional_body: api::Nothing => api::RunAnswer;
     }
 
     "access" {
         /// Returns the authentication mode and the request's user.
         ///
         /// Administrators also see the requests that were denied or would be denied.
-        ShowAuth = Get "/v1/auth", AnyToken => api::AuthResponse;
+        ShowAuth = Get "/auth", AnyToken => api::AuthResponse;
 
         /// Sets whether tokens are required.
         ///
         /// Only an administrator can require tokens.
-        SetAuth = Put "/v1/auth", AdministerAll, body: api::AuthRequest => api::AuthModeResponse;
+        SetAuth = Put "/auth", AdministerAll, body: api::AuthRequest => api::AuthModeResponse;
 
         /// Lists tokens.
-        ListTokens = Get "/v1/tokens", AdministerAll => api::TokenListResponse;
+        ListTokens = Get "/tokens", AdministerAll => api::TokenListResponse;
 
         /// Creates a token.
         ///
         /// The client generates the token and sends only the digest of the secret.
-        CreateToken = Post "/v1/tokens", AdministerAll, body: api::TokenRequest => api::TokenIdResponse;
+        CreateToken = Post "/tokens", AdministerAll, body: api::TokenRequest => api::TokenIdResponse;
 
         /// Changes a token's permissions.
         ///
         /// Absent fields, the secret and the user remain unchanged.
-        EditToken(String) = Patch "/v1/tokens/{id}", AdministerAll, body: api::EditTokenRequest => api::TokenIdResponse;
+        EditToken(String) = Patch "/tokens/{id}", AdministerAll, body: api::EditTokenRequest => api::TokenIdResponse;
 
         /// Deletes an expired or revoked token.
-        DeleteToken(String) = Delete "/v1/tokens/{id}", AdministerAll,
+        DeleteToken(String) = Delete "/tokens/{id}", AdministerAll,
             optional_body: api::Nothing => api::DeleteTokenResponse;
 
         /// Revokes a token, now or at a later time.
-        RevokeToken(String) = Post "/v1/tokens/{id}/revoke", AdministerAll,
+        RevokeToken(String) = Post "/tokens/{id}/revoke", AdministerAll,
             optional_body: api::RevokeRequest => api::TokenIdResponse;
 
         /// Stores a token in a browser cookie.
-        LogIn = Post "/v1/session", Public, body: api::LoginRequest => api::LoginResponse;
+        LogIn = Post "/session", Public, body: api::LoginRequest => api::LoginResponse;
 
         /// Removes the cookie.
-        LogOut = Delete "/v1/session", Public, optional_body: api::Nothing => api::LogoutResponse;
+        LogOut = Delete "/session", Public, optional_body: api::Nothing => api::LogoutResponse;
     }
 
     "cluster" {
         /// Returns the responding node's view of the cluster.
-        ShowCluster = Get "/v1/cluster", AnyToken => api::ClusterStatus;
+        ShowCluster = Get "/cluster", AnyToken => api::ClusterStatus;
 
         /// Initializes the cluster from its initial members.
-        InitCluster = Post "/v1/cluster/init", AdministerAll,
+        InitCluster = Post "/cluster/init", AdministerAll,
             optional_body: api::InitCluster => api::InitClusterResponse;
 
         /// Adds a node, or updates a member's address.
         ///
         /// The node can replace another member.
-        AddMember = Post "/v1/cluster/members", AdministerAll, body: api::AddMember => api::AddMemberResponse;
+        AddMember = Post "/cluster/members", AdministerAll, body: api::AddMember => api::AddMemberResponse;
 
         /// Removes a member.
         ///
         /// The request is rejected if too few of the remaining voters respond. Output that only this member has is
         /// first copied to other members. If the copy outlasts the request, the response is `timeout` with `output_mb`,
         /// and a retry continues the copy.
-        RemoveMember(u64) = Delete "/v1/cluster/members/{id}", AdministerAll => api::RemoveMemberResponse;
+        RemoveMember(u64) = Delete "/cluster/members/{id}", AdministerAll => api::RemoveMemberResponse;
 
         /// Promotes a learner to a voter.
-        PromoteMember(u64) = Post "/v1/cluster/members/{id}/promote", AdministerAll => api::PromoteMemberResponse;
+        PromoteMember(u64) = Post "/cluster/members/{id}/promote", AdministerAll => api::PromoteMemberResponse;
 
         /// Transfers leadership to another node.
-        Transfer = Post "/v1/cluster/transfer", AdministerAll, optional_body: api::Transfer => api::TransferResponse;
+        Transfer = Post "/cluster/transfer", AdministerAll, optional_body: api::Transfer => api::TransferResponse;
 
         /// Flushes the responding node's state to disk.
-        Snapshot = Post "/v1/cluster/snapshot", AdministerAll => api::SnapshotResponse;
+        Snapshot = Post "/cluster/snapshot", AdministerAll => api::SnapshotResponse;
 
         /// Downloads a backup of the cluster.
         ///
         /// The backup contains every write that was acknowledged before the request. `raftq cluster verify` checks the
         /// file.
-        Backup = Get "/v1/cluster/backup", BackUp => bodies::OctetStream;
+        Backup = Get "/cluster/backup", BackUp => bodies::OctetStream;
 
         /// Records that a backup was stored successfully.
         ///
         /// The responding node reports the time as the metric `raftq_last_backup_seconds`. `raftq cluster backup` sends
         /// this request after verifying the file.
-        ConfirmBackup = Post "/v1/cluster/backup/confirm", BackUp => api::ConfirmBackupResponse;
+        ConfirmBackup = Post "/cluster/backup/confirm", BackUp => api::ConfirmBackupResponse;
 
         /// Forms a new cluster from a backup.
         ///
         /// All founding members must respond and be pristine, or the node must be the only member of a cluster that has
         /// no schedules and has never had a job.
-        Restore = Post "/v1/cluster/restore", AdministerAll,
+        Restore = Post "/cluster/restore", AdministerAll,
             query: queries::RestoreQuery, body: bodies::OctetStream => api::RestoreResponse;
 
         /// Makes the receiving node the only member of a new cluster, after the loss of a majority.
@@ -345,9 +347,16 @@ endpoints! {
         /// Acknowledged writes that did not reach this node are lost. All queues are paused. Fails with `conflict` if
         /// the cluster has a leader or a running majority, or if another node has newer data; `newer_node` is then that
         /// node's address.
-        Recover = Post "/v1/cluster/recover", AdministerAll,
+        Recover = Post "/cluster/recover", AdministerAll,
             optional_body: bodies::RecoverRequest => api::RecoverResponse;
     }
+
+    "node" {
+        /// Shows this document.
+        ShowContract = Get "/openapi.json", Public => serde_json::Value;
+    }
+
+    under "":
 
     "node" {
         /// Reports that the process is alive.
@@ -358,9 +367,6 @@ endpoints! {
 
         /// Returns metrics for Prometheus.
         ShowMetrics = Get "/metrics", ReadCluster => bodies::TextBody;
-
-        /// Shows this document.
-        ShowContract = Get "/v1/openapi.json", Public => serde_json::Value;
 
         /// Serves the web UI.
         ShowPage = Get "/", Public => bodies::TextBody;
