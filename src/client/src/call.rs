@@ -42,10 +42,10 @@ pub fn path_segment(name: &str) -> String {
 #[derive(Clone, Debug)]
 pub struct Call {
     method: Method,
-    path: String,
-    body: Bytes,
+    pub(super) path: String,
+    pub(super) body: Bytes,
     consistency: Consistency,
-    deadline: Instant,
+    pub(super) deadline: Instant,
     wait: Duration,
     /// Whether the request gets an idempotency key. Reads need none, and the lease ID makes lease calls safe to retry.
     keyed: bool,
@@ -57,7 +57,7 @@ pub struct Call {
     keeps_jobs: bool,
     time_zone: Option<String>,
     range: Option<String>,
-    media_type: &'static str,
+    pub(super) media_type: &'static str,
     is_new: bool,
 }
 

@@ -40,6 +40,7 @@ mod builder;
 mod call;
 mod cluster_id_check;
 mod credential_reload;
+mod endpoint_call;
 mod error;
 mod events;
 mod idempotency;
@@ -73,6 +74,8 @@ use tokio::time::Instant;
 
 pub use builder::ClientBuilder;
 pub use call::{Call, Consistency, path_segment, path_with_query};
+#[doc(hidden)]
+pub use endpoint_call::{EndpointCall, WithJson};
 pub use error::ClientError;
 pub use events::{Event, Events};
 pub use hyper::Method;
