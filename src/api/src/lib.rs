@@ -67,13 +67,18 @@ pub use messages::demand::{DemandAnswer, DemandView};
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
 pub use messages::groups::{GroupCountsView, GroupListResponse, GroupView};
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
-pub use messages::job::{Blocker, Field, JobDoc, JobParts, Source, last_line};
+pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{
     ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, CancelResponse, DrainRequest, DrainView,
     JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
     QueueView, RerunRequest, StatusName, parse_status, statuses_meant,
 };
 pub use messages::job_details::JobDetails;
+pub use messages::job_fields::{Field, JobRecord, Source};
+pub use messages::job_record::{
+    AttemptRecord, BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson,
+};
+pub use messages::job_status::{JobStatus, MaybeKnown};
 pub use messages::job_view::{
     AttemptView, BlockerView, EffectiveNeedsView, JobActionResponse, JobView, OpView, OutputView, RootCauseView,
     WhyResponse,

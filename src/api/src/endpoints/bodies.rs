@@ -1,9 +1,9 @@
 //! Request and response bodies that only raftq's own crates use.
 
 use raftq_types::ids::{JobId, LeaseId, WallMs};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{JobView, LogDoc, StatusName, TakenView};
+use crate::{JobRecord, LogDoc, StatusName, TakenView};
 
 /// A body of bytes, of the type `application/octet-stream`.
 #[derive(Clone, Copy, Debug)]
@@ -15,23 +15,37 @@ pub struct TextBody;
 
 /// A page of jobs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct JobListResponse<J = JobView> {
+pub struct JobListResponse<J = JobRecord> {
     pub jobs: Vec<J>,
     /// The `after` parameter for the next page, or null on the last page.
     pub next: Option<String>,
 }
 
 /// The job, or a timeout.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
-pub enum WaitResponse<J = JobView> {
+pub enum WaitResponse<J = JobRecord> {
     Changed(ChangedJob<J>),
     Unchanged(UnchangedJob),
 }
 
+// Serde's untagged enums buffer their input, so they cannot decode the raw JSON in a job.
+impl<'de, J: Deserialize<'de>> Deserialize<'de> for WaitResponse<J> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Fields<J> {
+            job: Option<J>,
+            #[serde(default)]
+            log: Vec<LogDoc>,
+        }
+        let Fields { job, log } = Fields::deserialize(deserializer)?;
+        Ok(job.map_or(Self::Unchanged(UnchangedJob { unchanged: true }), |job| Self::Changed(ChangedJob { job, log })))
+    }
+}
+
 /// A job that has changed or finished.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ChangedJob<J = JobView> {
+pub struct ChangedJob<J = JobRecord> {
     pub job: J,
     /// The lines after `log_serial`.
     #[serde(default)]

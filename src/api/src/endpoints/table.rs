@@ -30,7 +30,7 @@ endpoints! {
         RerunJobs = Post "/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest => api::RerunJobsResponse;
 
         /// Shows a job.
-        ShowJob(JobId) = Get "/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobView;
+        ShowJob(JobId) = Get "/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobRecord;
 
         /// Edits a job that no worker holds.
         ///

@@ -30,7 +30,7 @@ use self::{
     field_types::TypedField,
     grammar::{Literal, Operator, ParsedExpression},
 };
-use super::messages::job::Field;
+use super::messages::job_fields::Field;
 
 /// A parsed expression.
 #[derive(Clone, Debug)]

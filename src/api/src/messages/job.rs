@@ -15,11 +15,9 @@ use serde::{
     ser::{SerializeMap, SerializeSeq},
 };
 
-use super::{job_actions::StatusName, op::OpDoc};
+use super::{job_actions::StatusName, job_fields::Field, job_record::BackoffRecord, op::OpDoc};
 use crate::{
-    NeedsSpec, WaitReasonView, attempt_process_started, attempt_signal,
-    json::{raw::RawJson, suggest::near},
-    summary_line, to_amounts,
+    NeedsSpec, WaitReasonView, attempt_process_started, attempt_signal, json::raw::RawJson, summary_line, to_amounts,
 };
 
 /// The data of one job, limited to what the client requested and what has been read so far.
@@ -75,137 +73,6 @@ impl JobParts {
             heard_at: None,
             counts: JobCounts::default(),
         }
-    }
-}
-
-/// The data that a field is made from, in addition to the job itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
-    Job,
-    Spec,
-    /// Spec, results and attempts.
-    Ops,
-    Reasons,
-    Progress,
-    Checkpoint,
-    Counts,
-    /// The indexes and the settings in memory.
-    State,
-}
-
-macro_rules! fields {
-    ($($name:literal $variant:ident $source:ident $(, $summary:ident)?;)*) => {
-        /// One field of a job.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Field { $($variant,)* }
-
-        impl Field {
-            pub const ALL: &'static [Field] = &[$(Field::$variant,)*];
-
-            pub fn name(self) -> &'static str {
-                match self { $(Field::$variant => $name,)* }
-            }
-
-            pub fn source(self) -> Source {
-                match self { $(Field::$variant => Source::$source,)* }
-            }
-
-            /// Whether listings show the field by default.
-            fn is_summary(self) -> bool {
-                match self { $(Field::$variant => fields!(@summary $($summary)?),)* }
-            }
-        }
-    };
-    (@summary summary) => { true };
-    (@summary) => { false };
-}
-
-fields! {
-    "id" Id Job, summary;
-    "queue" Queue Job, summary;
-    "name" Name Spec, summary;
-    "status" Status Job, summary;
-    "kind" Kind Job, summary;
-    "priority" Priority Job, summary;
-    "groups" Groups Spec, summary;
-    "resource_group" ResourceGroup Job;
-    "unique" Unique Job;
-    "limits" Limits Job;
-    "needs" Needs Spec;
-    "effective_needs" EffectiveNeeds Job;
-    "needs_override" NeedsOverride Job;
-    "lease_ms" LeaseMs Job;
-    "on_failure" OnFailure Job;
-    "on_failure_run" OnFailureRun Job;
-    "rerun_on_loss" RerunOnLoss Job;
-    "retries" Retries Job;
-    "lost_limit" LostLimit Job;
-    "backoff" Backoff Job;
-    "no_retry_after_ms" NoRetryAfterMs Job;
-    "meta" Meta Spec;
-    "comment" Comment Spec;
-    "reasons" Reasons Reasons;
-    "submitted_by" SubmittedBy Spec;
-    "parent" Parent Spec;
-    "keep_output" KeepOutput Spec;
-    "ops" Ops Ops;
-    "attempts" Attempts Job, summary;
-    "retries_left" RetriesLeft Job;
-    "lost" Lost Job;
-    "exit_code" ExitCode Ops;
-    "fail_reason" FailReason Ops;
-    "error_line" ErrorLine Ops;
-    "worker" Worker Job, summary;
-    "received_at" ReceivedAt Job, summary;
-    "started_at" StartedAt Job, summary;
-    "run_started_at" RunStartedAt Job;
-    "run_ms" RunMs Ops;
-    "peak_ram_mb" PeakRamMb Ops;
-    "ended_at" EndedAt Job, summary;
-    "changed_at" ChangedAt Job;
-    "archived" Archived Job, summary;
-    "version" Version Job, summary;
-    "log_serial" LogSerial Job;
-    "log_dropped" LogDropped Job;
-    "progress" Progress Progress;
-    "checkpoint" Checkpoint Checkpoint;
-    "blocked_by" BlockedBy State;
-    "held_by" HeldBy State;
-    "ready_at" ReadyAt State;
-    "releases" Releases Counts;
-    "buries" Buries Counts;
-    "kicks" Kicks Counts;
-    "tenant" Tenant Job;
-    "resources" Resources Job;
-    "max_fails" MaxFails Job;
-    "wait_reasons" WaitReasons State;
-    "suspended" Suspended Job;
-    "failed_at" FailedAt Job;
-    "replaced_by" ReplacedBy Job;
-    "lease_phase" LeasePhase Job;
-    "signal" Signal Ops;
-    "process_started" ProcessStarted Ops;
-}
-
-impl Field {
-    /// The field with this name.
-    pub fn parse(name: &str) -> Option<Field> {
-        Field::ALL.iter().copied().find(|field| field.name() == name)
-    }
-
-    /// The field with this name, or a message for an unknown name.
-    pub fn named(name: &str) -> Result<Field, String> {
-        Field::parse(name).ok_or_else(|| {
-            let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).collect();
-            let meant = near(name, &known).map(|meant| format!("did you mean {meant}? ")).unwrap_or_default();
-            // Released clients match this wording.
-            format!("`{name}` is no field of a job; {meant}there are {}", known.join(", "))
-        })
-    }
-
-    /// The fields that listings show by default.
-    pub fn summary() -> Vec<Field> {
-        Field::ALL.iter().copied().filter(|field| field.is_summary()).collect()
     }
 }
 
@@ -278,7 +145,7 @@ impl JobParts {
             Field::Retries => map.serialize_value(&policy.retries),
             Field::LostLimit => map.serialize_value(&policy.lost_limit),
             Field::Backoff => {
-                map.serialize_value(&BackoffDoc { base_ms: policy.backoff_base_ms, cap_ms: policy.backoff_cap_ms })
+                map.serialize_value(&BackoffRecord { base_ms: policy.backoff_base_ms, cap_ms: policy.backoff_cap_ms })
             }
             Field::NoRetryAfterMs => map.serialize_value(&policy.no_retry_after_ms),
             Field::Attempts => map.serialize_value(&job.current_op().runs().attempts),
@@ -388,12 +255,6 @@ impl JobParts {
 /// The last line that is not empty.
 pub fn last_line(text: &str) -> Option<&str> {
     text.lines().map(str::trim_end).rfind(|line| !line.trim().is_empty())
-}
-
-#[derive(Serialize)]
-struct BackoffDoc {
-    base_ms: u64,
-    cap_ms: u64,
 }
 
 struct OpsDoc<'a>(&'a JobParts);

@@ -1,15 +1,16 @@
-//! Jobs as clients decode them. Nodes serialize jobs with [`JobDoc`](crate::JobDoc).
+//! Responses about one job, and the partial job types of earlier releases. [`JobRecord`](crate::JobRecord) is complete.
 //!
 //! A response contains only the requested fields, and nodes of other releases have other fields. Every field therefore
 //! has a default, and statuses are strings, so that an unknown status still decodes.
 
 use raftq_types::job::{LeasePhase, PRECEDING_OP, Suspension};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::job_record::null_as_default;
 use crate::{ResourceAmounts, WaitReasonView, inferred_facts};
 
-/// The commonly used fields of a job (docs/reference/http-api.md). Times are in milliseconds since the Unix epoch.
+/// The commonly used fields of a job. Prefer [`JobRecord`](crate::JobRecord), which has all fields.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct JobView {
@@ -205,11 +206,6 @@ impl JobActionResponse {
     pub fn status(&self) -> Option<&str> {
         self.job.as_ref()?.status.as_deref()
     }
-}
-
-/// Nodes send null for fields of a spec that is no longer stored or that the caller cannot read.
-fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod contract;
 #[cfg(test)]
+mod job_record;
+#[cfg(test)]
 mod lenient;
 #[cfg(test)]
 mod size;
