@@ -357,7 +357,7 @@ mod tests {
         };
         let tokens = [("a", "admin", "q"), ("b", "operate", "q"), ("c", "operate", "*"), ("d", "submit", "q")];
         let notes = restricted_tokens_note(&tokens.map(|(id, role, queue)| token(id, role, queue)));
-        let begins = notes.iter().map(|notes| notes.split(" rights").next().unwrap_or_default()).collect::<Vec<_>>();
+        let begins = notes.iter().map(|note| note.split(" rights").next().unwrap_or_default()).collect::<Vec<_>>();
         assert_eq!(begins, ["a: admin", "b: operate"]);
     }
 

@@ -293,7 +293,7 @@ pub struct BlockerLookup {
 }
 
 impl BlockerLookup {
-    /// Prints each reason for a potentially long wait once. `seen` is the job if it has changed.
+    /// Prints each reason for a potentially long wait once. `changed` is the job if it has changed.
     pub async fn warn(&mut self, context: &CliContext, id: u64, changed: Option<&JobJson>) -> Result<(), CliError> {
         self.status = changed.map_or_else(|| std::mem::take(&mut self.status), |job| job.status().to_owned());
         match (&*self.status, changed) {

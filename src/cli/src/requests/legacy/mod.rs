@@ -33,12 +33,17 @@ pub fn rejects_field(failure: &CliError, name: &str) -> bool {
     field.is_some_and(|field| field == name)
 }
 
+/// Rewrites the `fields` parameter for a released node. Returns `None` if nothing would change.
+pub fn released_fields(fields: &str) -> Option<String> {
+    fields.split(',').find(|field| TYPED_FIELDS.contains(field))?;
+    let known = fields.split(',').filter(|field| !TYPED_FIELDS.contains(field) && *field != "held_by");
+    Some(known.chain(["held_by"]).collect::<Vec<_>>().join(","))
+}
+
 /// Rewrites a query for a released node, which rejects unknown job fields. Returns `None` if nothing would change.
 pub fn without_typed_fields<'q>(query: &[(&'q str, String)]) -> Option<Vec<(&'q str, String)>> {
     let (_, fields) = query.iter().find(|(name, _)| *name == "fields")?;
-    fields.split(',').find(|field| TYPED_FIELDS.contains(field))?;
-    let known = fields.split(',').filter(|field| !TYPED_FIELDS.contains(field) && *field != "held_by");
-    let fields = known.chain(["held_by"]).collect::<Vec<_>>().join(",");
+    let fields = released_fields(fields)?;
     Some(query.iter().filter(|(name, _)| *name != "fields").cloned().chain([("fields", fields)]).collect())
 }
 

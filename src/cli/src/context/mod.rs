@@ -1,5 +1,7 @@
 //! State that all commands share: the client, the output and the overall deadline.
 
+mod request;
+
 use std::{borrow::Cow, path::PathBuf, time::Duration};
 
 use raftq_api::json::big_numbers;
@@ -24,6 +26,7 @@ pub const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// Extra time for the response to the last request.
 const LAST_RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
+#[derive(Clone)]
 pub struct CliContext {
     pub client: Client,
     pub output: Console,
@@ -33,6 +36,7 @@ pub struct CliContext {
     timeout: Option<Duration>,
     started: Instant,
     local: bool,
+    is_between_polls: bool,
 }
 
 impl CliContext {
@@ -54,6 +58,7 @@ impl CliContext {
             timeout: common.timeout,
             started: Instant::now(),
             local: common.local,
+            is_between_polls: false,
         })
     }
 
@@ -67,6 +72,9 @@ impl CliContext {
 
     /// The deadline of a single call.
     pub fn deadline(&self) -> Instant {
+        if self.is_between_polls {
+            return self.deadline_between_polls();
+        }
         match self.timeout {
             Some(timeout) => self.started + timeout,
             None => Instant::now() + TIMEOUT_DEFAULT,
@@ -78,7 +86,7 @@ impl CliContext {
         self.timeout.map(|timeout| self.started + timeout)
     }
 
-    /// Sleeps for `rest` before the next request. Returns false if the remaining time does not cover both the pause and
+    /// Sleeps for `pause` before the next request. Returns false if the remaining time does not cover both the pause and
     /// a request of the same duration.
     pub async fn pause_before_next(&self, pause: Duration) -> bool {
         let next = Instant::now() + pause;
@@ -92,6 +100,11 @@ impl CliContext {
                 true
             }
         }
+    }
+
+    /// Returns the context for reads between two polls. The last poll returns at the deadline, so they get extra time.
+    pub fn between_polls(&self) -> Self {
+        Self { is_between_polls: true, ..self.clone() }
     }
 
     /// Sends a read between two polls. The last poll returns at the deadline, so this read gets extra time.
