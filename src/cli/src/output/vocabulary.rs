@@ -2,23 +2,18 @@
 //!
 //! Piped output and `--json` keep the API values, because scripts match them.
 
-use raftq_api::{QueueView, Suspension};
-
-/// The API statuses of waiting jobs.
-pub const WAITING: [&str; 3] = ["queued", "delayed", "blocked"];
-/// The API statuses of jobs that a worker has claimed.
-pub const RUNNING: [&str; 3] = ["reserved", "running", "canceling"];
+use raftq_api::{JobStatus, QueueView, Suspension};
 
 /// Returns the term for an API status. `suspended` distinguishes a failed job from a job on hold, because both have the
 /// status `buried`. An unknown status is returned unchanged.
-pub fn state_name(status: &str, suspended: Option<Suspension>) -> &str {
+pub fn state_name(status: &JobStatus, suspended: Option<Suspension>) -> &str {
     match (status, suspended) {
-        ("buried", Some(Suspension::OnHold | Suspension::Unschedulable)) => "on hold",
-        ("buried" | "error", _) => "failed",
-        ("success", _) => "succeeded",
-        _ if WAITING.contains(&status) => "waiting",
-        _ if RUNNING.contains(&status) => "running",
-        _ => status,
+        (JobStatus::Buried, Some(Suspension::OnHold | Suspension::Unschedulable)) => "on hold",
+        (JobStatus::Buried | JobStatus::Error, _) => "failed",
+        (JobStatus::Success, _) => "succeeded",
+        _ if status.is_waiting() => "waiting",
+        _ if status.is_leased() => JobStatus::Running.name(),
+        _ => status.name(),
     }
 }
 
@@ -49,8 +44,8 @@ pub fn describe_failure(fail_reason: Option<&str>, exit_code: Option<i64>, signa
 }
 
 /// Returns how many jobs in `queue` have one of the API `statuses`.
-pub fn count_jobs(queue: &QueueView, statuses: &[&str]) -> u64 {
-    statuses.iter().filter_map(|status| queue.counts.get(*status)).sum()
+pub fn count_jobs(queue: &QueueView, statuses: &[JobStatus]) -> u64 {
+    statuses.iter().filter_map(|status| queue.counts.get(status.name())).sum()
 }
 
 #[cfg(test)]
@@ -73,7 +68,7 @@ mod tests {
             ("canceled", None, "canceled"),
             ("added_later", None, "added_later"),
         ] {
-            assert_eq!(state_name(status, suspended), name);
+            assert_eq!(state_name(&status.into(), suspended), name);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use raftq_api::statuses_meant;
+use raftq_api::{JobStatus, endpoints::JobListQuery, statuses_meant};
 use raftq_types::job::Status;
 
 use super::units::IdRange;
@@ -57,22 +57,32 @@ impl SelectorArgs {
 
     /// Whether jobs are selected by properties and not by id.
     pub fn is_by_property(&self) -> bool {
-        !self.properties().is_empty()
+        self.property_count() > 0
     }
 
     /// Splits the IDs into comma-separated chunks of at most `most`. Returns a single `None` if there are no IDs.
     pub fn id_chunks(&self, most: usize) -> Vec<Option<String>> {
-        let text = |ids: &[u64]| Some(ids.iter().map(u64::to_string).collect::<Vec<_>>().join(","));
         match &*self.ids() {
             [] => vec![None],
-            ids => ids.chunks(most).map(text).collect(),
+            ids => ids.chunks(most).map(|ids| Some(join_ids(ids))).collect(),
         }
     }
 
-    pub fn properties(&self) -> Vec<(&'static str, String)> {
+    /// Returns the number of properties that the selection restricts.
+    pub fn property_count(&self) -> usize {
+        let Self { status, queue, group, name, worker, unique, filter, ids: _ } = self;
+        [status, queue, group, name, worker, unique, filter].into_iter().flatten().count()
+    }
+
+    /// Returns the query for the selected properties, without the IDs.
+    pub fn properties(&self) -> JobListQuery {
         let Self { status, queue, group, name, worker, unique, filter, ids: _ } = self.clone().with_api_statuses();
-        let values = [status, queue, group, name, worker, unique, filter];
-        Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))).collect()
+        JobListQuery { status, queue, group, name, worker, unique, filter, ..JobListQuery::default() }
+    }
+
+    /// Returns this selection with other statuses.
+    pub fn with_statuses(&self, statuses: &[JobStatus]) -> Self {
+        Self { status: Some(JobStatus::join(statuses)), ..self.clone() }
     }
 
     /// Translates `on-hold`. In the API, jobs on hold share the status `buried` with failed jobs.
@@ -82,7 +92,8 @@ impl SelectorArgs {
             return self;
         }
         let includes_failed = words.iter().any(|word| statuses_meant(word).contains(&Status::Buried));
-        let statuses: Vec<&str> = words.iter().map(|&word| if word == ON_HOLD { "buried" } else { word }).collect();
+        let statuses: Vec<&str> =
+            words.iter().map(|&word| if word == ON_HOLD { Status::Buried.name() } else { word }).collect();
         let status = Some(statuses.join(","));
         Self { status, ..self }.and_filter((!includes_failed).then(|| "not (suspended = failed)".to_owned()))
     }
@@ -94,15 +105,16 @@ impl SelectorArgs {
         Self { filter: (!conditions.is_empty()).then(|| conditions.join(" and ")), ..self }
     }
 
-    /// The query for GET /v1/jobs.
-    pub fn query(&self) -> Vec<(&'static str, String)> {
-        let mut query = self.properties();
-        if !self.ids.is_empty() {
-            let ids: Vec<String> = self.ids().iter().map(u64::to_string).collect();
-            query.push(("ids", ids.join(",")));
-        }
-        query
+    /// Returns the query for the whole selection.
+    pub fn query(&self) -> JobListQuery {
+        let ids = (!self.ids.is_empty()).then(|| join_ids(&self.ids()));
+        JobListQuery { ids, ..self.properties() }
     }
+}
+
+/// Returns the `ids` parameter that selects these jobs.
+pub fn join_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> String {
+    ids.into_iter().map(u64::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    AttemptView, BlockerView, JobView, OpView, Suspension, WaitCause, last_line, spec::exec_args::output_files,
+    AttemptRecord, BlockerView, JobRecord, JobStatus, OpRecord, Suspension, WaitCause, last_line,
+    spec::exec_args::output_files,
 };
 
 use super::{decoded::Decoded, legacy::sentences};
@@ -9,37 +10,19 @@ use super::{decoded::Decoded, legacy::sentences};
 const SIGKILL: i32 = 9;
 
 /// A job's typed fields, together with the JSON that `--json` and `--fields` print.
-pub type JobJson = Decoded<JobView>;
+pub type JobJson = Decoded<JobRecord>;
 
 impl JobJson {
     pub fn id(&self) -> u64 {
-        self.typed.id
-    }
-
-    pub fn status(&self) -> &str {
-        self.typed.status.as_deref().unwrap_or("unknown")
-    }
-
-    pub fn version(&self) -> u64 {
-        self.typed.version
-    }
-
-    /// Returns whether the job has finished as success, error or canceled.
-    pub fn is_final(&self) -> bool {
-        matches!(self.status(), "success" | "error" | "canceled")
-    }
-
-    /// Returns whether the job is final or buried.
-    pub fn is_settled(&self) -> bool {
-        self.is_final() || self.status() == "buried"
+        self.typed.id.0
     }
 
     pub fn succeeded(&self) -> bool {
-        self.status() == "success"
+        self.status == JobStatus::Success
     }
 
     /// Returns the command's exit code, or `None` if the command did not exit normally.
-    pub fn exit_code(&self) -> Option<i64> {
+    pub fn exit_code(&self) -> Option<i32> {
         self.last_attempt().and_then(|attempt| attempt.exit_code)
     }
 
@@ -65,9 +48,9 @@ impl JobJson {
 
     /// Describes the location of the command's output if the output is redirected to files.
     pub fn output_files(&self) -> Option<String> {
-        let has_begun = |op: &&OpView| op.worker.is_some() || op.history.iter().any(AttemptView::has_run);
+        let has_begun = |op: &&OpRecord| op.worker.is_some() || op.history.iter().any(AttemptRecord::has_run);
         let op = self.ops.iter().rfind(has_begun)?;
-        let files = output_files(&op.args, self.id());
+        let files = output_files(&op.args.to_value(), self.id());
         let written = |(field, file): &(&str, String)| format!("{} to {file}", field.trim_end_matches("_file"));
         let written = files.iter().map(written).collect::<Vec<_>>().join(" and ");
         let (host, worker) = match op.worker {
@@ -118,13 +101,14 @@ impl JobJson {
 
 /// Returns the IDs of the dependencies that are buried and need a kick.
 pub fn buried_blockers(blockers: &[BlockerView]) -> impl Iterator<Item = u64> {
-    blockers.iter().filter(|blocker| blocker.status.as_deref() == Some("buried")).map(|blocker| blocker.id)
+    let is_buried = |blocker: &&BlockerView| blocker.status.as_deref() == Some(JobStatus::Buried.name());
+    blockers.iter().filter(is_buried).map(|blocker| blocker.id)
 }
 
 /// Returns why a buried job is suspended. Requires the fields `status` and `suspended`.
-pub fn suspension(job: &JobView) -> Option<Suspension> {
+pub fn suspension(job: &JobRecord) -> Option<Suspension> {
     let from_sentence = || sentences::suspension(job.held_by.first().map_or("", String::as_str));
-    job.suspended.or_else(|| (job.status.as_deref() == Some("buried")).then(from_sentence))
+    job.known_suspension().or_else(|| (job.status == JobStatus::Buried).then(from_sentence))
 }
 
 #[cfg(test)]
@@ -142,9 +126,9 @@ mod tests {
         let ran = json!([{ "fail_reason": "exit_nonzero", "host": "n1" }]);
         let ops =
             json!([op("first", json!([])), op("e-%j", ran), op("last", json!([{ "fail_reason": PRECEDING_OP }]))]);
-        let files = sample::<JobView>(json!({ "id": 17, "ops": ops })).output_files();
+        let files = sample::<JobRecord>(json!({ "id": 17, "ops": ops })).output_files();
         assert_eq!(files.as_deref(), Some("job 17 writes stderr to /srv/e-17, on n1"));
         let none = json!([{ "args": { "argv": ["ls"] }, "history": [{ "host": "n1" }] }]);
-        assert_eq!(sample::<JobView>(json!({ "id": 17, "ops": none })).output_files(), None);
+        assert_eq!(sample::<JobRecord>(json!({ "id": 17, "ops": none })).output_files(), None);
     }
 }

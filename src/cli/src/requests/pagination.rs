@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use futures::{Stream, future::join_all, stream};
-use raftq_api::{BulkAnswer, BulkRequest};
-use raftq_client::{Call, ClientError, Method};
-use serde::{Deserialize, de::DeserializeOwned};
+use raftq_api::{
+    BulkAnswer, BulkRequest,
+    endpoints::{ChangeJobs, JobListQuery},
+};
+use raftq_client::{Call, ClientError};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::job_json::JobJson;
 use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of jobs per page and of IDs per request (docs/reference/http-api.md, Listings).
@@ -17,40 +19,17 @@ pub const PAGE_MAX: usize = 1000;
 /// The per-node timeout when querying several nodes. A slower node is treated as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub type Query = Vec<(&'static str, String)>;
-
-#[derive(Deserialize)]
-pub struct JobPage<J = JobJson> {
-    pub jobs: Vec<J>,
-    #[serde(default)]
-    next: Option<Value>,
-}
-
-impl<J> JobPage<J> {
-    /// The cursor of the next page, if there is one.
-    pub fn next(&self) -> Option<String> {
-        match self.next.as_ref()? {
-            Value::Null => None,
-            Value::String(text) => Some(text.clone()),
-            other => Some(other.to_string()),
-        }
-    }
-}
-
 impl CliContext {
     /// Streams the selected jobs in pages. Uses the maximum page size if the query has no `limit`.
-    pub fn list_jobs<J: DeserializeOwned>(&self, mut query: Query) -> impl Stream<Item = Result<Vec<J>, CliError>> {
-        if !query.iter().any(|(name, _)| *name == "limit") {
-            query.push(("limit", PAGE_MAX.to_string()));
-        }
+    pub fn list_jobs<J: DeserializeOwned>(
+        &self,
+        mut query: JobListQuery,
+    ) -> impl Stream<Item = Result<Vec<J>, CliError>> {
+        query.limit.get_or_insert(PAGE_MAX);
         stream::try_unfold(Some(query), move |query| async move {
-            let Some(mut query) = query else { return Ok(None) };
-            let page: JobPage<J> = self.read("/v1/jobs", &query).await?;
-            let next = page.next().map(|next| {
-                query.retain(|(name, _)| *name != "after");
-                query.push(("after", next));
-                query
-            });
+            let Some(query) = query else { return Ok(None) };
+            let page = self.read_job_page(&query).await?;
+            let next = page.next.map(|after| JobListQuery { after: Some(after), ..query });
             Ok::<_, CliError>(Some((page.jobs, next)))
         })
     }
@@ -59,7 +38,7 @@ impl CliContext {
     pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, CliError>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
-            let response: BulkAnswer = self.write(Method::POST, "/v1/jobs/bulk", &request).await?;
+            let response = self.request(ChangeJobs).body(&request).send().await?.counts;
             let next = response.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
             Ok::<_, CliError>(Some((response, next)))
         })

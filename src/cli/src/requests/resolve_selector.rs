@@ -1,53 +1,43 @@
 //! Resolves a selection to job IDs, for commands that then query each job.
 
 use futures::TryStreamExt;
-use serde::{Deserialize, de::DeserializeOwned};
+use raftq_api::{Field, JobRecord, JobStatus, endpoints::JobListQuery};
 
-use super::pagination::{JobPage, PAGE_MAX};
+use super::pagination::PAGE_MAX;
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};
 
-/// The statuses of unfinished jobs.
-pub const LIVE: &str = "queued,delayed,blocked,buried,reserved,running,canceling";
-
-#[derive(Deserialize)]
-struct SelectedId {
-    id: u64,
-}
-
 /// Reads `fields` of the selected jobs.
-pub async fn read_jobs<J: DeserializeOwned>(
+pub async fn read_jobs(
     context: &CliContext,
     selection: &SelectorArgs,
-    fields: &str,
-) -> Result<Vec<J>, CliError> {
+    fields: &[Field],
+) -> Result<Vec<JobRecord>, CliError> {
     let mut jobs = Vec::new();
     for ids in selection.id_chunks(PAGE_MAX) {
-        let mut query = selection.properties();
-        query.push(("fields", fields.to_owned()));
-        query.extend(ids.map(|ids| ("ids", ids)));
-        jobs.extend(context.list_jobs::<J>(query).try_concat().await?);
+        let query = JobListQuery { ids, fields: Some(Field::join(fields)), ..selection.properties() };
+        jobs.extend(context.list_jobs::<JobRecord>(query).try_concat().await?);
     }
     Ok(jobs)
 }
 
 /// Returns the selected IDs without duplicates.
 pub async fn resolve_ids(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let jobs: Vec<SelectedId> = read_jobs(context, selection, "id").await?;
-    Ok(jobs.iter().map(|job| job.id).collect())
+    let jobs = read_jobs(context, selection, &[Field::Id]).await?;
+    Ok(jobs.iter().map(|job| job.id.0).collect())
 }
 
 /// Like [`resolve_ids`], but a selection without IDs or statuses matches only unfinished jobs.
 pub async fn resolve_live_ids(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let status = selection.status.clone().or_else(|| selection.ids.is_empty().then(|| LIVE.to_owned()));
+    let status =
+        selection.status.clone().or_else(|| selection.ids.is_empty().then(|| JobStatus::join(&JobStatus::LIVE)));
     resolve_ids(context, &SelectorArgs { status, ..selection.clone() }).await
 }
 
 /// Returns the number of jobs on the first page and whether that page is the last.
 pub async fn count_first_page(context: &CliContext, selection: &SelectorArgs) -> Result<(u64, bool), CliError> {
-    let mut query = selection.query();
-    query.extend([("fields", "id".to_owned()), ("limit", PAGE_MAX.to_string())]);
-    let page: JobPage = context.read("/v1/jobs", &query).await?;
-    Ok((page.jobs.len() as u64, page.next().is_none()))
+    let query = JobListQuery { fields: Some(Field::join(&[Field::Id])), limit: Some(PAGE_MAX), ..selection.query() };
+    let page = context.read_job_page::<JobRecord>(&query).await?;
+    Ok((page.jobs.len() as u64, page.next.is_none()))
 }
 
 /// Returns whether an archived job in the selected group failed. Returns false for other selections, which could
@@ -56,10 +46,11 @@ pub async fn has_archived_failure(context: &CliContext, selection: &SelectorArgs
     if selection.group.is_none() {
         return false;
     }
-    let mut query = SelectorArgs { status: Some("error".to_owned()), ..selection.clone() }.query();
-    query.extend(
-        [("archived", "true"), ("fields", "archived"), ("limit", "1")].map(|(name, value)| (name, value.to_owned())),
-    );
-    let page: Result<JobPage, _> = context.read("/v1/jobs", &query).await;
-    page.is_ok_and(|page| page.jobs.iter().any(|job| job.archived))
+    let query = JobListQuery {
+        archived: Some(true),
+        fields: Some(Field::join(&[Field::Archived])),
+        limit: Some(1),
+        ..selection.with_statuses(&[JobStatus::Error]).query()
+    };
+    context.read_job_page::<JobRecord>(&query).await.is_ok_and(|page| page.jobs.iter().any(|job| job.archived))
 }

@@ -107,8 +107,8 @@ async fn print_output(context: &CliContext, id: u64, output: &Decoded<OutputView
 }
 
 /// Formats an op's work as a user would type it.
-pub fn describe_op(op: &OpView) -> String {
-    let args = &op.args;
+pub fn describe_op(op: &OpRecord) -> String {
+    let args = op.args.to_value();
     if let Some(argv) = args["argv"].as_array() {
         return format_command_line(argv.iter().filter_map(Value::as_str));
     }
@@ -116,9 +116,9 @@ pub fn describe_op(op: &OpView) -> String {
         return shell.to_owned();
     }
     match (&op.body, args) {
-        (Value::Null, Value::Null) => String::new(),
-        (Value::Null, args) => args.to_string(),
-        (body, _) => output::format_cell("body", body),
+        (None, Value::Null) => String::new(),
+        (None, args) => args.to_string(),
+        (Some(body), _) => output::format_cell("body", &json!(body)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
-use raftq_api::{AttemptView, OpView, Suspension, spec::exec_args::output_files};
+use raftq_api::{AttemptRecord, OpView, Suspension, spec::exec_args::output_files};
 use serde_json::Value;
 
 use super::{DetailMode, is_default};
@@ -181,7 +181,7 @@ fn add_op(details: &mut Details, op: &OpView, job: u64) {
 }
 
 /// Returns a line such as `exit code 3 after 1.2s, 2026-11-21 18:00:00, w1 on n1, CPU 1s, 20 MB`.
-fn summarize_attempt(attempt: &AttemptView) -> String {
+fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let duration = attempt.wall_ms.map(|ms| format!(" after {}", humanize::duration(ms))).unwrap_or_default();
     let parts = [
         Some(attempt_outcome(attempt) + &duration),
@@ -193,10 +193,12 @@ fn summarize_attempt(attempt: &AttemptView) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-pub fn attempt_outcome(attempt: &AttemptView) -> String {
+pub fn attempt_outcome(attempt: &AttemptRecord) -> String {
     match attempt.fail_reason.as_deref() {
         None => "succeeded".to_owned(),
-        reason => describe_failure(reason, attempt.exit_code, attempt.terminating_signal().map(i64::from)),
+        reason => {
+            describe_failure(reason, attempt.exit_code.map(i64::from), attempt.terminating_signal().map(i64::from))
+        }
     }
 }
 
