@@ -42,14 +42,14 @@ pub struct LimitView {
 #[serde(deny_unknown_fields, default)]
 pub struct PolicyRequest {
     pub live_jobs_max: Option<u64>,
-    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     pub archive_after_ms: Option<Option<u64>>,
-    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     pub delete_after_ms: Option<Option<u64>>,
     pub pool_timeout_ms: Option<u64>,
     pub bury_impossible: Option<bool>,
     /// The command to run when a job fails, unless the job specifies its own.
-    #[serde(deserialize_with = "given")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     pub on_failure_run: Option<Option<Arc<str>>>,
 }
 

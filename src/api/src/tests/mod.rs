@@ -308,3 +308,11 @@ fn lease_action_round_trips() {
         assert_eq!((read[0].job, read[0].lease, &read[0].action), (JobId(1), LeaseId(2), &action));
     }
 }
+
+#[test]
+fn policy_request_sends_null_only_for_settings_that_it_clears() {
+    let request = PolicyRequest { live_jobs_max: Some(5), delete_after_ms: Some(None), ..PolicyRequest::default() };
+    let received: PolicyRequest = decode(&serde_json::to_vec(&request).unwrap()).unwrap();
+    assert_eq!((received.live_jobs_max, received.delete_after_ms), (Some(5), Some(None)));
+    assert_eq!((received.archive_after_ms, received.on_failure_run), (None, None));
+}
