@@ -1,35 +1,33 @@
 //! `raftq pause --worker` and `raftq resume --worker`: drain one worker without stopping its running jobs.
 
-use raftq_client::{Method, path_segment};
-use serde_json::{Value, json};
+use raftq_api::{
+    JobStatus,
+    endpoints::{PauseWorker, ResumeWorker},
+};
 
 use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
-    output::{format::pluralize, vocabulary},
+    output::format::pluralize,
     parse::selector::SelectorArgs,
     requests::resolve_selector,
 };
 
 /// Stops the worker from claiming jobs. With `wait`, returns once the worker has no jobs left.
 pub async fn pause(context: &CliContext, worker: &str, wait: bool) -> CliResult {
-    let response = send(context, worker, "pause").await?;
+    let response = context.request(PauseWorker(worker.to_owned())).send_json().await?;
     context.output.outcome(&format!("Paused worker {worker}. Its running jobs continue."), &response)?;
     if wait { wait_until_idle(context, worker).await } else { Ok(ExitKind::Ok) }
 }
 
 pub async fn resume(context: &CliContext, worker: &str) -> CliResult {
-    let response = send(context, worker, "resume").await?;
+    let response = context.request(ResumeWorker(worker.to_owned())).send_json().await?;
     context.output.outcome(&format!("Resumed worker {worker}."), &response)?;
     Ok(ExitKind::Ok)
 }
 
-async fn send(context: &CliContext, worker: &str, action: &str) -> Result<Value, CliError> {
-    context.write(Method::POST, &format!("/v1/workers/{}/{action}", path_segment(worker)), &json!({})).await
-}
-
 async fn wait_until_idle(context: &CliContext, worker: &str) -> CliResult {
-    let status = Some(vocabulary::RUNNING.join(","));
+    let status = Some(JobStatus::join(&JobStatus::LEASED));
     let selection = SelectorArgs { worker: Some(worker.to_owned()), status, ..SelectorArgs::default() };
     let mut reported = 0;
     loop {

@@ -1,16 +1,20 @@
 //! `raftq pool`: the built-in worker pool, which runs on the leader.
 
 use clap::Subcommand;
-use futures::TryStreamExt;
-use raftq_api::{PoolRequest, PoolView};
-use raftq_client::Method;
-use serde::Deserialize;
+
+use raftq_api::{
+    JobStatus, PoolRequest, PoolView,
+    endpoints::{SetPool, ShowPool},
+};
+
 use serde_json::json;
 
 use super::wait;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    parse::selector::SelectorArgs,
+    requests::resolve_selector,
 };
 
 #[derive(Debug, clap::Args)]
@@ -46,13 +50,13 @@ enum PoolCommand {
 
 pub async fn run(context: &CliContext, args: PoolArgs) -> CliResult {
     let request = match args.command.unwrap_or(PoolCommand::Status) {
-        PoolCommand::Status => return print(context, &context.read("/v1/pool", &[]).await?),
+        PoolCommand::Status => return print(context, &context.request(ShowPool).send().await?),
         PoolCommand::Quiesce => return quiesce(context).await,
         PoolCommand::Resize { size } => PoolRequest { size: Some(size), ..PoolRequest::default() },
         PoolCommand::Activate => PoolRequest { active: Some(true), ..PoolRequest::default() },
         PoolCommand::Deactivate => PoolRequest { active: Some(false), ..PoolRequest::default() },
     };
-    print(context, &context.write(Method::PUT, "/v1/pool", &request).await?)
+    print(context, &context.request(SetPool).body(&request).send().await?)
 }
 
 fn print(context: &CliContext, pool: &PoolView) -> CliResult {
@@ -71,27 +75,17 @@ fn print(context: &CliContext, pool: &PoolView) -> CliResult {
 
 /// Waits for the jobs that exist now and ignores jobs that are submitted later.
 async fn quiesce(context: &CliContext) -> CliResult {
-    let pool: PoolView = context.read("/v1/pool", &[]).await?;
+    let pool = context.request(ShowPool).send().await?;
     if !pool.active || pool.size == 0 {
         return Err(CliError::usage(
             "cannot wait for the pool's jobs: the pool is off; run `raftq pool activate`, and set its size with `raftq pool resize N`",
         ));
     }
+    let active = SelectorArgs::default().with_statuses(&[JobStatus::WAITING, JobStatus::LEASED].concat());
     let mut ids = Vec::new();
     for queue in &pool.queues {
-        ids.extend(live_jobs(context, queue).await?);
+        let selection = SelectorArgs { queue: Some(queue.to_string()), ..active.clone() };
+        ids.extend(resolve_selector::resolve_ids(context, &selection).await?);
     }
     wait::wait_for_jobs(context, &ids).await
-}
-
-#[derive(Deserialize)]
-struct Row {
-    id: u64,
-}
-
-async fn live_jobs(context: &CliContext, queue: &str) -> Result<Vec<u64>, CliError> {
-    let status = "queued,delayed,blocked,reserved,running,canceling";
-    let query = vec![("queue", queue.to_owned()), ("status", status.to_owned()), ("fields", "id".to_owned())];
-    let jobs: Vec<Row> = context.list_jobs(query).try_concat().await?;
-    Ok(jobs.iter().map(|row| row.id).collect())
 }

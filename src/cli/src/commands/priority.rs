@@ -3,7 +3,7 @@
 
 use raftq_api::{Priority, PriorityRequest, parse_priority};
 
-use super::modify::{self, JobAction, RequiredSelector};
+use super::modify::{self, JobAction, Operation, RequiredSelector};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -25,8 +25,8 @@ pub struct PriorityArgs {
 
 pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let (priority, jobs) = args.resolve().map_err(CliError::usage)?;
-    let action = JobAction::new("priority", "priority --to high", "/priority", &PriorityRequest { priority })
-        .with_prompt("change the priority of");
+    let operation = Operation::Priority(PriorityRequest { priority });
+    let action = JobAction::new(operation, "change the priority of", "priority --to high");
     let priority = priority.0;
     let action = action.with_message(format!("has priority {priority}"));
     let exit = modify::apply(context, &jobs, &action).await?;

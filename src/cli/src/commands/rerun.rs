@@ -1,8 +1,8 @@
 //! `raftq rerun`: submits copies of jobs regardless of their outcome. Several jobs are rerun in one log entry, and
 //! keep the dependencies among them.
 
-use raftq_api::{JobId, RerunJobsRequest, RerunJobsResponse, RerunResult};
-use raftq_client::Method;
+use raftq_api::{JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs};
+
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;
 
@@ -47,7 +47,7 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
 async fn submit_copies(context: &CliContext, ids: Vec<JobId>) -> Result<Vec<RerunResult>, CliError> {
     let request = RerunJobsRequest { ids };
     if request.ids.len() <= JOBS_PER_REQUEST_MAX {
-        match context.write::<RerunJobsResponse>(Method::POST, "/v1/jobs/rerun", &request).await {
+        match context.request(RerunJobs).body(&request).send().await {
             // A released node takes `rerun` for a job ID.
             Err(failure) if failure.rejection().is_some_and(|error| error.code == "method_not_allowed") => {}
             response => return Ok(response?.results),

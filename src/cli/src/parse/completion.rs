@@ -8,16 +8,13 @@ use clap_complete::{
     engine::{ArgValueCandidates, CompletionCandidate},
     env::Shells,
 };
-use raftq_api::{QueueList, ScheduleDueView, ScheduleListResponse, WorkerListResponse};
-use serde::de::DeserializeOwned;
+use raftq_api::{
+    Field, ScheduleDueView, ScheduleListResponse,
+    endpoints::{JobListQuery, ListQueues, ListSchedules, ListWorkers},
+};
 
 use crate::{
-    Cli,
-    commands::list::table,
-    context::CliContext,
-    error::CliError,
-    output::Console,
-    requests::{job_json::JobJson, pagination::JobPage},
+    Cli, commands::list::table, context::CliContext, error::CliError, output::Console, requests::job_json::JobJson,
 };
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
@@ -65,28 +62,30 @@ fn with_completers(command: clap::Command) -> clap::Command {
 }
 
 fn queue_candidates() -> Vec<CompletionCandidate> {
-    let list: QueueList = fetch("/v1/queues", &[]).unwrap_or_default();
+    let list = fetch(async |context| context.request(ListQueues).send().await).unwrap_or_default();
     list.queues.iter().map(|queue| CompletionCandidate::new(&*queue.name)).collect()
 }
 
 fn worker_candidates() -> Vec<CompletionCandidate> {
-    let list: WorkerListResponse = fetch("/v1/workers", &[]).unwrap_or_default();
+    let list = fetch(async |context| context.request(ListWorkers).send().await).unwrap_or_default();
     list.workers.into_iter().map(|worker| CompletionCandidate::new(worker.id)).collect()
 }
 
 fn schedule_candidates() -> Vec<CompletionCandidate> {
-    let list: ScheduleListResponse<ScheduleDueView> = fetch("/v1/schedules", &[]).unwrap_or_default();
+    let list: ScheduleListResponse<ScheduleDueView> =
+        fetch(async |context| context.request(ListSchedules).send_as().await).unwrap_or_default();
     list.schedules.into_iter().map(|schedule| CompletionCandidate::new(schedule.name)).collect()
 }
 
 /// The newest jobs, each with its state and command.
 fn job_candidates() -> Vec<CompletionCandidate> {
-    let query = [
-        ("order", "newest".to_owned()),
-        ("limit", JOB_CANDIDATES_MAX.to_string()),
-        ("fields", "id,status,suspended,name,ops".into()),
-    ];
-    let Some(page) = fetch::<JobPage>("/v1/jobs", &query) else { return Vec::new() };
+    let query = JobListQuery {
+        order: Some("newest".to_owned()),
+        limit: Some(JOB_CANDIDATES_MAX),
+        fields: Some(Field::join(&[Field::Id, Field::Status, Field::Suspended, Field::Name, Field::Ops])),
+        ..JobListQuery::default()
+    };
+    let Some(page) = fetch(async |context| context.read_job_page(&query).await) else { return Vec::new() };
     let offer = |job: &JobJson| {
         let description = format!("{} {}", table::state_of(job), table::command(&job.ops));
         CompletionCandidate::new(job.id().to_string()).help(Some(description.into()))
@@ -95,12 +94,12 @@ fn job_candidates() -> Vec<CompletionCandidate> {
 }
 
 /// Queries the cluster. Returns `None` if no node responds in time.
-fn fetch<T: DeserializeOwned>(path: &str, query: &[(&str, String)]) -> Option<T> {
+fn fetch<T>(read: impl AsyncFnOnce(&CliContext) -> Result<T, CliError>) -> Option<T> {
     let cli = Cli::try_parse_from([NAME, "list"]).expect("a test parses it");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let context = CliContext::new(&cli.common, Console::detect(true));
     let (Ok(runtime), Ok(context)) = (runtime, context) else { return None };
-    let answer = async { tokio::time::timeout(REQUEST_TIMEOUT, context.read::<T>(path, query)).await };
+    let answer = async { tokio::time::timeout(REQUEST_TIMEOUT, read(&context)).await };
     runtime.block_on(answer).ok().and_then(Result::ok)
 }
 

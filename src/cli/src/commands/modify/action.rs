@@ -11,12 +11,14 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use raftq_api::{BulkAnswer, BulkDo, BulkRequest, BulkResult, JobActionResponse, JobId, NamedAnswer};
-use raftq_client::Method;
-use serde::{Deserialize, Serialize};
+use raftq_api::{BulkAnswer, BulkRequest, BulkResult, JobId, JobStatus, NamedAnswer, endpoints::ChangeJobs};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::report::{self, report_result};
+use super::{
+    operation::{Operation, OperationResult},
+    report::{self, report_result},
+};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -43,18 +45,14 @@ pub struct RequiredSelector {
     pub yes: bool,
 }
 
-/// An operation that changes jobs, either by ID or in bulk.
+/// An operation together with the words that describe it to the user.
 pub struct JobAction {
-    /// The action's name in the API.
-    pub name: &'static str,
+    pub operation: Operation,
     /// The action in messages: `cancel` 230 jobs, `change the priority of` 230 jobs.
     pub prompt: &'static str,
     /// An example invocation with the most common selection.
     example: &'static str,
-    method: Method,
-    /// The part of the URL after `/v1/jobs/{id}`, or `None` if only the bulk route has this action.
-    path: Option<&'static str>,
-    body: Value,
+
     /// Describes a changed job, so that users notice if they specified the wrong job.
     pub message: Option<String>,
     /// Set if a job had already finished, in which case `message` does not apply to that job.
@@ -62,34 +60,12 @@ pub struct JobAction {
 }
 
 impl JobAction {
-    pub fn new(name: &'static str, example: &'static str, path: &'static str, body: &impl Serialize) -> Self {
-        let body = serde_json::to_value(body).expect("requests are plain structures");
-        let found_finished = AtomicBool::new(false);
-        let path = Some(path);
-        Self { name, prompt: name, example, method: Method::POST, path, body, message: None, found_finished }
-    }
-
-    /// Creates an action that only the bulk route has.
-    pub fn bulk_only(name: &'static str, example: &'static str) -> Self {
-        Self { path: None, ..Self::new(name, example, "", &json!({})) }
-    }
-
-    pub fn with_method(self, method: Method) -> Self {
-        Self { method, ..self }
+    pub fn new(operation: Operation, prompt: &'static str, example: &'static str) -> Self {
+        Self { operation, prompt, example, message: None, found_finished: AtomicBool::new(false) }
     }
 
     pub fn with_message(self, message: String) -> Self {
         Self { message: Some(message), ..self }
-    }
-
-    pub fn with_prompt(self, prompt: &'static str) -> Self {
-        Self { prompt, ..self }
-    }
-
-    fn to_bulk_action(&self) -> BulkDo {
-        let mut act = self.body.as_object().cloned().unwrap_or_default();
-        act.insert("verb".to_owned(), self.name.into());
-        BulkDo::With(act)
     }
 
     /// Returns whether a job had already finished. The API reports no error in this case, so the command succeeds.
@@ -98,9 +74,8 @@ impl JobAction {
     }
 
     /// Returns the job's status if the job had already finished, and records that `message` does not apply.
-    pub fn check_finished<'a>(&self, response: &'a JobActionResponse) -> Option<&'a str> {
-        let is_final = |status: &&str| matches!(*status, "success" | "error" | "canceled");
-        let status = response.status().filter(|_| self.message.is_some()).filter(is_final)?;
+    pub fn check_finished<'a>(&self, result: &'a OperationResult) -> Option<&'a JobStatus> {
+        let status = result.status().filter(|status| self.message.is_some() && status.is_final())?;
         self.found_finished.store(true, Ordering::Relaxed);
         Some(status)
     }
@@ -143,7 +118,7 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
         return apply_in_bulk(context, target, action).await;
     }
     match &*target.selection.ids() {
-        [id] if action.path.is_some() => apply_individually(context, &[*id], action).await,
+        [id] if !action.operation.is_bulk_only() => apply_individually(context, &[*id], action).await,
         ids => apply_in_batch(context, ids, action).await,
     }
 }
@@ -176,8 +151,9 @@ pub async fn count_matching(
 pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let progress =
         context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), action.prompt);
-    let mut answers = stream::iter(ids.iter().map(|id| async move { (*id, call(context, *id, action).await) }))
-        .buffered(CONCURRENT_CALLS_MAX);
+    let mut answers =
+        stream::iter(ids.iter().map(|id| async move { (*id, action.operation.send(context, JobId(*id)).await) }))
+            .buffered(CONCURRENT_CALLS_MAX);
     let (mut results, mut dependents) = (Vec::new(), Vec::new());
     let mut failed = false;
     while let Some((id, outcome)) = answers.next().await {
@@ -185,7 +161,7 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
         match outcome {
             Ok(response) => {
                 results.push(progress.suspend(|| report_result(context, id, action, &response))?);
-                dependents.extend(Vec::<JobId>::deserialize(&response["dependents"]).unwrap_or_default());
+                dependents.extend(response.dependents);
             }
             Err(failure) => {
                 let Some(error) = failure.rejection().filter(|error| is_job_error(&error.code)) else {
@@ -215,7 +191,7 @@ struct BatchOutcome {
 async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let mut outcome = BatchOutcome::default();
     let stopped_by = call_in_chunks(context, ids, action, &mut outcome).await.err();
-    if action.name == "unhold" {
+    if matches!(action.operation, Operation::Unhold) {
         outcome.results.values_mut().for_each(report::reject_unhold_of_failed_job);
     }
     report_batch(context, ids, action, outcome, stopped_by)
@@ -233,7 +209,8 @@ fn report_batch(
     let mut failed = false;
     for result in ids.iter().filter_map(|id| results.remove(id)) {
         let Some(error) = &result.error else {
-            reported.push(report_result(context, result.id.0, action, &json!(result))?);
+            let accepted = OperationResult::deserialize(json!(result)).map_err(anyhow::Error::from)?;
+            reported.push(report_result(context, result.id.0, action, &accepted)?);
             continue;
         };
         failed = true;
@@ -257,7 +234,7 @@ async fn call_in_chunks(
     action: &JobAction,
     BatchOutcome { results, dependents }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
-    let is_delete = action.name == "delete";
+    let is_delete = matches!(action.operation, Operation::Delete);
     let mut remaining = ids.to_vec();
     remaining.sort_unstable();
     remaining.dedup();
@@ -299,18 +276,11 @@ async fn call_in_chunks(
 
 async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<NamedAnswer, CliError> {
     let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
-    let request = BulkRequest { act: action.to_bulk_action(), select, limit: None, after: None, dry_run: false };
-    let mut response: NamedAnswer = context.write(Method::POST, "/v1/jobs/bulk", &request).await?;
+    let mut response = context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send().await?;
     if response.results.is_empty() && response.counts.matched == ids.len() as u64 {
         response.results = results_from_rejections(ids, &response.counts);
     }
     Ok(response)
-}
-
-async fn call(context: &CliContext, id: u64, action: &JobAction) -> Result<Value, CliError> {
-    context
-        .write(action.method.clone(), &format!("/v1/jobs/{id}{}", action.path.unwrap_or_default()), &action.body)
-        .await
 }
 
 /// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an
@@ -333,15 +303,16 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: 
     }
     progress.finish_and_clear();
     report::print_counts(context, action, target, &total)?;
-    if total.matched == 0 && matches!(action.name, "kick" | "retry") {
+    if total.matched == 0 && matches!(action.operation, Operation::Kick | Operation::Retry) {
         report::note_archived_failures(context, &target.selection).await;
     }
     Ok(ExitKind::ok_if(total.refused == 0))
 }
 
 fn bulk_request(target: &RequiredSelector, action: &JobAction) -> BulkRequest {
-    let select = target.selection.query().into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
-    BulkRequest { act: action.to_bulk_action(), select, limit: None, after: None, dry_run: target.dry_run }
+    let Value::Object(mut select) = json!(target.selection.query()) else { unreachable!("a query is an object") };
+    select.retain(|_, value| !value.is_null());
+    BulkRequest { dry_run: target.dry_run, ..action.operation.bulk_request(select) }
 }
 
 fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use raftq_api::{ArchiveAge, ArchiveAnswer, ArchiveRequest};
-use raftq_client::{Call, Method};
+use raftq_api::{ArchiveAge, ArchiveRequest, JobStatus, endpoints::Autoarchive};
+
 use raftq_common::clock::Clock;
 use serde_json::json;
 
-use super::action::{JobAction, RequiredSelector, count_matching};
+use super::{
+    Operation,
+    action::{JobAction, RequiredSelector, count_matching},
+};
 use crate::{
     context::CliContext,
     error::{CliResult, ExitKind},
@@ -28,7 +31,7 @@ pub struct AutoarchiveArgs {
 pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResult {
     if !args.yes && confirm::is_interactive() {
         let target = RequiredSelector { selection: finished_before(args.age), dry_run: true, yes: true };
-        let action = JobAction::new("archive", "archive", "/archive", &json!({}));
+        let action = JobAction::new(Operation::Archive, "archive", "archive");
         let jobs = count_matching(context, &target, &action).await?.matched;
         if jobs > 1 && !confirm::confirm_jobs(context, action.prompt, jobs)? {
             return Ok(ExitKind::Failed);
@@ -39,8 +42,7 @@ pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResu
     let mut after = None;
     let left = loop {
         let request = ArchiveRequest { age_s: Some(args.age), after, ..ArchiveRequest::default() };
-        let call = Call::write(Method::POST, "/v1/archive", &request, context.deadline())?;
-        let chunk: ArchiveAnswer = context.client.call(call).await?.json()?;
+        let chunk = context.request(Autoarchive).body(&request).send().await?;
         archived += chunk.archived;
         progress.inc(chunk.archived);
         if chunk.left == 0 || chunk.next.is_none() {
@@ -68,7 +70,7 @@ fn finished_before(age: ArchiveAge) -> SelectorArgs {
             Some(format!("ended_at <= {before}"))
         }
     };
-    SelectorArgs { status: Some("success,error,canceled".to_owned()), filter, ..SelectorArgs::default() }
+    SelectorArgs { status: Some(JobStatus::join(&JobStatus::FINAL)), filter, ..SelectorArgs::default() }
 }
 
 fn parse_archive_age(text: &str) -> Result<ArchiveAge, String> {

@@ -1,11 +1,12 @@
 //! `raftq edit`: changes fields of the selected jobs, with one request per job.
 
-use raftq_api::{Amount, BulkAnswer};
-use raftq_client::Method;
+use raftq_api::{Amount, BulkAnswer, endpoints::EditRequest};
+
 use raftq_types::resources::GPU;
 use serde_json::{Map, Value, json};
 
 use super::{
+    Operation,
     action::{JobAction, RequiredSelector, apply_individually},
     report,
 };
@@ -76,7 +77,7 @@ impl EditArgs {
 
 pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     let patch = args.patch().map_err(CliError::usage)?;
-    let action = JobAction::new("edit", "edit --set retries=3", "", &patch).with_method(Method::PATCH);
+    let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --set retries=3");
     let target = &args.select;
     target.check(&action)?;
     let ids = match target.selection.is_by_property() || target.dry_run {

@@ -3,6 +3,7 @@
 use raftq_api::BuryRequest;
 
 use super::{
+    Operation,
     action::{JobAction, RequiredSelector, apply},
     retry,
 };
@@ -25,10 +26,11 @@ pub struct UnholdArgs {
 
 pub async fn hold(context: &CliContext, args: HoldArgs) -> CliResult {
     let request = BuryRequest { reason: args.reason.map(Into::into) };
-    let action = JobAction::new("bury", "hold --status waiting", "/bury", &request).with_prompt("hold");
+    let action = JobAction::new(Operation::Bury(request), "hold", "hold --status waiting");
     apply(context, &args.select, &action).await
 }
 
 pub async fn unhold(context: &CliContext, args: UnholdArgs) -> CliResult {
-    retry::apply_or_kick(context, &args.select, &JobAction::bulk_only("unhold", "unhold"), KickScope::OnHold).await
+    let action = JobAction::new(Operation::Unhold, "unhold", "unhold");
+    retry::apply_or_kick(context, &args.select, &action, KickScope::OnHold).await
 }

@@ -1,22 +1,23 @@
-//! Commands that change jobs. `action` sends the requests and `report` prints the results.
+//! Commands that change jobs. `operation` defines the requests, `action` applies one to a selection, and `report`
+//! prints the results.
 //! [`super::priority`] has a separate syntax.
 
 mod action;
 mod autoarchive;
 mod edit;
 mod hold;
+mod operation;
 mod report;
 mod retry;
 
 use raftq_api::CancelRequest;
-use raftq_client::Method;
-use serde_json::json;
 
 pub use self::{
     action::{JobAction, RequiredSelector, apply},
     autoarchive::{AutoarchiveArgs, autoarchive},
     edit::{EditArgs, edit},
     hold::{HoldArgs, UnholdArgs, hold, unhold},
+    operation::Operation,
     retry::{KickArgs, RetryArgs, kick, retry},
 };
 use crate::{context::CliContext, error::CliResult, parse::units};
@@ -51,7 +52,7 @@ pub struct ArchiveArgs {
 
 pub async fn cancel(context: &CliContext, args: CancelArgs) -> CliResult {
     let request = CancelRequest { kill: args.kill, after_op: args.after_op, reason: args.reason.map(Into::into) };
-    apply(context, &args.select, &JobAction::new("cancel", "cancel --status waiting", "/cancel", &request)).await
+    apply(context, &args.select, &JobAction::new(Operation::Cancel(request), "cancel", "cancel --status waiting")).await
 }
 
 /// Runs `raftq kill`, the name that other tools use for this operation.
@@ -60,10 +61,9 @@ pub async fn kill(context: &CliContext, args: CancelArgs) -> CliResult {
 }
 
 pub async fn delete(context: &CliContext, args: DeleteArgs) -> CliResult {
-    let action = JobAction::new("delete", "delete --status canceled", "", &json!({})).with_method(Method::DELETE);
-    apply(context, &args.select, &action).await
+    apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --status canceled")).await
 }
 
 pub async fn archive(context: &CliContext, args: ArchiveArgs) -> CliResult {
-    apply(context, &args.select, &JobAction::new("archive", "archive --status succeeded", "/archive", &json!({}))).await
+    apply(context, &args.select, &JobAction::new(Operation::Archive, "archive", "archive --status succeeded")).await
 }

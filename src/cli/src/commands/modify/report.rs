@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use raftq_api::{BulkAnswer, BulkResult, ErrorBody, JobActionResponse, JobId};
+use raftq_api::{BulkAnswer, BulkResult, ErrorBody, JobId, JobStatus};
 use raftq_types::job::Status;
-use serde::Deserialize;
+
 use serde_json::{Map, Value, json};
 
-use super::action::{JobAction, RequiredSelector};
+use super::{
+    action::{JobAction, RequiredSelector},
+    operation::{Operation, OperationResult},
+};
 use crate::{
     context::CliContext,
     error::CliError,
@@ -17,24 +20,32 @@ use crate::{
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
-pub fn report_result(context: &CliContext, id: u64, action: &JobAction, raw: &Value) -> Result<Value, CliError> {
-    let response = JobActionResponse::deserialize(raw).map_err(anyhow::Error::from)?;
+pub fn report_result(
+    context: &CliContext,
+    id: u64,
+    action: &JobAction,
+    response: &OperationResult,
+) -> Result<Value, CliError> {
     let changed = response.changed.unwrap_or(true);
-    let finished_as = action.check_finished(&response);
+    let finished_as = action.check_finished(response);
     if let Some(status) = finished_as {
         context
             .output
             .note(&format!("job {id} has already finished ({}) and was not changed", state_name(status, None)));
     }
-    if action.name == "kick" && response.status() == Some("success") {
+    if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
-    let status = if action.name == "delete" { "deleted" } else { response.status().unwrap_or("changed") };
+    let (status, state) = match (&action.operation, response.status()) {
+        (Operation::Delete, _) => ("deleted", "deleted"),
+        (_, None) => ("changed", "changed"),
+        (operation, Some(status)) => (status.name(), state_after(operation, status)),
+    };
     let unchanged = if changed { "" } else { " (unchanged)" };
     if context.output.is_terminal() {
         let message = action.message.as_ref().filter(|_| finished_as.is_none());
         let message = message.map(|message| format!(" {message}")).unwrap_or_default();
-        context.output.line(&format!("job {id}{message}: {}{unchanged}", state_after(action, status)))?;
+        context.output.line(&format!("job {id}{message}: {state}{unchanged}"))?;
     } else if !context.output.is_json() {
         context.output.rows(&[], &[vec![id.to_string(), format!("{status}{unchanged}")]])?;
     }
@@ -42,16 +53,16 @@ pub fn report_result(context: &CliContext, id: u64, action: &JobAction, raw: &Va
     result.insert("id".into(), id.into());
     result.insert("ok".into(), true.into());
     result.insert("changed".into(), changed.into());
-    result.extend(raw.get("job").map(|job| ("job".to_owned(), job.clone())));
+    result.extend(response.job.as_ref().map(|job| ("job".to_owned(), job.raw.clone())));
     Ok(result.into())
 }
 
 /// Returns the term for a job's status after an action. The response does not include why a job is suspended.
-fn state_after<'a>(action: &JobAction, status: &'a str) -> &'a str {
+fn state_after<'a>(operation: &Operation, status: &'a JobStatus) -> &'a str {
     match status {
-        "buried" if action.name == "bury" => "on hold",
-        "buried" => "failed or on hold",
-        "canceling" => "canceling",
+        JobStatus::Buried if matches!(operation, Operation::Bury(_)) => "on hold",
+        JobStatus::Buried => "failed or on hold",
+        JobStatus::Canceling => status.name(),
         status => state_name(status, None),
     }
 }

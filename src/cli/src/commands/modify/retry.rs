@@ -1,10 +1,10 @@
 //! `raftq retry` and `raftq kick`. Both lift the hold of a job that is specified by ID. Only `kick` can also lift holds
 //! by selection, which it does if no other job matches.
 
-use raftq_api::BulkAnswer;
-use serde_json::json;
+use raftq_api::{BulkAnswer, JobStatus};
 
 use super::{
+    Operation,
     action::{JobAction, RequiredSelector, apply},
     report,
 };
@@ -68,7 +68,7 @@ pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
     if !select.selection.ids.is_empty() && !select.selection.is_by_property() {
         return kick(context, KickArgs { select }).await;
     }
-    let action = JobAction::bulk_only("retry", "retry --status failed");
+    let action = JobAction::new(Operation::Retry, "retry", "retry --status failed");
     let exit = apply_or_kick(context, &select, &action, KickScope::NotOnHold).await?;
     note_finished_failures(context, &select.selection).await;
     Ok(exit)
@@ -95,7 +95,7 @@ pub async fn apply_or_kick(
 }
 
 fn kick_action(prompt: &'static str) -> JobAction {
-    JobAction::new("kick", "retry --status failed", "/kick", &json!({})).with_prompt(prompt)
+    JobAction::new(Operation::Kick, prompt, "retry --status failed")
 }
 
 /// Reports the retryable jobs that a selection without `--status` skipped because they had finished.
@@ -103,7 +103,7 @@ async fn note_finished_failures(context: &CliContext, selection: &SelectorArgs) 
     if !selection.is_by_property() || !selection.ids.is_empty() || selection.status.is_some() {
         return;
     }
-    let finished = SelectorArgs { status: Some("error,canceled".to_owned()), ..selection.clone() };
+    let finished = selection.with_statuses(&[JobStatus::Error, JobStatus::Canceled]);
     if let Ok((jobs @ 1.., is_complete)) = resolve_selector::count_first_page(context, &finished).await {
         context.output.note(&format!(
             "skipped {}{} that finished as failed or canceled; to retry them too, add --status failed,canceled",

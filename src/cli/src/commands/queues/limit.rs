@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use raftq_api::{EditLimitRequest, LimitGroupView, LimitListResponse, Rate};
-use raftq_client::{Method, path_segment};
+use raftq_api::{
+    EditLimitRequest, LimitGroupView, Rate,
+    endpoints::{ListLimits, SetLimit, ShowLimit},
+};
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
     parse::units,
-    requests::decoded::Decoded,
 };
 
 #[derive(Debug, clap::Args)]
@@ -51,19 +52,24 @@ fn parse_rate(text: &str) -> Result<RateArg, String> {
 
 pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
     let Some(name) = &args.name else { return list(context).await };
-    let path = format!("/v1/limits/{}", path_segment(name));
+
     let mut change = EditLimitRequest {
         max: (args.remove || args.max.is_some()).then_some(args.max),
         rate: args.rate.map(|RateArg(rate)| rate.map(|rate| rate.to_string())),
         delay_ms: args.delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
     };
     // Older nodes reject the field `rate`, so send it only if the group has a rate.
-    if args.remove && change.rate.is_none() && context.read::<LimitGroupView>(&path, &[]).await?.rate.is_some() {
+    if args.remove && change.rate.is_none() && context.request(ShowLimit(name.clone())).send().await?.rate.is_some() {
         change.rate = Some(None);
     }
-    let mut group: Decoded<LimitGroupView> = match change == EditLimitRequest::default() {
-        true => context.read(&path, &[]).await?,
-        false => context.write(Method::PUT, &path, &change).await.map_err(CliError::with_flag_names)?,
+    let mut group = match change == EditLimitRequest::default() {
+        true => context.request(ShowLimit(name.clone())).send_decoded().await?,
+        false => context
+            .request(SetLimit(name.clone()))
+            .body(&change)
+            .send_decoded()
+            .await
+            .map_err(CliError::with_flag_names)?,
     };
     if context.output.is_terminal() {
         context.output.raw(render(&[group.typed], context.output.render_context()).as_bytes())?;
@@ -77,7 +83,7 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
 }
 
 async fn list(context: &CliContext) -> CliResult {
-    let response: Decoded<LimitListResponse> = context.read("/v1/limits", &[]).await?;
+    let response = context.request(ListLimits).send_decoded().await?;
     if !context.output.is_terminal() {
         context.output.listing(&["name", "max", "running"], &response.raw, "limits")?;
     } else if response.limits.is_empty() {

@@ -5,9 +5,12 @@ mod pause;
 mod policy;
 pub mod table;
 
-use raftq_api::{PauseRequest, QueueList, QueueTotals, QueueView};
-use raftq_client::{Method, path_segment};
-use serde_json::{Value, json};
+use raftq_api::{
+    JobStatus, PauseRequest, QueueList, QueueTotals, QueueView,
+    endpoints::{ForgetQueue, ListQueues, SetQueue},
+};
+
+use serde_json::json;
 
 pub use self::{
     limit::{LimitArgs, limit},
@@ -20,9 +23,6 @@ use crate::{
     output::vocabulary::count_jobs,
     parse::units,
 };
-
-/// The piped columns for live jobs, in lifecycle order.
-const LIVE_COLUMNS: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
 
 #[derive(Debug, clap::Args)]
 pub struct QueuesArgs {
@@ -48,11 +48,11 @@ pub struct QueueSetArgs {
 
 pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
     if let Some(queue) = &args.forget {
-        let response: Value = context.write(Method::DELETE, &queue_path(queue), &json!({})).await?;
+        let response = context.request(ForgetQueue(queue.clone())).send_json().await?;
         context.output.outcome(&format!("Reset the totals of queue {queue}."), &response)?;
         return Ok(ExitKind::Ok);
     }
-    let list: QueueList = context.read("/v1/queues", &[]).await?;
+    let list = context.request(ListQueues).send().await?;
     if context.output.is_json() {
         context.output.json(&json!(list))?;
         return Ok(ExitKind::Ok);
@@ -73,21 +73,17 @@ pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
 /// `raftq queue set`.
 pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
     let request = PauseRequest { fair: Some(!args.no_fair), ..PauseRequest::default() };
-    let response: Value = context.write(Method::PUT, &queue_path(&args.queue), &request).await?;
+    let response = context.request(SetQueue(args.queue.clone())).body(&request).send_json().await?;
     let effect =
         if args.fair { "fair: its tenants take turns" } else { "not fair: its jobs start in submission order" };
     context.output.outcome(&format!("Queue {} is {effect} within each priority.", args.queue), &response)?;
     Ok(ExitKind::Ok)
 }
 
-fn queue_path(name: &str) -> String {
-    format!("/v1/queues/{}", path_segment(name))
-}
-
 fn print_piped(context: &CliContext, list: &QueueList) -> Result<(), CliError> {
     let row = |queue: &QueueView| {
         let named = [queue.name.to_string(), (queue.paused || list.paused).to_string()];
-        let live = LIVE_COLUMNS.iter().map(|status| count_jobs(queue, &[status]));
+        let live = JobStatus::LIVE.into_iter().map(|status| count_jobs(queue, &[status]));
         let totals = [queue.totals.success, queue.totals.error, queue.totals.canceled];
         named.into_iter().chain(live.chain(totals).map(|count| count.to_string())).collect()
     };

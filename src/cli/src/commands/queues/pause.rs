@@ -2,23 +2,18 @@
 
 use std::time::Duration;
 
-use raftq_api::{JobView, PauseRequest, PoolView, QueueList, QueueRequest, QueueTotals, QueueView};
-use raftq_client::Method;
-use serde_json::Value;
+use raftq_api::{
+    Field, JobRecord, JobStatus, PauseRequest, QueueTotals, QueueView,
+    endpoints::{JobListQuery, ListQueues, SetQueue, ShowPool},
+};
 
-use super::queue_path;
 use crate::{
     commands::pause_worker,
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
-    output::{
-        confirm,
-        format::pluralize,
-        humanize,
-        vocabulary::{RUNNING, count_jobs},
-    },
+    output::{confirm, format::pluralize, humanize, vocabulary::count_jobs},
     parse::units,
-    requests::pagination::JobPage,
+    requests::pagination::PAGE_MAX,
 };
 
 #[derive(Debug, clap::Args)]
@@ -56,9 +51,9 @@ struct PauseTarget {
 }
 
 impl PauseTarget {
-    /// Returns the queue name for the API path, where `*` means all queues.
-    fn name(&self) -> &str {
-        self.queue.as_deref().unwrap_or("*")
+    /// Returns the endpoint that changes the queue. The name `*` means all queues.
+    fn endpoint(&self) -> SetQueue {
+        SetQueue(self.queue.as_deref().unwrap_or("*").to_owned())
     }
 
     fn describe(&self) -> String {
@@ -75,11 +70,9 @@ pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
         return pause_worker::pause(context, worker, args.wait).await;
     }
     if args.target.all && !args.yes && confirm::is_interactive() {
-        let queued = async {
-            let list: QueueList = context.read("/v1/queues", &[]).await?;
-            Ok::<u64, CliError>(list.queues.iter().map(|queue| count_jobs(queue, &["queued"])).sum())
-        };
-        if !confirm::confirm_jobs(context, "pause all queues, with", queued.await?)? {
+        let list = context.request(ListQueues).send().await?;
+        let queued = list.queues.iter().map(|queue| count_jobs(queue, &[JobStatus::Queued])).sum();
+        if !confirm::confirm_jobs(context, "pause all queues, with", queued)? {
             return Ok(ExitKind::Failed);
         }
     }
@@ -98,7 +91,7 @@ pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
 /// Returns whether the name is probably a typo: the queue has never had a job, and the pool does not serve it. Returns
 /// false if this cannot be determined.
 async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
-    let Ok(list) = context.read::<QueueList>("/v1/queues", &[]).await else { return false };
+    let Ok(list) = context.request(ListQueues).send().await else { return false };
     let had_jobs =
         |view: &QueueView| view.counts.values().any(|count| *count > 0) || view.totals != QueueTotals::default();
     // Only a limited number of queues have individual totals.
@@ -106,10 +99,7 @@ async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
     if is_known {
         return false;
     }
-    context
-        .read::<PoolView>("/v1/pool", &[])
-        .await
-        .is_ok_and(|pool| pool.queues.iter().all(|served| &**served != queue))
+    context.request(ShowPool).send().await.is_ok_and(|pool| pool.queues.iter().all(|served| &**served != queue))
 }
 
 pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
@@ -121,28 +111,28 @@ pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
 }
 
 async fn set_paused(context: &CliContext, target: &PauseTarget, paused: bool) -> Result<(), CliError> {
-    let path = queue_path(target.name());
-    let response: Value = context.write(Method::PUT, &path, &QueueRequest { paused }).await?;
+    let request = PauseRequest { paused: Some(paused), ..PauseRequest::default() };
+    let response = context.request(target.endpoint()).body(&request).send_json().await?;
     let verb = if paused { "Paused" } else { "Resumed" };
     Ok(context.output.outcome(&format!("{verb} {}.", target.describe()), &response)?)
 }
 
 async fn pause_for(context: &CliContext, target: &PauseTarget, time: Duration) -> Result<(), CliError> {
-    let path = queue_path(target.name());
     let request = PauseRequest { paused: Some(true), for_ms: Some(time.as_millis() as u64), fair: None };
-    let response: Value = context.write(Method::PUT, &path, &request).await.map_err(CliError::with_flag_names)?;
+    let response =
+        context.request(target.endpoint()).body(&request).send_decoded().await.map_err(CliError::with_flag_names)?;
     let now = context.output.render_context().now;
-    let until = response["until"].as_u64().map(|at| format!(" until {}", humanize::timestamp(at, now)));
-    Ok(context.output.outcome(&format!("Paused {}{}.", target.describe(), until.unwrap_or_default()), &response)?)
+    let until = response.until.flatten().map(|at| format!(" until {}", humanize::timestamp(at.0, now)));
+    Ok(context.output.outcome(&format!("Paused {}{}.", target.describe(), until.unwrap_or_default()), &response.raw)?)
 }
 
 /// Waits until the queue has no running jobs. Prints their number and, if they specify a run time, an ETA.
 async fn wait_until_idle(context: &CliContext, target: &PauseTarget) -> CliResult {
     let mut reported = None;
     loop {
-        let list: QueueList = context.read("/v1/queues", &[]).await?;
+        let list = context.request(ListQueues).send().await?;
         let queues = list.queues.iter().filter(|queue| target.matches(queue));
-        let running: u64 = queues.map(|queue| count_jobs(queue, &RUNNING)).sum();
+        let running: u64 = queues.map(|queue| count_jobs(queue, &JobStatus::LEASED)).sum();
         if running == 0 {
             return Ok(ExitKind::Ok);
         }
@@ -161,15 +151,16 @@ async fn wait_until_idle(context: &CliContext, target: &PauseTarget) -> CliResul
 
 /// Estimates when the last running job will finish. Returns `None` if no expected run time is known.
 async fn estimated_end(context: &CliContext, target: &PauseTarget) -> Result<Option<u64>, CliError> {
-    let mut query = vec![
-        ("status", RUNNING.join(",")),
-        ("fields", "id,started_at,effective_needs".to_owned()),
-        ("limit", "1000".to_owned()),
-    ];
-    query.extend(target.queue.iter().map(|queue| ("queue", queue.clone())));
-    let page: JobPage<JobView> = context.read("/v1/jobs", &query).await?;
-    let end = |job: &JobView| {
-        let time_s = job.effective_needs?.time_s.filter(|time| *time > 0)?;
+    let query = JobListQuery {
+        status: Some(JobStatus::join(&JobStatus::LEASED)),
+        queue: target.queue.clone(),
+        fields: Some(Field::join(&[Field::Id, Field::StartedAt, Field::EffectiveNeeds])),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
+    let page = context.read_job_page(&query).await?;
+    let end = |job: &JobRecord| {
+        let time_s = Some(job.effective_needs?.time_s).filter(|time| *time > 0)?;
         Some(job.started_at? + time_s * 1000)
     };
     Ok(page.jobs.iter().filter_map(end).max())

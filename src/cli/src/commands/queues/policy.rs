@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use raftq_api::{PolicyResponse, PolicyView};
-use raftq_client::Method;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use raftq_api::{
+    PolicyRequest, PolicyResponse, PolicyView,
+    endpoints::{SetPolicy, ShowPolicy},
+};
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{details::Details, humanize},
     parse::units,
+    requests::decoded::Decoded,
 };
 
 #[derive(Debug, clap::Args)]
@@ -47,31 +48,32 @@ fn parse_duration_or_never(text: &str) -> Result<OptionalDuration, String> {
 }
 
 pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
-    let mut change = Map::new();
-    let milliseconds = |limit: OptionalDuration| limit.0.map_or(Value::Null, |time| json!(time.as_millis() as u64));
-    change.extend(args.live_jobs_max.map(|max| ("live_jobs_max".to_owned(), max.into())));
-    change.extend(args.archive_after.map(|limit| ("archive_after_ms".to_owned(), milliseconds(limit))));
-    change.extend(args.delete_after.map(|limit| ("delete_after_ms".to_owned(), milliseconds(limit))));
-    change.extend(args.bury_impossible.map(|bury| ("bury_impossible".to_owned(), bury.into())));
-    let command = args.on_failure.map(|command| if command.trim().is_empty() { Value::Null } else { command.into() });
-    change.extend(command.map(|command| ("on_failure_run".to_owned(), command)));
-    let mut response: Value = if change.is_empty() {
-        context.read("/v1/policy", &[]).await?
+    let milliseconds = |limit: OptionalDuration| limit.0.map(|time| time.as_millis() as u64);
+    let change = PolicyRequest {
+        live_jobs_max: args.live_jobs_max,
+        archive_after_ms: args.archive_after.map(milliseconds),
+        delete_after_ms: args.delete_after.map(milliseconds),
+        pool_timeout_ms: None,
+        bury_impossible: args.bury_impossible,
+        on_failure_run: args.on_failure.map(|command| (!command.trim().is_empty()).then(|| command.into())),
+    };
+    let Decoded { mut raw, typed: PolicyResponse { policy, notice } } = if change == PolicyRequest::default() {
+        context.request(ShowPolicy).send_as().await?
     } else {
-        context.write(Method::PUT, "/v1/policy", &change).await.map_err(CliError::with_flag_names)?
+        context.request(SetPolicy).body(&change).send_decoded().await.map_err(CliError::with_flag_names)?
     };
     // The notice goes to standard error, so that standard output contains only the policy.
-    if let Ok(PolicyResponse { policy, notice: Some(notice) }) = PolicyResponse::deserialize(&response) {
+    if let Some(notice) = notice {
         let age = policy.archive_after_ms.map(Duration::from_millis);
         let age = age.map_or_else(|| "never".to_owned(), units::format_duration);
         context.output.note(&format!("--archive-after is now {age}: {}", notice.message));
     }
-    if let Some(fields) = response.as_object_mut() {
+    if let Some(fields) = raw.as_object_mut() {
         fields.remove("notice");
     }
-    match PolicyView::deserialize(&response) {
-        Ok(policy) if context.output.is_terminal() => context.output.details(&describe(&policy))?,
-        _ => context.output.document(&response)?,
+    match context.output.is_terminal() {
+        true => context.output.details(&describe(&policy))?,
+        false => context.output.document(&raw)?,
     }
     Ok(ExitKind::Ok)
 }

@@ -1,10 +1,10 @@
 //! The queue tables of `raftq queues` and `raftq status` on a terminal.
 
-use raftq_api::{QueueList, QueueView};
+use raftq_api::{JobStatus, QueueList, QueueView};
 
 use crate::output::{
     format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
-    vocabulary::{RUNNING, WAITING, count_jobs},
+    vocabulary::count_jobs,
 };
 
 const LIVE_HEADINGS: [&str; 5] = ["QUEUE", "WAITING", "RUNNING", "FAILED", "ON HOLD"];
@@ -52,9 +52,9 @@ fn render(more_headings: &[&str], rows: &[Vec<Cell>], context: RenderContext) ->
 fn live_cells(queue: &QueueView) -> Vec<Cell> {
     vec![
         Cell::from(&*queue.name),
-        Cell::count(count_jobs(queue, &WAITING), Style::Plain),
-        Cell::count(count_jobs(queue, &RUNNING), Style::Busy),
-        Cell::count(count_jobs(queue, &["buried"]).saturating_sub(queue.aside), Style::Bad),
+        Cell::count(count_jobs(queue, &JobStatus::WAITING), Style::Plain),
+        Cell::count(count_jobs(queue, &JobStatus::LEASED), Style::Busy),
+        Cell::count(count_jobs(queue, &[JobStatus::Buried]).saturating_sub(queue.aside), Style::Bad),
         Cell::count(queue.aside, Style::Held),
     ]
 }

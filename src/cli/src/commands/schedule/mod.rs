@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use raftq_api::{
-    ErrorBody, Missed, Overlap, RunAnswer, ScheduleListResponse, ScheduleRequest, ScheduleView, TakenView,
+    ErrorBody, Missed, Overlap, ScheduleRequest, ScheduleView, TakenView,
+    endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule, ShowSchedule},
 };
-use raftq_client::{ClientError, Method, path_segment};
-use serde_json::{Value, json};
+use raftq_client::ClientError;
+use serde_json::json;
 
 use super::submit::{conflict_args::PolicyArg, spec_args::SpecArgs};
 use crate::{
@@ -151,21 +152,21 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
         ScheduleCommand::Add(add) => {
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let (name, replaces) = (add.schedule.clone(), add.replace);
-            match context.write(Method::PUT, &path(&name, ""), &add.into_request()?).await {
+            match context.request(AddSchedule(name.clone())).body(&add.into_request()?).send().await {
                 Ok(schedule) => show(context, &schedule),
                 Err(failure) if replaces => Err(failure.with_flag_names()),
                 Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
             }
         }
         ScheduleCommand::List => list(context).await,
-        ScheduleCommand::Show { name } => show(context, &context.read(&path(&name, ""), &[]).await?),
+        ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send().await?),
         ScheduleCommand::Remove { name } => {
-            let response: Value = context.write(Method::DELETE, &path(&name, ""), &json!({})).await?;
+            let response = context.request(RemoveSchedule(name.clone())).send_json().await?;
             context.output.outcome(&format!("Removed schedule {name}."), &response)?;
             Ok(ExitKind::Ok)
         }
-        ScheduleCommand::Pause { name } => post(context, &name, "/pause").await,
-        ScheduleCommand::Resume { name } => post(context, &name, "/resume").await,
+        ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send().await?),
+        ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send().await?),
         ScheduleCommand::Run { name } => submit_now(context, &name).await,
     }
 }
@@ -183,16 +184,8 @@ fn add_replace_hint(failure: CliError, name: &str) -> CliError {
     }
 }
 
-fn path(name: &str, verb: &str) -> String {
-    format!("/v1/schedules/{}{verb}", path_segment(name))
-}
-
-async fn post(context: &CliContext, name: &str, verb: &str) -> CliResult {
-    show(context, &context.write(Method::POST, &path(name, verb), &json!({})).await?)
-}
-
 async fn submit_now(context: &CliContext, name: &str) -> CliResult {
-    let response: RunAnswer = context.write(Method::POST, &path(name, "/run"), &json!({})).await?;
+    let response = context.request(RunSchedule(name.to_owned())).send().await?;
     if context.output.is_json() {
         context.output.json(&json!(response))?;
         return Ok(ExitKind::Ok);
@@ -207,12 +200,11 @@ async fn submit_now(context: &CliContext, name: &str) -> CliResult {
 const HEADINGS: [&str; 6] = ["name", "when", "paused", "next", "last", "outcome"];
 
 async fn list(context: &CliContext) -> CliResult {
-    let response: Value = context.read("/v1/schedules", &[]).await?;
+    let list = context.request(ListSchedules).send_decoded().await?;
     if context.output.is_json() {
-        context.output.json(&response)?;
+        context.output.json(&list.raw)?;
         return Ok(ExitKind::Ok);
     }
-    let list: ScheduleListResponse = serde_json::from_value(response).map_err(anyhow::Error::from)?;
     if context.output.is_terminal() {
         context.output.raw(view::render_list(&list.schedules, context.output.render_context()).as_bytes())?;
         return Ok(ExitKind::Ok);

@@ -1,6 +1,7 @@
 //! The terminal views of `raftq schedule`.
 
-use raftq_api::{Missed, OpView, Overlap, ScheduleView, TakenView};
+use raftq_api::{Missed, OpRecord, Overlap, ScheduleView, TakenView};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
@@ -61,13 +62,14 @@ pub fn describe(schedule: &ScheduleView, now: u64) -> Details {
 fn describe_spec(details: &mut Details, spec: &Value) {
     for op in spec["ops"].as_array().into_iter().flatten() {
         // A spec has the arguments of built-in kinds at the op's top level, whereas a job view nests them.
-        let kind = op["kind"].as_str().map(str::to_owned);
+
         let args = match &op["args"] {
             Value::Null if op["sleep"].is_number() => json!({ "seconds": op["sleep"] }),
             Value::Null if op["argv"].is_array() || op["shell"].is_string() => op.clone(),
             args => args.clone(),
         };
-        details.add("Command", command(&[OpView { kind, args, body: op["body"].clone(), ..OpView::default() }]));
+        let record = json!({ "kind": op["kind"].as_str().unwrap_or("exec"), "args": args, "body": op["body"] });
+        details.add("Command", command(&[OpRecord::deserialize(record).unwrap_or_default()]));
         details.add_optional("Directory", op["cwd"].as_str());
     }
     show::add_settings(details, spec, &["ops"]);

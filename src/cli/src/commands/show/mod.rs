@@ -3,7 +3,11 @@
 mod piped;
 mod view;
 
-use raftq_api::{OpView, OutputView, spec::exec_args::format_command_line};
+use raftq_api::{
+    Field, JobId, OpRecord,
+    endpoints::{ShowJob, ShowOutput},
+    spec::exec_args::format_command_line,
+};
 use serde_json::{Value, json};
 
 pub use self::view::{add_settings, attempt_outcome};
@@ -13,7 +17,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::{self, control_lines::without_control_lines},
     parse::units::IdRange,
-    requests::{decoded::Decoded, job_json::JobJson},
+    requests::job_json::JobJson,
 };
 
 /// Which fields of a job to show.
@@ -51,13 +55,14 @@ impl ShowArgs {
 
 pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     let mut missing = false;
-    let what = if args.output { "/output" } else { "" };
+
     for (index, id) in args.ids.iter().flat_map(|ids| ids.iter()).enumerate() {
-        match context.read::<Value>(&format!("/v1/jobs/{id}{what}"), &[]).await {
-            Ok(output) if args.output => {
-                print_output(context, id, &Decoded::new(output).map_err(anyhow::Error::from)?).await?;
-            }
-            Ok(job) => print(context, &JobJson::new(job).map_err(anyhow::Error::from)?, index > 0, &args)?,
+        let printed = match args.output {
+            true => print_output(context, id).await,
+            false => print_job(context, id, index > 0, &args).await,
+        };
+        match printed {
+            Ok(()) => {}
             Err(failure) if failure.rejection().is_some() && args.ids.len() > 1 => {
                 context.output.report_rejection("job", id, &failure.body());
                 missing = true;
@@ -69,7 +74,8 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     Ok(ExitKind::ok_if(!missing))
 }
 
-fn print(context: &CliContext, job: &JobJson, is_later_job: bool, args: &ShowArgs) -> Result<(), CliError> {
+async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &ShowArgs) -> Result<(), CliError> {
+    let job: &JobJson = &context.request(ShowJob(JobId(id))).send_decoded().await?;
     if context.output.is_json() {
         return Ok(context.output.json(&job.raw)?);
     }
@@ -85,11 +91,12 @@ fn print(context: &CliContext, job: &JobJson, is_later_job: bool, args: &ShowArg
 }
 
 /// Prints the output of the running attempt so far, or of the last attempt.
-async fn print_output(context: &CliContext, id: u64, output: &Decoded<OutputView>) -> Result<(), CliError> {
+async fn print_output(context: &CliContext, id: u64) -> Result<(), CliError> {
+    let output = context.request(ShowOutput(JobId(id))).send_decoded().await?;
     if context.output.is_json() {
         return Ok(context.output.json(&output.raw)?);
     }
-    if output.attempt == Some(0) {
+    if output.attempt == 0 {
         context.output.note(&format!("job {id} has not run yet"));
     }
     let stdout = output.stdout.as_deref().unwrap_or_default();
@@ -100,7 +107,7 @@ async fn print_output(context: &CliContext, id: u64, output: &Decoded<OutputView
     }
     context.output.raw_stderr(stderr);
     if stdout.is_empty() || stderr.is_empty() {
-        let job: JobJson = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
+        let job = context.read_job(id, &[Field::Id, Field::Ops]).await?;
         wait::report_output_files(context, &job);
     }
     Ok(())
@@ -120,6 +127,12 @@ pub fn describe_op(op: &OpRecord) -> String {
         (None, args) => args.to_string(),
         (Some(body), _) => output::format_cell("body", &json!(body)),
     }
+}
+
+/// Formats an op's result, unless the result is absent or 0.
+fn describe_result(op: &OpRecord) -> Option<String> {
+    let result = op.result.to_value();
+    (!result.is_null() && result != 0).then(|| output::format_cell("result", &result))
 }
 
 /// Returns whether a field has its default value and can be omitted.

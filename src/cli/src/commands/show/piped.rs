@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raftq_api::{AttemptView, OpView, spec::exec_args::output_files};
+use raftq_api::{AttemptRecord, OpRecord, spec::exec_args::output_files};
 use serde_json::Value;
 
-use super::{DetailMode, describe_op, is_default};
+use super::{DetailMode, describe_op, describe_result, is_default};
 use crate::{output, parse::units, requests::job_json::JobJson};
 
 /// These fields come first, in this order. The remaining fields follow in API order.
@@ -29,7 +29,7 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
         shown.map(|(name, value)| (name.as_str(), output::format_cell(name, value))).collect();
     for (index, op) in job.ops.iter().enumerate() {
         record.push(("op", headline(index, op)));
-        record.extend(output_files(&op.args, job.id()));
+        record.extend(output_files(&op.args.to_value(), job.id()));
         record.extend(outcome_fields(op));
         if let Some((last, earlier)) = op.history.split_last() {
             record.extend(earlier.iter().map(|attempt| ("attempt", summarize_attempt(attempt))));
@@ -40,15 +40,13 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
 }
 
 /// `0: exec ./extract --day 2026-11-20, success`.
-fn headline(index: usize, op: &OpView) -> String {
-    let status = op.status.as_deref().unwrap_or("?");
-    let kind = op.kind.as_deref().unwrap_or("?");
-    format!("{index}: {kind} {}, {status}", describe_op(op))
+fn headline(index: usize, op: &OpRecord) -> String {
+    format!("{index}: {} {}, {}", op.kind, describe_op(op), op.status)
 }
 
 /// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
 /// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`.
-fn summarize_attempt(attempt: &AttemptView) -> String {
+fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let signal = attempt.terminating_signal().map(|signal| format!("ended by signal {signal}"));
     let parts = [
         attempt.started_at.or(attempt.ended_at).map(units::format_time),
@@ -62,18 +60,18 @@ fn summarize_attempt(attempt: &AttemptView) -> String {
     format!("{}: {}", attempt.attempt, parts.join(", "))
 }
 
-fn outcome_fields(op: &OpView) -> Vec<(&'static str, String)> {
-    let nonzero = |count: Option<u64>| count.filter(|count| *count > 0).map(|count| count.to_string());
-    let has_result = !op.result.is_null() && op.result != 0;
+fn outcome_fields(op: &OpRecord) -> Vec<(&'static str, String)> {
+    let nonzero = |count: u32| (count > 0).then(|| count.to_string());
+
     present_fields([
-        ("result", has_result.then(|| output::format_cell("result", &op.result))),
+        ("result", describe_result(op)),
         ("retries_left", nonzero(op.retries_left)),
         ("lost", nonzero(op.lost)),
     ])
 }
 
 /// Describes the last attempt's outcome, resource usage and output.
-fn attempt_fields(attempt: &AttemptView) -> Vec<(&'static str, String)> {
+fn attempt_fields(attempt: &AttemptRecord) -> Vec<(&'static str, String)> {
     let written =
         |text: Option<&str>| text.filter(|text| !text.is_empty()).map(|text| text.trim_end_matches('\n').to_owned());
     present_fields([

@@ -1,9 +1,9 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
-use raftq_api::{AttemptRecord, OpView, Suspension, spec::exec_args::output_files};
+use raftq_api::{AttemptRecord, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files};
 use serde_json::Value;
 
-use super::{DetailMode, is_default};
+use super::{DetailMode, describe_result, is_default};
 use crate::{
     commands::list::table::{command, state_of},
     output::{
@@ -64,14 +64,14 @@ pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
         DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !DEDICATED_FIELDS.contains(&name)),
         DetailMode::Brief => add_settings(&mut details, &job.raw, DEDICATED_FIELDS),
     }
-    let current = job.ops.iter().position(|op| op.status.as_deref() == Some("queued"));
+    let current = job.ops.iter().position(|op| op.status == JobStatus::Queued);
     for (index, op) in job.ops.iter().enumerate() {
         details.start_section();
         if job.ops.len() > 1 {
             // The API reports the next op of a suspended job as queued.
-            let state = match current == Some(index) && job.status() == "buried" {
+            let state = match current == Some(index) && job.status == JobStatus::Buried {
                 true => state_of(job),
-                false => state_name(op.status.as_deref().unwrap_or("unknown"), None),
+                false => state_name(&op.status, None),
             };
             details.add_styled(&format!("Op {index}"), state, Style::for_status(state));
         }
@@ -117,7 +117,7 @@ fn add_state(details: &mut Details, job: &JobJson) {
     let (id, state) = (job.id(), state_of(job));
     let status = match (state, job.last_attempt()) {
         ("failed", Some(attempt)) => format!("failed: {}", attempt_outcome(attempt)),
-        _ if job.status() == "canceling" => "running (being canceled)".to_owned(),
+        _ if job.status == JobStatus::Canceling => "running (being canceled)".to_owned(),
         _ => state.to_owned(),
     };
     details.add_styled("Status", status, Style::for_status(state));
@@ -125,11 +125,10 @@ fn add_state(details: &mut Details, job: &JobJson) {
         let messages = job.wait_messages().into_iter();
         details.add("Reason", messages.filter(|message| *message != state).collect::<Vec<_>>().join("\n"));
     }
-    for reason in job.raw["reasons"].as_array().into_iter().flatten() {
-        let [source, text] = ["source", "text"].map(|name| humanize::value(name, &reason[name]));
+    for ReasonRecord { source, text, .. } in &job.reasons {
         details.add("Note", format!("{text} ({source})"));
     }
-    details.add_optional("Progress", describe_progress(&job.raw["progress"]));
+    details.add_optional("Progress", describe_progress(&job.progress.to_value()));
     let next_step = match state {
         "failed" => Some(format!("raftq logs {id}, then raftq retry {id}")),
         "on hold" if job_json::suspension(job) == Some(Suspension::OnHold) => Some(format!("raftq unhold {id}")),
@@ -150,7 +149,7 @@ fn describe_progress(progress: &Value) -> Option<String> {
 
 fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     let time = |at: Option<u64>| at.map(|at| humanize::timestamp(at, now));
-    let submitter = job.raw["submitted_by"].as_str().map(|user| format!(" by {user}")).unwrap_or_default();
+    let submitter = job.submitted_by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
     details.add_optional("Submitted", time(job.received_at).map(|at| at + &submitter));
     details.add_optional("Starts", time(job.ready_at));
     details.add_optional("Started", time(job.started_at));
@@ -158,22 +157,21 @@ fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     details.add_optional("Finished", time(job.ended_at));
 }
 
-fn add_op(details: &mut Details, op: &OpView, job: u64) {
+fn add_op(details: &mut Details, op: &OpRecord, job: u64) {
+    let args = op.args.to_value();
     details.add("Command", command(std::slice::from_ref(op)));
-    details.add_optional("Directory", op.args["cwd"].as_str());
-    details.add_optional("Time limit", op.args["timeout_s"].as_f64().map(|s| humanize::duration((s * 1000.0) as u64)));
-    details.add_optional("Memory limit", op.args["max_ram_mb"].as_u64().map(humanize::megabytes));
-    for (name, file) in output_files(&op.args, job) {
+    details.add_optional("Directory", args["cwd"].as_str());
+    details.add_optional("Time limit", args["timeout_s"].as_f64().map(|s| humanize::duration((s * 1000.0) as u64)));
+    details.add_optional("Memory limit", args["max_ram_mb"].as_u64().map(humanize::megabytes));
+    for (name, file) in output_files(&args, job) {
         details.add(&humanize::label(name), file);
     }
     for attempt in &op.history {
         details.add(&format!("Attempt {}", attempt.attempt), summarize_attempt(attempt));
     }
     details.add_optional("Worker", location(op.worker.as_deref(), op.host.as_deref()));
-    details.add_optional("Retries left", op.retries_left.filter(|left| *left > 0).map(|left| left.to_string()));
-    if !op.result.is_null() && op.result != 0 {
-        details.add("Result", crate::output::format_cell("result", &op.result));
-    }
+    details.add_optional("Retries left", (op.retries_left > 0).then(|| op.retries_left.to_string()));
+    details.add_optional("Result", describe_result(op));
     let Some(last) = op.history.last() else { return };
     details.add_optional("Error", last.error.as_deref().map(visible_text));
     details.add_optional("Stdout", last.stdout.as_deref().map(|text| visible_text(&without_control_lines(text))));

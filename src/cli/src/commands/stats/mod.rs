@@ -2,21 +2,17 @@
 
 mod chart;
 
-use raftq_api::{HistoryResponse, RatesView, StatsResponse, TotalsView};
-use raftq_client::{Method, path_segment};
-use serde_json::{Value, json};
+use raftq_api::{
+    HistoryResponse, JobStatus, RatesView, StatsResponse, TotalsView,
+    endpoints::{ForgetResourceGroup, HistoryQuery, ShowHistory, ShowStats},
+};
+use serde_json::json;
 
 use crate::{
     context::CliContext,
     error::{CliResult, ExitKind},
-    output::{
-        details::Details,
-        format::pluralize,
-        humanize,
-        vocabulary::{RUNNING, WAITING},
-    },
+    output::{details::Details, format::pluralize, humanize},
     parse::units,
-    requests::decoded::Decoded,
 };
 
 #[derive(Debug, clap::Args)]
@@ -62,12 +58,11 @@ pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
         return history(context, range).await;
     }
     if let Some(group) = &args.forget {
-        let path = format!("/v1/stats/groups/{}", path_segment(group));
-        let response: Value = context.write(Method::DELETE, &path, &json!({})).await?;
+        let response = context.request(ForgetResourceGroup(group.clone())).send_json().await?;
         context.output.outcome(&format!("Deleted the learned usage of resource group {group}."), &response)?;
         return Ok(ExitKind::Ok);
     }
-    let stats: Decoded<StatsResponse> = context.read("/v1/stats", &[]).await?;
+    let stats = context.request(ShowStats).send_decoded().await?;
     match context.output.is_terminal() {
         true => context.output.details(&describe(&stats))?,
         false => context.output.document(&stats.raw)?,
@@ -76,8 +71,9 @@ pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
 }
 
 fn describe(stats: &StatsResponse) -> Details {
-    let live = |statuses: &[&str]| statuses.iter().filter_map(|status| stats.live.get(*status)).sum::<u64>();
-    let (waiting, running, failed) = (live(&WAITING), live(&RUNNING), live(&["buried"]).saturating_sub(stats.aside));
+    let live = |statuses: &[JobStatus]| statuses.iter().filter_map(|status| stats.live.get(status.name())).sum::<u64>();
+    let (waiting, running, failed) =
+        (live(&JobStatus::WAITING), live(&JobStatus::LEASED), live(&[JobStatus::Buried]).saturating_sub(stats.aside));
     let TotalsView { submitted, success, error, canceled, archived, .. } = stats.totals;
     let RatesView { submitted_per_s, ended_per_s } = stats.rates;
     let mut details = Details::default();
@@ -97,13 +93,14 @@ fn describe(stats: &StatsResponse) -> Details {
 }
 
 async fn history(context: &CliContext, range: HistoryRange) -> CliResult {
-    let response: Value = context.read("/v1/stats/history", &[("range", range.name().to_owned())]).await?;
+    let query = HistoryQuery { range: Some(range.name().to_owned()) };
+    let history = context.request(ShowHistory).query(&query).send_decoded().await?;
     let output = &context.output;
     if output.is_json() {
-        output.json(&response)?;
+        output.json(&history.raw)?;
         return Ok(ExitKind::Ok);
     }
-    let history: HistoryResponse = serde_json::from_value(response).map_err(anyhow::Error::from)?;
+
     match output.is_terminal() {
         true => output.raw(chart::draw(&history, range, output.render_context()).as_bytes())?,
         false => output.rows(&[], &rows(&history))?,

@@ -1,13 +1,11 @@
 //! Fetches the cluster's health. The nodes evaluate it, so the web UI shows the same messages.
 
-use raftq_api::{ClusterStatus, HealthLevel, HealthProblemView, HealthResponse};
-use raftq_client::{Call, ClientError, PATIENCE_DEFAULT};
+use raftq_api::{ClusterStatus, HealthLevel, HealthProblemView, HealthResponse, endpoints::ShowHealth};
+use raftq_client::{ClientError, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::{context::CliContext, error::CliError};
-
-const PATH: &str = "/v1/health";
 
 /// Returns the leader's health report, which is the most complete, and falls back to any node. The report is the
 /// JSON of a [`HealthResponse`], because `--json` also prints the fields that newer nodes add.
@@ -19,7 +17,7 @@ pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Resu
     {
         return Ok(health);
     }
-    match context.read(PATH, &[]).await {
+    match context.request(ShowHealth).send_json().await {
         Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
             Ok(legacy_health(cluster))
         }
@@ -28,7 +26,7 @@ pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Resu
 }
 
 async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Result<Value, ClientError> {
-    context.client.for_node(server, PATIENCE_DEFAULT)?.call(Call::read(PATH, deadline)).await?.json()
+    context.client.for_node(server, PATIENCE_DEFAULT)?.endpoint(ShowHealth).deadline(deadline).send_raw().await?.json()
 }
 
 /// Derives a report from the cluster status, because older nodes do not evaluate health.

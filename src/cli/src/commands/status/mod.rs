@@ -16,8 +16,11 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use raftq_api::{
-    ClusterStatus, DrainView, FailureGroupView, FailuresResponse, HealthLevel, HealthResponse, PoolView, QueueList,
-    QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause, WhyResponse, WorkerListResponse,
+    ClusterStatus, DrainView, FailureGroupView, Field, HealthLevel, HealthResponse, JobId, JobStatus, PoolView,
+    QueueList, QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause, WorkerListResponse,
+    endpoints::{
+        JobListQuery, ListFailures, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
+    },
 };
 use serde_json::{Value, json};
 
@@ -26,7 +29,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{format::sanitize, vocabulary::count_jobs},
-    requests::{decoded::Decoded, job_json::JobJson, pagination::Query},
+    requests::{decoded::Decoded, job_json::JobJson},
 };
 
 #[derive(Debug, clap::Args)]
@@ -125,12 +128,12 @@ impl StatusSnapshot {
             return Ok(snapshot);
         }
         let (drain, pool, stats, workers, queues, schedules, (failure_groups, failures)) = try_join!(
-            context.read("/v1/drain", &[]),
-            context.read("/v1/pool", &[]),
-            context.read("/v1/stats", &[]),
-            context.read("/v1/workers", &[]),
-            context.read::<Decoded<QueueList>>("/v1/queues", &[]),
-            context.read("/v1/schedules", &[]),
+            context.request(ShowDrain).send_decoded(),
+            context.request(ShowPool).send_decoded(),
+            context.request(ShowStats).send_decoded(),
+            context.request(ListWorkers).send_decoded(),
+            context.request(ListQueues).send_decoded(),
+            context.request(ListSchedules).send_as(),
             fetch_failures(context),
         )?;
         let oldest = fetch_oldest_jobs(context, &queues).await?;
@@ -162,23 +165,32 @@ impl StatusSnapshot {
 
 /// Returns the queues with live jobs, largest backlog first.
 fn busy_queues(queues: &QueueList) -> Vec<&QueueView> {
-    const LIVE: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
-    let is_busy = |queue: &&QueueView| count_jobs(queue, &LIVE) > 0;
+    let is_busy = |queue: &&QueueView| count_jobs(queue, &JobStatus::LIVE) > 0;
     let mut queues: Vec<&QueueView> = queues.queues.iter().filter(is_busy).collect();
-    queues.sort_by_key(|queue| std::cmp::Reverse((count_jobs(queue, &["queued"]), count_jobs(queue, &["buried"]))));
+    queues.sort_by_key(|queue| {
+        std::cmp::Reverse((count_jobs(queue, &[JobStatus::Queued]), count_jobs(queue, &[JobStatus::Buried])))
+    });
     queues
 }
 
 async fn fetch_oldest_jobs(context: &CliContext, queues: &QueueList) -> Result<BTreeMap<String, JobJson>, CliError> {
-    let waiting = busy_queues(queues).into_iter().filter(|queue| count_jobs(queue, &["queued"]) > 0).take(QUEUES_MAX);
+    let waiting =
+        busy_queues(queues).into_iter().filter(|queue| count_jobs(queue, &[JobStatus::Queued]) > 0).take(QUEUES_MAX);
     let names: Vec<String> = waiting.map(|queue| queue.name.to_string()).collect();
     let found = stream::iter(names).map(|name| async move {
-        let query = vec![
-            ("queue", name.clone()),
-            ("status", "queued".to_owned()),
-            ("fields", "id,changed_at,received_at,held_by,wait_reasons".to_owned()),
-            ("limit", "1".to_owned()),
-        ];
+        let query = JobListQuery {
+            queue: Some(name.clone()),
+            status: Some(JobStatus::Queued.to_string()),
+            fields: Some(Field::join(&[
+                Field::Id,
+                Field::ChangedAt,
+                Field::ReceivedAt,
+                Field::HeldBy,
+                Field::WaitReasons,
+            ])),
+            limit: Some(1),
+            ..JobListQuery::default()
+        };
         let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
         let Some(mut job) = jobs.into_iter().next() else { return Ok((name, JobJson::default())) };
         if job.held_by.is_empty() {
@@ -192,8 +204,7 @@ async fn fetch_oldest_jobs(context: &CliContext, queues: &QueueList) -> Result<B
 /// Records that the job is waiting for a slot, which only `why` reports. This reason reveals that all running jobs may
 /// be hanging. Does nothing if the job has since been claimed.
 async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
-    let path = format!("/v1/jobs/{}/why", job.id());
-    let Ok(response) = context.read::<WhyResponse>(&path, &[]).await else { return };
+    let Ok(response) = context.request(WhyJob(JobId(job.id()))).send().await else { return };
     // For a ready job, `why` has the released sentence for each wait reason, in the same order.
     let mut reasons = response.wait_reasons.into_iter().zip(response.why);
     if let Some((reason, sentence)) = reasons.find(|(reason, _)| matches!(reason.cause, WaitCause::SlotsBusy { .. })) {
@@ -205,7 +216,7 @@ async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
 
 /// Returns the kinds of failure, and one job per kind with the count in `similar`.
 async fn fetch_failures(context: &CliContext) -> Result<(Vec<FailureGroupView>, Vec<JobJson>), CliError> {
-    let response: FailuresResponse = match context.read("/v1/failures", &[]).await {
+    let response = match context.request(ListFailures).send().await {
         Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => {
             let jobs = fetch_failures_legacy(context).await?;
             return Ok((jobs.iter().map(legacy_failure_group).collect(), jobs));
@@ -226,7 +237,7 @@ fn legacy_failure_group(job: &JobJson) -> FailureGroupView {
     FailureGroupView {
         count: job.similar.unwrap_or(1),
         fail_reason: job.typed.fail_reason.clone().unwrap_or_else(|| "unknown cause".to_owned()),
-        exit_code: job.typed.exit_code.and_then(|code| code.try_into().ok()),
+        exit_code: job.typed.exit_code,
         example: job.id(),
         last_at: job.ended_at.or(job.changed_at).unwrap_or_default(),
         ..FailureGroupView::default()
@@ -235,12 +246,13 @@ fn legacy_failure_group(job: &JobJson) -> FailureGroupView {
 
 async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, CliError> {
     // Ops can contain output, so use small pages.
-    let query = vec![
-        ("status", "error,buried".to_owned()),
-        ("similar", "1".to_owned()),
-        ("fields", failures::EXAMPLE_FIELDS.to_owned()),
-        ("limit", "100".to_owned()),
-    ];
+    let query = JobListQuery {
+        status: Some(JobStatus::join(&[JobStatus::Error, JobStatus::Buried])),
+        similar: Some(1),
+        fields: Some(Field::join(failures::EXAMPLE_FIELDS)),
+        limit: Some(100),
+        ..JobListQuery::default()
+    };
     Ok(most_frequent(fetch_pages(context, query, FAILURE_PAGES_MAX, usize::MAX).await?))
 }
 
@@ -260,7 +272,12 @@ fn most_frequent(jobs: Vec<JobJson>) -> Vec<JobJson> {
 }
 
 /// Reads up to `most` pages and stops early after `enough` jobs.
-async fn fetch_pages(context: &CliContext, query: Query, most: usize, enough: usize) -> Result<Vec<JobJson>, CliError> {
+async fn fetch_pages(
+    context: &CliContext,
+    query: JobListQuery,
+    most: usize,
+    enough: usize,
+) -> Result<Vec<JobJson>, CliError> {
     let mut pages = pin!(context.list_jobs(query).take(most));
     let mut jobs = Vec::new();
     while jobs.len() < enough

@@ -1,13 +1,13 @@
 //! The piped screen of `raftq status`. Scripts may match its text, so it keeps the released wording and layout.
 
-use raftq_api::{JobView, QueueView, WaitCause, last_line};
+use raftq_api::{JobRecord, JobStatus, QueueView, WaitCause, last_line};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
     commands::{cluster::security_warnings, list::table::command},
     output::{
         format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
-        vocabulary::{RUNNING, count_jobs},
+        vocabulary::count_jobs,
     },
     requests::job_json::JobJson,
 };
@@ -49,11 +49,16 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 }
 
 fn job_summary(snapshot: &StatusSnapshot) -> String {
-    let sum = |statuses: &[&str]| screen::count_live(snapshot, statuses);
-    let later = Some(sum(&["delayed", "blocked"])).filter(|count| *count > 0);
+    let sum = |statuses: &[JobStatus]| screen::count_live(snapshot, statuses);
+    let later = Some(sum(&[JobStatus::Delayed, JobStatus::Blocked])).filter(|count| *count > 0);
     let later = later.map(|count| format!(", {count} delayed or blocked")).unwrap_or_default();
     let rate = screen::throughput(snapshot).map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default();
-    format!("{} waiting{later}, {} running, {} buried{rate}", sum(&["queued"]), sum(&RUNNING), sum(&["buried"]))
+    format!(
+        "{} waiting{later}, {} running, {} buried{rate}",
+        sum(&[JobStatus::Queued]),
+        sum(&JobStatus::LEASED),
+        sum(&[JobStatus::Buried])
+    )
 }
 
 fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
@@ -67,14 +72,14 @@ fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<Stri
             false => oldest.and_then(|job| wait_reason(job)).unwrap_or_default(),
         };
         let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, context.now));
-        let number = |statuses: &[&str], style| Cell::count(count_jobs(queue, statuses), style);
+        let number = |statuses: &[JobStatus], style| Cell::count(count_jobs(queue, statuses), style);
         vec![
             Cell::from(name),
-            number(&["queued"], Style::Plain),
+            number(&[JobStatus::Queued], Style::Plain),
             since.unwrap_or_else(|| "-".to_owned()).into(),
-            number(&["delayed", "blocked"], Style::Plain),
-            number(&RUNNING, Style::Busy),
-            number(&["buried"], Style::Bad),
+            number(&[JobStatus::Delayed, JobStatus::Blocked], Style::Plain),
+            number(&JobStatus::LEASED, Style::Busy),
+            number(&[JobStatus::Buried], Style::Bad),
             Cell::new(remark, Style::Held),
         ]
     };
@@ -96,7 +101,7 @@ fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<Stri
 }
 
 /// Why a queue's oldest job waits.
-fn wait_reason(job: &JobView) -> Option<String> {
+fn wait_reason(job: &JobRecord) -> Option<String> {
     match job.wait_reasons.first().map(|reason| &reason.cause) {
         // The node's message is too long for a column.
         Some(WaitCause::NoWorker) => Some("no worker takes it".to_owned()),
@@ -112,7 +117,7 @@ fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<St
                 job.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
             }
             (_, Some(reason)) => reason.to_owned(),
-            (_, None) => job.status.clone().unwrap_or_default(),
+            (_, None) => job.status.to_string(),
         };
         let last_error = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
         let command = command(&job.ops) + &last_error.map(|line| format!(": {line}")).unwrap_or_default();

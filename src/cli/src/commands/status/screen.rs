@@ -1,6 +1,6 @@
 //! The layout that the terminal and piped screens of `raftq status` share. A screen fits on 24 lines.
 
-use raftq_api::HealthLevel;
+use raftq_api::{HealthLevel, JobStatus};
 
 use super::{StatusSnapshot, health};
 use crate::{
@@ -78,8 +78,8 @@ pub fn pool_summary(snapshot: &StatusSnapshot) -> String {
 }
 
 /// Returns how many jobs in the cluster have one of the API `statuses`.
-pub fn count_live(snapshot: &StatusSnapshot, statuses: &[&str]) -> u64 {
-    statuses.iter().filter_map(|status| snapshot.stats.live.get(*status)).sum()
+pub fn count_live(snapshot: &StatusSnapshot, statuses: &[JobStatus]) -> u64 {
+    statuses.iter().filter_map(|status| snapshot.stats.live.get(status.name())).sum()
 }
 
 /// Returns the finished jobs per second, unless the rate is negligible.

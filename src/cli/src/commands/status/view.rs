@@ -1,6 +1,6 @@
 //! The terminal screen of `raftq status`.
 
-use raftq_api::{JobView, QueueView, WaitCause};
+use raftq_api::{JobRecord, JobStatus, QueueView, WaitCause};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
@@ -9,10 +9,7 @@ use crate::{
         failures,
         queues::table::{Backlog, render_backlogs},
     },
-    output::{
-        format::{RenderContext, pluralize, relative_time},
-        vocabulary::{RUNNING, WAITING},
-    },
+    output::format::{RenderContext, pluralize, relative_time},
 };
 
 pub fn render(snapshot: &StatusSnapshot, context: RenderContext) -> String {
@@ -49,9 +46,10 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 /// Summarizes the job counts: `12 waiting, 3 running, 5 failed; 1.5 jobs/s`. There is no ETA because it would include
 /// jobs that no worker can run. `raftq stats` shows an ETA.
 fn job_summary(snapshot: &StatusSnapshot) -> String {
-    let (waiting, running) = (screen::count_live(snapshot, &WAITING), screen::count_live(snapshot, &RUNNING));
+    let (waiting, running) =
+        (screen::count_live(snapshot, &JobStatus::WAITING), screen::count_live(snapshot, &JobStatus::LEASED));
     let on_hold = snapshot.stats.aside;
-    let failed = screen::count_live(snapshot, &["buried"]).saturating_sub(on_hold);
+    let failed = screen::count_live(snapshot, &[JobStatus::Buried]).saturating_sub(on_hold);
     let mut summary = format!("{waiting} waiting, {running} running");
     // Failed jobs that have finished are not live, so "0 failed" would contradict the table of failures.
     if failed > 0 || snapshot.failure_groups.is_empty() {
@@ -77,7 +75,7 @@ fn backlog<'a>(snapshot: &StatusSnapshot, queue: &'a QueueView) -> Backlog<'a> {
 }
 
 /// Returns why a queue's oldest ready job waits.
-fn wait_reason(job: &JobView) -> Option<String> {
+fn wait_reason(job: &JobRecord) -> Option<String> {
     let reason = job.wait_reasons.first()?;
     Some(match reason.cause {
         // Mention the specific job, because other jobs in the queue may be able to run.
@@ -211,7 +209,7 @@ mod tests {
 
     #[test]
     fn wait_reason_blames_oversized_job_instead_of_queue() {
-        let job = sample::<JobView>(json!({ "id": 20, "wait_reasons": [{ "code": "no_fitting_worker" }] }));
+        let job = sample::<JobRecord>(json!({ "id": 20, "wait_reasons": [{ "code": "no_fitting_worker" }] }));
         assert_eq!(wait_reason(&job).as_deref(), Some("job 20 is too large"));
     }
 

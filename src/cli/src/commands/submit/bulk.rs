@@ -5,9 +5,8 @@
 //!
 //! Batches are sent sequentially, so IDs increase with line numbers and each rejection maps to a known line.
 
-use bytes::Bytes;
-use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, job_key};
-use raftq_client::{Call, ClientError, Method};
+use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
+use raftq_client::ClientError;
 use serde_json::{Value, json};
 
 use super::{
@@ -151,15 +150,15 @@ fn note_nothing_submitted(failure: CliError) -> CliError {
 /// The jobs of one request.
 struct Batch {
     lines: Vec<u64>,
-    /// The fields of the body, without `earlier`.
+    /// The fields of the body, without `earlier`. They are text, because the node must see invalid specs as written.
     fields: String,
     earlier: Option<JobId>,
 }
 
 async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
     let send = async |more: String| {
-        let body = Bytes::from(format!("{{{more}{fields}}}"));
-        context.client.call(Call::write_bytes(Method::POST, "/v1/jobs", body, context.deadline())).await
+        let body = format!("{{{more}{fields}}}");
+        context.client.endpoint(SubmitJobs).encoded_body(body).deadline(context.deadline()).send().await
     };
     let answer = match send(earlier.map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default()).await {
         // Older nodes do not support `earlier`.
@@ -168,7 +167,7 @@ async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> 
         }
         answer => answer,
     };
-    Ok(answer?.json()?)
+    Ok(answer?)
 }
 
 /// Splits the jobs of a file into requests, each as large as possible.

@@ -17,8 +17,10 @@ mod warnings;
 
 use std::path::PathBuf;
 
-use raftq_api::{JobView, OnConflict, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult};
-use raftq_client::Method;
+use raftq_api::{
+    Field, JobStatus, OnConflict, Spec, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs,
+};
+
 use serde_json::json;
 
 use self::{
@@ -189,7 +191,7 @@ async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<Submit
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
     let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
-    let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
+    let response = context.request(SubmitJobs).body(&request).send().await?;
     Ok(response.results.into_iter().next().unwrap_or_default())
 }
 
@@ -201,11 +203,9 @@ async fn describe_existing(context: &CliContext, id: u64, outcome: Option<Submit
         _ => {}
     }
     // A submit-only token cannot read jobs.
-    let job: JobView =
-        context.read(&format!("/v1/jobs/{id}"), &[("fields", "status".to_owned())]).await.unwrap_or_default();
-    match job.status.as_deref() {
-        Some("success") => format!("nothing new to run: job {id} has this unique key and has succeeded"),
-        Some("buried" | "error") => {
+    match context.read_job(id, &[Field::Status]).await.unwrap_or_default().status {
+        JobStatus::Success => format!("nothing new to run: job {id} has this unique key and has succeeded"),
+        JobStatus::Buried | JobStatus::Error => {
             format!("job {id} has this unique key and has failed or is on hold, so nothing runs; see `raftq why {id}`")
         }
         _ => format!("job {id} already has this unique key; no new job was submitted"),

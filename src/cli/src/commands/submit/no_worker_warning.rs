@@ -1,6 +1,6 @@
 //! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
-use raftq_api::{JobView, PoolView, WaitCause, near};
+use raftq_api::{Field, JobRecord, PoolView, WaitCause, endpoints::ShowPool, near};
 
 use crate::{context::CliContext, requests::legacy::sentences};
 
@@ -8,17 +8,16 @@ use crate::{context::CliContext, requests::legacy::sentences};
 pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>) {
     let Some(queue) = queue.filter(|_| context.output.is_terminal()) else { return };
     // The job is already submitted, so ignore read errors.
-    let Ok(job) = context.read::<JobView>(&format!("/v1/jobs/{id}"), &[("fields", "wait_reasons".to_owned())]).await
-    else {
+    let Ok(job) = context.read_job(id, &[Field::WaitReasons]).await else {
         return;
     };
-    let Ok(pool) = context.read::<PoolView>("/v1/pool", &[]).await else { return };
+    let Ok(pool) = context.request(ShowPool).send().await else { return };
     if let Some(remark) = unserved_warning(queue, &job, &pool) {
         context.output.note(&remark);
     }
 }
 
-fn unserved_warning(queue: &str, job: &JobView, pool: &PoolView) -> Option<String> {
+fn unserved_warning(queue: &str, job: &JobRecord, pool: &PoolView) -> Option<String> {
     let is_unserved = job.wait_reasons.iter().any(|reason| reason.cause == WaitCause::NoWorker)
         || job.held_by.iter().any(|reason| sentences::is_no_worker(reason));
     if !is_unserved {
@@ -39,13 +38,13 @@ mod tests {
     #[test]
     fn queue_without_workers_warns_with_suggestion() {
         let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
-        let unserved = JobView { wait_reasons: vec![WaitCause::NoWorker.into()], ..JobView::default() };
+        let unserved = JobRecord { wait_reasons: vec![WaitCause::NoWorker.into()], ..JobRecord::default() };
         assert_eq!(
             unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: did you mean `default`?")
         );
         let other = unserved_warning("warehouse", &unserved, &pool).expect("a remark");
         assert!(other.ends_with("`raftq worker --queue warehouse`"), "{other}");
-        assert_eq!(unserved_warning("mail", &JobView::default(), &pool), None);
+        assert_eq!(unserved_warning("mail", &JobRecord::default(), &pool), None);
     }
 }

@@ -10,10 +10,10 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use raftq_api::{JobView, OpView};
+use raftq_api::{Field, JobRecord, JobStatus, OpRecord, endpoints::JobListQuery};
 use serde_json::json;
 
-use crate::{context::CliContext, requests::pagination::JobPage};
+use crate::context::CliContext;
 
 /// The number of bytes to search for `#SBATCH` lines.
 const HEAD_BYTES: u64 = 64 << 10;
@@ -74,12 +74,23 @@ impl Script {
     pub async fn warn_if_changed(&self, context: &CliContext, id: u64) {
         let argument = json!(self.argument);
         let filter = format!("id < {id} and received_at <= {} and ops.args.argv = {argument}", self.modified_at);
-        let query = [("status", "queued,delayed,blocked,buried"), ("order", "newest"), ("limit", "20")];
-        let query = query.into_iter().chain([("fields", "id,status,started_at,ops"), ("filter", filter.as_str())]);
-        let query: Vec<_> = query.map(|(name, value)| (name, value.to_owned())).collect();
-        let Ok(page) = context.read::<JobPage<JobView>>("/v1/jobs", &query).await else { return };
+        let query = JobListQuery {
+            status: Some(JobStatus::join(&[
+                JobStatus::Queued,
+                JobStatus::Delayed,
+                JobStatus::Blocked,
+                JobStatus::Buried,
+            ])),
+            filter: Some(filter),
+            order: Some("newest".to_owned()),
+            fields: Some(Field::join(&[Field::Id, Field::Status, Field::StartedAt, Field::Ops])),
+            limit: Some(20),
+            ..JobListQuery::default()
+        };
+        let Ok(page) = context.read_job_page(&query).await else { return };
         // Fixing the script of a job that has failed is intentional.
-        let is_affected = |job: &&JobView| job.last_attempt().is_none() && job.ops.iter().any(|op| self.is_run_by(op));
+        let is_affected =
+            |job: &&JobRecord| job.last_attempt().is_none() && job.ops.iter().any(|op| self.is_run_by(op));
         if let Some(job) = page.jobs.iter().find(is_affected) {
             context.output.note(&format!(
                 "{} has changed since job {} was submitted, and that job will run the new version because raftq does \
@@ -89,8 +100,10 @@ impl Script {
         }
     }
 
-    fn is_run_by(&self, op: &OpView) -> bool {
-        op.args["cwd"].as_str().is_some_and(|directory| Path::new(directory).join(&self.argument) == self.path)
+    fn is_run_by(&self, op: &OpRecord) -> bool {
+        op.args.to_value()["cwd"]
+            .as_str()
+            .is_some_and(|directory| Path::new(directory).join(&self.argument) == self.path)
     }
 }
 

@@ -3,13 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{JobView, Spec, Suspension};
+use raftq_api::{Field, JobRecord, JobStatus, Spec, Suspension, endpoints::JobListQuery};
 
 use super::{batch_deps::depends, warnings::dependency_group};
-use crate::{
-    context::CliContext,
-    requests::{job_json, pagination::JobPage},
-};
+use crate::{context::CliContext, requests::job_json};
 
 /// The groups that the list's jobs belong to or depend on.
 #[derive(Default)]
@@ -31,21 +28,25 @@ impl SubmittedGroups {
         if self.0.is_empty() {
             return;
         }
-        let query = [("status", "buried"), ("order", "newest"), ("fields", "id,status,groups,suspended")];
-        let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
-        query.push(("limit", BURIED_SCANNED_MAX.to_string()));
-        let Ok(page) = context.read::<JobPage<JobView>>("/v1/jobs", &query).await else { return };
+        let query = JobListQuery {
+            status: Some(JobStatus::Buried.to_string()),
+            order: Some("newest".to_owned()),
+            fields: Some(Field::join(&[Field::Id, Field::Status, Field::Groups, Field::Suspended])),
+            limit: Some(BURIED_SCANNED_MAX),
+            ..JobListQuery::default()
+        };
+        let Ok(page) = context.read_job_page(&query).await else { return };
         if let Some(remark) = self.stale_failure_warning(&page.jobs, &submitted.iter().copied().collect()) {
             context.output.note(&remark);
         }
     }
 
-    fn stale_failure_warning(&self, buried: &[JobView], submitted: &BTreeSet<u64>) -> Option<String> {
+    fn stale_failure_warning(&self, buried: &[JobRecord], submitted: &BTreeSet<u64>) -> Option<String> {
         let stale = buried
             .iter()
-            .filter(|job| job_json::suspension(job) == Some(Suspension::Failed) && !submitted.contains(&job.id));
+            .filter(|job| job_json::suspension(job) == Some(Suspension::Failed) && !submitted.contains(&job.id.0));
         let left: BTreeMap<u64, &String> =
-            stale.filter_map(|job| Some((job.id, job.groups.iter().find_map(|name| self.0.get(name))?))).collect();
+            stale.filter_map(|job| Some((job.id.0, job.groups.iter().find_map(|name| self.0.get(name))?))).collect();
         let (first, group) = left.first_key_value()?;
         let ids = left.keys().take(BURIED_LISTED_MAX).map(u64::to_string).collect::<Vec<_>>().join(" ");
         Some(match left.len() - 1 {
@@ -73,7 +74,7 @@ mod tests {
         let groups = SubmittedGroups(["parts".to_owned()].into());
         let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
         let warning = |jobs: Vec<Value>| {
-            let jobs: Vec<JobView> = serde_json::from_value(jobs.into()).expect("a list of jobs");
+            let jobs: Vec<JobRecord> = serde_json::from_value(jobs.into()).expect("a list of jobs");
             groups.stale_failure_warning(&jobs, &[7].into()).unwrap_or_default()
         };
         let on_hold = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });

@@ -7,15 +7,14 @@ use std::{
 };
 
 use raftq_api::{
-    Depends, FinalStatuses, JobRef, LimitDifference, LimitListResponse, SubmitResult, near,
+    Depends, Field, FinalStatuses, JobRef, JobStatus, LimitDifference, LimitListResponse, SubmitResult,
+    endpoints::{JobListQuery, ListLimits},
+    near,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };
 
 use super::script::Script;
-use crate::{
-    context::CliContext,
-    requests::{job_json::JobJson, pagination::JobPage},
-};
+use crate::{context::CliContext, parse::selector::join_ids, requests::job_json::JobJson};
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];
@@ -80,21 +79,22 @@ impl References {
         let groups: Vec<(&str, FinalStatuses)> =
             self.depends.iter().filter_map(|depends| Some((dependency_group(depends)?, depends.accept))).collect();
         if !groups.is_empty()
-            && let Ok(job) = context
-                .read::<JobJson>(&format!("/v1/jobs/{id}"), &[("fields", "status,wait_reasons".to_owned())])
-                .await
+            && let Ok(job) = context.read_job(id, &[Field::Status, Field::WaitReasons]).await
         {
             remarks.extend(group_warnings(&job, &groups));
         }
         let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(dependency_job).collect();
         if !awaited.is_empty() {
-            let ids = awaited.keys().map(u64::to_string).collect::<Vec<_>>().join(",");
-            let query = [("ids", ids), ("fields", "id,status".to_owned())];
-            let jobs = context.read::<JobPage>("/v1/jobs", &query).await.map(|page| page.jobs).unwrap_or_default();
+            let query = JobListQuery {
+                ids: Some(join_ids(awaited.keys())),
+                fields: Some(Field::join(&[Field::Id, Field::Status])),
+                ..JobListQuery::default()
+            };
+            let jobs = context.read_job_page::<JobJson>(&query).await.map(|page| page.jobs).unwrap_or_default();
             remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
         if !self.limits.is_empty()
-            && let Ok(known) = context.read::<LimitListResponse>("/v1/limits", &[]).await
+            && let Ok(known) = context.request(ListLimits).send().await
         {
             remarks.extend(limit_warnings(&self.limits, &known));
         }
@@ -116,11 +116,11 @@ fn dependency_job(depends: &Depends) -> Option<(u64, FinalStatuses)> {
 /// Warns about a dependency that has already failed. The new job may wait indefinitely or run despite the failure.
 fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     let id = job.id();
-    match job.status() {
-        "buried" if accept.success || accept.is_empty() => {
+    match job.status {
+        JobStatus::Buried if accept.success || accept.is_empty() => {
             Some(format!("the new job waits for job {id}, which has failed or is on hold: `raftq retry {id}` runs it"))
         }
-        "error" if accept.is_empty() => Some(format!(
+        JobStatus::Error if accept.is_empty() => Some(format!(
             "job {id} has failed, but the new job runs anyway; use -d {id}:success to run only after a success"
         )),
         _ => None,
@@ -147,7 +147,7 @@ fn limit_warnings(named: &BTreeSet<Box<str>>, known: &LimitListResponse) -> Vec<
 
 fn group_warnings(job: &JobJson, groups: &[(&str, FinalStatuses)]) -> Vec<String> {
     // The dependencies of a delayed job are checked later.
-    if job.status() == "delayed" {
+    if job.status == JobStatus::Delayed {
         return Vec::new();
     }
     let awaited = job.awaited_groups();

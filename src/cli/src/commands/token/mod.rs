@@ -10,10 +10,10 @@ use serde_json::json;
 pub use crate::commands::auth::AuthArgs;
 
 use raftq_api::{
-    DeleteTokenResponse, EditTokenRequest, LoginResponse, RevokeRequest, TokenIdResponse, TokenListResponse,
-    TokenRequest, TokenView, WallMs,
+    EditTokenRequest, LoginRequest, RevokeRequest, TokenListResponse, TokenRequest, TokenView, WallMs,
+    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, LogIn, RevokeToken},
 };
-use raftq_client::{Call, Method, path_segment};
+
 use raftq_common::{clock::Clock, token::Secret};
 
 use crate::{
@@ -163,9 +163,8 @@ pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
         TokenCommand::Edit(args) => edit(context, args).await,
         TokenCommand::Renew { id, overlap, expires } => renew(context, &id, overlap, expires).await,
         TokenCommand::Delete { ids } => {
-            for id in &ids {
-                let path = format!("/v1/tokens/{}", path_segment(id));
-                context.write::<DeleteTokenResponse>(Method::DELETE, &path, &json!({})).await?;
+            for id in ids {
+                context.request(DeleteToken(id)).send().await?;
             }
             Ok(ExitKind::Ok)
         }
@@ -192,7 +191,7 @@ async fn create(context: &CliContext, args: CreateArgs) -> CliResult {
 async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
     let secret = Secret::draw();
     let request = TokenRequest { id: secret.id().into(), sha256: secret.hexadecimal_digest().into(), ..request };
-    context.post("/v1/tokens", &request).await?;
+    context.request(CreateToken).body(&request).send().await?;
     if context.output.is_json() {
         context.output.json(&json!({ "id": secret.id(), "token": secret.reveal() }))?;
     } else {
@@ -203,7 +202,7 @@ async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
 }
 
 async fn fetch_tokens(context: &CliContext) -> Result<Vec<TokenView>, CliError> {
-    Ok(context.read::<TokenListResponse>("/v1/tokens", &[]).await?.tokens)
+    Ok(context.request(ListTokens).send().await?.tokens)
 }
 
 async fn list(context: &CliContext) -> CliResult {
@@ -276,9 +275,8 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     if request == EditTokenRequest::default() {
         return Err(CliError::usage("nothing to change; specify --role, --queue, --name or --run-as".to_owned()));
     }
-    for id in &ids {
-        let path = format!("/v1/tokens/{}", path_segment(id));
-        context.write::<TokenIdResponse>(Method::PATCH, &path, &request).await?;
+    for id in ids {
+        context.request(EditToken(id)).body(&request).send().await?;
     }
     Ok(ExitKind::Ok)
 }
@@ -301,7 +299,7 @@ async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: Token
     };
     issue_token(context, request).await?;
     let end = RevokeRequest { at: Some(time_from_now(overlap)), release: false };
-    context.post(&format!("/v1/tokens/{}/revoke", path_segment(id)), &end).await?;
+    context.request(RevokeToken(id.to_owned())).body(&end).send().await?;
     Ok(ExitKind::Ok)
 }
 
@@ -315,9 +313,8 @@ pub async fn login(context: &CliContext, servers: &[String]) -> CliResult {
     let secret = Secret::parse(&text).map_err(|problem| CliError::usage(problem.to_string()))?;
     // Without the token, the client would identify itself as the local user.
     let client = context.client.clone_with_token(secret.clone())?;
-    let body = json!({ "token": secret.reveal() });
-    let answer = client.call(Call::write(Method::POST, "/v1/session", &body, context.deadline())?).await?;
-    let response: LoginResponse = answer.json()?;
+    let request = LoginRequest { token: secret.reveal().into() };
+    let response = client.endpoint(LogIn).body(&request).deadline(context.deadline()).send().await?;
     let path = token_source::save_token(servers, &secret)?;
     let user = response.you.as_ref().map_or("", |you| &*you.user);
     context.output.note(&format!("logged in as {user}; the token is stored in {}", path.display()));

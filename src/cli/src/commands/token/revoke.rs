@@ -3,12 +3,16 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
-use raftq_api::{AuthResponse, RevokeRequest, ScheduleListResponse};
-use raftq_client::path_segment;
-use serde_json::json;
+use raftq_api::{
+    CancelRequest, RevokeRequest,
+    endpoints::{ListSchedules, PauseSchedule, RevokeToken, ShowAuth},
+};
+
+use serde_json::{Map, json};
 
 use super::fetch_tokens;
 use crate::{
+    commands::modify::Operation,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
@@ -45,7 +49,7 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     let users: BTreeSet<String> = users.chain(user).collect();
 
     // Revoke this command's own token last, because the other requests need it.
-    let auth = context.read::<AuthResponse>("/v1/auth", &[]).await?;
+    let auth = context.request(ShowAuth).send().await?;
     let own = auth.you.map(|you| you.token.to_string());
     let (last, first): (Vec<_>, Vec<_>) = ids.iter().partition(|id| own.as_ref() == Some(*id));
     revoke_tokens(context, &first, release).await?;
@@ -86,7 +90,7 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
 async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> Result<(), CliError> {
     for id in ids {
         let request = RevokeRequest { at: None, release };
-        context.post(&format!("/v1/tokens/{}/revoke", path_segment(id)), &request).await?;
+        context.request(RevokeToken((*id).clone())).body(&request).send().await?;
         if context.output.is_terminal() {
             context.output.line(&format!("Revoked token {id}."))?;
         }
@@ -96,7 +100,7 @@ async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> 
 
 /// Returns the user's schedules that are not paused.
 async fn user_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {
-    let known = context.read::<ScheduleListResponse>("/v1/schedules", &[]).await?.schedules;
+    let known = context.request(ListSchedules).send().await?.schedules;
     let active = known.into_iter().filter(|schedule| *schedule.created_by == *user && !schedule.paused);
     Ok(active.map(|schedule| schedule.name.to_string()).collect())
 }
@@ -104,16 +108,15 @@ async fn user_schedules(context: &CliContext, user: &str) -> Result<Vec<String>,
 async fn pause_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {
     let names = user_schedules(context, user).await?;
     for name in &names {
-        context.post(&format!("/v1/schedules/{}/pause", path_segment(name)), &json!({})).await?;
+        context.request(PauseSchedule(name.clone())).send_json().await?;
     }
     Ok(names)
 }
 
 /// Cancels all of the user's unfinished jobs and returns their number.
 async fn cancel_user_jobs(context: &CliContext, user: &str) -> Result<u64, CliError> {
-    let select = json!({ "filter": format!("submitted_by = {}", json!(user)) });
-    let reason = "the token of its submitter was revoked";
-    let request = json!({ "do": { "verb": "cancel", "kill": true, "reason": reason }, "select": select });
-    let request = serde_json::from_value(request).map_err(anyhow::Error::from)?;
+    let select = Map::from_iter([("filter".to_owned(), format!("submitted_by = {}", json!(user)).into())]);
+    let reason = Some("the token of its submitter was revoked".into());
+    let request = Operation::Cancel(CancelRequest { kill: true, after_op: false, reason }).bulk_request(select);
     context.bulk(request).try_fold(0, async |canceled, done| Ok(canceled + done.changed)).await
 }

@@ -6,14 +6,17 @@ use std::{
     time::Duration,
 };
 
-use raftq_api::WhyResponse;
+use raftq_api::{
+    Field, JobId, JobStatus,
+    endpoints::{JobListQuery, WhyJob},
+};
 
 use crate::{
     context::CliContext,
     error::CliError,
     requests::{
         job_json::{JobJson, buried_blockers},
-        pagination::{JobPage, PAGE_MAX},
+        pagination::PAGE_MAX,
     },
 };
 
@@ -29,9 +32,13 @@ pub struct BlockerReporter {
 impl BlockerReporter {
     /// Prints each reason why queued jobs are waiting, once per reason. Examines one page of jobs across all queues.
     pub async fn report(&mut self, context: &CliContext) -> Result<(), CliError> {
-        let fields = "id,status,wait_reasons".to_owned();
-        let query = [("status", "queued".to_owned()), ("fields", fields), ("limit", PAGE_MAX.to_string())];
-        let page: JobPage = context.read("/v1/jobs", &query).await?;
+        let query = JobListQuery {
+            status: Some(JobStatus::Queued.to_string()),
+            fields: Some(Field::join(&[Field::Id, Field::Status, Field::WaitReasons])),
+            limit: Some(PAGE_MAX),
+            ..JobListQuery::default()
+        };
+        let page = context.read_job_page(&query).await?;
         self.report_for_jobs(context, &page.jobs).await;
         Ok(())
     }
@@ -51,13 +58,14 @@ impl BlockerReporter {
 /// Maps each failed dependency to the first job that waits for it.
 async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64, u64> {
     let (mut failed, mut groups) = (BTreeMap::new(), BTreeMap::new());
-    for job in jobs.iter().filter(|job| job.status() == "blocked") {
-        buried_blockers(&job.blocked_by).for_each(|blocker| _ = failed.entry(blocker).or_insert(job.id()));
+    for job in jobs.iter().filter(|job| job.status == JobStatus::Blocked) {
+        let buried = job.blocked_by.iter().filter(|blocker| blocker.status == Some(JobStatus::Buried));
+        buried.for_each(|blocker| _ = failed.entry(blocker.id.0).or_insert(job.id()));
         job.awaited_groups().into_iter().for_each(|group| _ = groups.entry(group).or_insert(job.id()));
     }
     for id in groups.into_values() {
         // List results omit blockers within a group. Ignore errors, because the job may have been deleted.
-        let why: WhyResponse = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await.unwrap_or_default();
+        let why = context.between_polls().request(WhyJob(JobId(id))).send().await.unwrap_or_default();
         buried_blockers(&why.blocked_by).for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
     }
     failed
@@ -70,7 +78,7 @@ pub fn buried_blocker_message(id: u64, blocker: u64) -> String {
 /// Maps each wait reason to a message that includes the ID of one affected job.
 fn wait_reason_messages(jobs: &[JobJson]) -> BTreeMap<String, String> {
     let mut by_reason: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    for job in jobs.iter().filter(|job| job.status() == "queued" && !job.wait_messages().is_empty()) {
+    for job in jobs.iter().filter(|job| job.status == JobStatus::Queued && !job.wait_messages().is_empty()) {
         by_reason.entry(job.wait_messages().join("; ")).or_insert((job.id(), 0)).1 += 1;
     }
     let sentence = |reason: &str, (first, count)| match count {

@@ -8,7 +8,8 @@ use crate::requests::job_json::JobJson;
 /// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
 pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     // A result is the user's JSON, so its `jobs` field can have any shape.
-    let results: Vec<&Value> = job.ops.iter().filter_map(|op| op.result["jobs"].as_array()).flatten().collect();
+    let op_results: Vec<Value> = job.ops.iter().map(|op| op.result.to_value()).collect();
+    let results: Vec<&Value> = op_results.iter().filter_map(|result| result["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = results.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
     let refused: Vec<&Value> = results.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
     let (deferred, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|error| error["code"] == KEPT);

@@ -1,15 +1,14 @@
 //! `raftq wait --group`. The cluster decides the group's outcome, so the exit code and the totals do not depend on when
 //! the wait starts. The members are read only to report them individually.
 
-use raftq_api::{GroupCountsView, GroupView, StatusName};
-use raftq_client::path_segment;
+use raftq_api::{GroupCountsView, GroupView, JobStatus, StatusName, endpoints::ShowGroup};
 use raftq_types::{job::Status, limits::GROUP_IDLE_MS};
 
 use super::{await_all, wait_for_selected};
 use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
-    output::{format::pluralize, vocabulary},
+    output::format::pluralize,
     parse::selector::SelectorArgs,
     requests::{legacy, resolve_selector},
 };
@@ -27,8 +26,9 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         response => response?,
     };
     let Some(group) = group else { return wait_for_selected(context, &[]).await };
-    let is_whole_group = selection.properties().len() == 1;
-    let finished = if is_whole_group { "error" } else { "error,canceled" };
+    let is_whole_group = selection.property_count() == 1;
+    let finished: &[JobStatus] =
+        if is_whole_group { &[JobStatus::Error] } else { &[JobStatus::Error, JobStatus::Canceled] };
     let mut ids = resolve_selector::resolve_live_ids(context, selection).await?;
     ids.extend(finished_members(context, &group, selection, finished).await?);
     ids.sort_unstable();
@@ -61,8 +61,7 @@ async fn until_settled(
     selection: &SelectorArgs,
     mut ids: Vec<u64>,
 ) -> Result<Option<GroupView>, CliError> {
-    let status = Some([vocabulary::WAITING, vocabulary::RUNNING].concat().join(","));
-    let active = SelectorArgs { status, ..selection.clone() };
+    let active = selection.with_statuses(&[JobStatus::WAITING, JobStatus::LEASED].concat());
     loop {
         await_all(context, &ids, None).await?;
         let group = read_group(context, name).await?;
@@ -88,7 +87,7 @@ async fn finished_members(
     context: &CliContext,
     group: &GroupView,
     selection: &SelectorArgs,
-    statuses: &str,
+    statuses: &[JobStatus],
 ) -> Result<Vec<u64>, CliError> {
     if group.counts.failed + group.counts.canceled == 0 {
         return Ok(Vec::new());
@@ -96,13 +95,13 @@ async fn finished_members(
     // The previous run ended at least an idle period before this run, in which a job can be canceled before any starts.
     let start = group.started_at.or(group.last_finished_at);
     let recent = start.map(|start| format!("ended_at > {}", start.saturating_sub(GROUP_IDLE_MS)));
-    let finished = SelectorArgs { status: Some(statuses.to_owned()), ..selection.clone() }.and_filter(recent);
+    let finished = selection.with_statuses(statuses).and_filter(recent);
     resolve_selector::resolve_ids(context, &finished).await
 }
 
 /// Returns `None` if the group has no jobs.
 async fn read_group(context: &CliContext, name: &str) -> Result<Option<GroupView>, CliError> {
-    match context.read_between_polls(&format!("/v1/groups/{}", path_segment(name)), &[]).await {
+    match context.between_polls().request(ShowGroup(name.to_owned())).send().await {
         Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => Ok(None),
         response => response.map(Some),
     }

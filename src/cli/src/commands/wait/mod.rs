@@ -17,8 +17,10 @@ use std::{
 
 use futures::future::LocalBoxFuture;
 use indicatif::ProgressBar;
-use raftq_api::{LogDoc, WhyResponse};
-use raftq_client::{Call, path_with_query};
+use raftq_api::{
+    Field, JobId, JobStatus, LogDoc,
+    endpoints::{JobListQuery, WaitJob, WaitQuery, WhyJob},
+};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
@@ -33,11 +35,14 @@ use crate::{
     context::{CliContext, UNREACHABLE_MAX},
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
-    parse::{selector::SelectorArgs, units},
+    parse::{
+        selector::{SelectorArgs, join_ids},
+        units,
+    },
     requests::{
         decoded::Decoded,
         job_json::{JobJson, buried_blockers},
-        pagination::{JobPage, PAGE_MAX},
+        pagination::PAGE_MAX,
         resolve_selector,
     },
 };
@@ -55,10 +60,11 @@ pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between two such reads, because a job with heavy output changes constantly.
 const READ_MS_MIN: usize = 50;
-const LIVE_FIELDS: &str = "id,status,version,wait_reasons,blocked_by";
+const LIVE_FIELDS: &[Field] = &[Field::Id, Field::Status, Field::Version, Field::WaitReasons, Field::BlockedBy];
 /// The page size for finished jobs, which is small because ops can contain output.
 const FINISHED_JOBS_PER_REQUEST: usize = 100;
-/// The response to one poll.
+
+/// The response to one poll. Unlike `WaitResponse`, it keeps the JSON of the log lines for `--json`.
 #[derive(Deserialize)]
 pub struct PollResponse {
     /// The job, if it has changed.
@@ -180,14 +186,14 @@ async fn until_all_settled(
         let rest = open.split_off(open.len().min(PAGE_MAX));
         let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
         let live: Vec<JobJson> =
-            open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.is_settled()).collect();
+            open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.status.is_settled()).collect();
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, over): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
         for some in over.chunks(FINISHED_JOBS_PER_REQUEST) {
-            let mut jobs = fetch_jobs(context, some, "id,status,suspended,ops").await?;
+            let mut jobs = fetch_jobs(context, some, &[Field::Id, Field::Status, Field::Suspended, Field::Ops]).await?;
             for id in some {
                 let settled = match jobs.remove(id) {
-                    Some(job) if job.is_settled() => Ok(job),
+                    Some(job) if job.status.is_settled() => Ok(job),
                     // The job was just retried.
                     Some(_) => {
                         live_ids.push(*id);
@@ -210,7 +216,7 @@ async fn until_all_settled(
             report_at = Instant::now() + REPORT_INTERVAL;
         }
         if let Some(job) = live.first() {
-            let known = LastSeen { version: Some(job.version()), log_serial: None };
+            let known = LastSeen { version: Some(job.version), log_serial: None };
             let pause = if rest.is_empty() { BATCH_POLL_INTERVAL } else { Duration::ZERO };
             match poll_once(context, job.id(), known, pause).await {
                 // The next read reports a deleted job.
@@ -244,10 +250,14 @@ async fn report_with_output(
 }
 
 /// Reads the given jobs and omits missing jobs.
-async fn fetch_jobs(context: &CliContext, ids: &[u64], fields: &str) -> Result<HashMap<u64, JobJson>, CliError> {
-    let named = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-    let query = [("ids", named), ("fields", fields.to_owned()), ("limit", PAGE_MAX.to_string())];
-    let page: JobPage = context.read_between_polls("/v1/jobs", &query).await?;
+async fn fetch_jobs(context: &CliContext, ids: &[u64], fields: &[Field]) -> Result<HashMap<u64, JobJson>, CliError> {
+    let query = JobListQuery {
+        ids: Some(join_ids(ids)),
+        fields: Some(Field::join(fields)),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
+    let page = context.between_polls().read_job_page::<JobJson>(&query).await?;
     let found = page.jobs.into_iter().filter(|job| !job.missing);
     Ok(found.map(|job| (job.id(), job)).collect())
 }
@@ -276,9 +286,9 @@ pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson
     loop {
         let answer = poll_once(context, id, known, LONG_POLL_TIMEOUT).await?;
         let job = answer.job;
-        known.version = job.as_ref().map(JobJson::version).or(known.version);
+        known.version = job.as_ref().map(|job| job.version).or(known.version);
         match job {
-            Some(job) if job.is_settled() => return Ok(job),
+            Some(job) if job.status.is_settled() => return Ok(job),
             job => blockers.warn(context, id, job.as_ref()).await?,
         }
     }
@@ -287,7 +297,7 @@ pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson
 /// Finds out what keeps a job waiting.
 #[derive(Default)]
 pub struct BlockerLookup {
-    status: String,
+    status: JobStatus,
     /// The messages that were already printed.
     reported: BTreeSet<String>,
 }
@@ -295,12 +305,14 @@ pub struct BlockerLookup {
 impl BlockerLookup {
     /// Prints each reason for a potentially long wait once. `changed` is the job if it has changed.
     pub async fn warn(&mut self, context: &CliContext, id: u64, changed: Option<&JobJson>) -> Result<(), CliError> {
-        self.status = changed.map_or_else(|| std::mem::take(&mut self.status), |job| job.status().to_owned());
-        match (&*self.status, changed) {
-            ("blocked", _) => self.warn_of_buried(context, id).await,
+        if let Some(job) = changed {
+            self.status = job.status.clone();
+        }
+        match (&self.status, changed) {
+            (JobStatus::Blocked, _) => self.warn_of_buried(context, id).await,
             // Most queued jobs run soon. So the reason is printed only if the job has not changed during a whole poll.
-            ("queued", None) => self.warn_of_reasons(context, id).await,
-            ("delayed", None) => self.report_retry_time(context, id).await,
+            (JobStatus::Queued, None) => self.warn_of_reasons(context, id).await,
+            (JobStatus::Delayed, None) => self.report_retry_time(context, id).await,
             _ => Ok(()),
         }
     }
@@ -308,7 +320,7 @@ impl BlockerLookup {
     /// Checks the blockers each time, because the job itself does not change when one of them is buried.
     async fn warn_of_buried(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         // This response also lists blockers within a group.
-        let why: WhyResponse = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await?;
+        let why = context.between_polls().request(WhyJob(JobId(id))).send().await?;
         buried_blockers(&why.blocked_by)
             .for_each(|blocker| self.print_once(context, buried_blocker_message(id, blocker)));
         Ok(())
@@ -316,9 +328,8 @@ impl BlockerLookup {
 
     /// Reports when a delayed job is due, so that a user who follows a failed command sees the pending retry.
     async fn report_retry_time(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
-        let fields = [("fields", "status,ready_at".to_owned())];
-        let job: JobJson = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await?;
-        if let Some(at) = job.ready_at.filter(|_| job.status() == "delayed") {
+        let job = context.between_polls().read_job(id, &[Field::Status, Field::ReadyAt]).await?;
+        if let Some(at) = job.ready_at.filter(|_| job.status == JobStatus::Delayed) {
             self.print_once(context, format!("job {id} is waiting until {}", units::format_time(at)));
         }
         Ok(())
@@ -332,8 +343,7 @@ impl BlockerLookup {
     }
 
     async fn warn_of_reasons(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
-        let fields = [("fields", "wait_reasons".to_owned())];
-        let job: JobJson = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await?;
+        let job = context.between_polls().read_job(id, &[Field::WaitReasons]).await?;
         let reasons = job.wait_messages().join("; ");
         if !reasons.is_empty() {
             self.print_once(context, format!("job {id} is waiting: {reasons}"));
@@ -356,13 +366,15 @@ pub async fn poll_once(
         return Err(CliError::TimedOut(format!("timed out waiting for job {id}, which is still active")));
     }
     let poll = end.map_or(poll, |end| poll.min(end - now));
-    let mut query = vec![("timeout_ms", poll.as_millis().to_string())];
-    query.extend(known.version.map(|version| ("since", version.to_string())));
-    query.extend(known.log_serial.map(|serial| ("log_serial", serial.to_string())));
-    let path = path_with_query(&format!("/v1/jobs/{id}/wait"), &query);
+    let timeout_ms = Some(poll.as_millis() as u64);
+    let query = WaitQuery { since: known.version, log_serial: known.log_serial, fields: None, timeout_ms };
     let deadline = end.map_or(now + poll + UNREACHABLE_MAX, |_| context.deadline_between_polls());
-    let call = context.apply_consistency(Call::read(path, deadline).waiting(poll));
-    context.send_json(call).await
+    context
+        .request(WaitJob(JobId(id)))
+        .query(&query)
+        .map_call(|call| call.deadline(deadline).waiting(poll))
+        .send_as()
+        .await
 }
 
 /// Prints one finished job as a row.
@@ -370,11 +382,11 @@ fn report(context: &CliContext, job: &JobJson) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context
             .output
-            .json(&json!({ "id": job.id(), "status": job.status(), "exit_code": job.exit_code() }))?);
+            .json(&json!({ "id": job.id(), "status": job.status, "exit_code": job.exit_code() }))?);
     }
     if context.output.is_terminal() {
         return Ok(context.output.line(&describe_outcome(job))?);
     }
     let code = job.exit_code().map_or_else(|| "-".to_owned(), |code| code.to_string());
-    Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status().to_owned(), code]])?)
+    Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status.to_string(), code]])?)
 }

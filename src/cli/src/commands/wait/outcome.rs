@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use raftq_api::Suspension;
+use raftq_api::{JobStatus, Suspension};
 
 use crate::{
     error::ExitKind,
@@ -12,7 +12,10 @@ use crate::{
 
 /// Describes the job's outcome, including the cause if the command did not start.
 pub fn describe_outcome(job: &JobJson) -> String {
-    describe_with_status(job, if is_for_people() { vocabulary::state_name(job.status(), None) } else { job.status() })
+    describe_with_status(
+        job,
+        if is_for_people() { vocabulary::state_name(&job.status, None) } else { job.status.name() },
+    )
 }
 
 /// Logs keep the API's values, which scripts search for.
@@ -39,7 +42,11 @@ fn describe_with_status(job: &JobJson, status: &str) -> String {
 /// Suggests next steps for a buried job.
 fn next_step_hint(job: &JobJson) -> String {
     let id = job.id();
-    if job.status() == "buried" { format!(", then `raftq retry {id}` or `raftq cancel {id}`") } else { String::new() }
+    if job.status == JobStatus::Buried {
+        format!(", then `raftq retry {id}` or `raftq cancel {id}`")
+    } else {
+        String::new()
+    }
 }
 
 /// The maximum length of the last output line that a message quotes.
@@ -58,7 +65,7 @@ pub fn describe_failure(job: &JobJson) -> String {
     };
     let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
     let (id, last) = (job.id(), format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX));
-    let ended = if job.status() == "canceled" { "was canceled" } else { "has failed" };
+    let ended = if job.status == JobStatus::Canceled { "was canceled" } else { "has failed" };
     format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", next_step_hint(job))
 }
 

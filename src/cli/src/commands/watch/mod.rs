@@ -15,11 +15,13 @@ use std::{
     time::Duration,
 };
 
-use serde::Deserialize;
+use raftq_api::{
+    AttemptRecord, JobId, LogDoc, Written,
+    endpoints::{OutputQuery, OutputResponse, ShowOutput},
+};
 
 pub use self::filter::{LineMatcher, OutputFilter};
 use self::printer::AttemptPrinter;
-use raftq_api::{AttemptView, LogDoc, OpView, Written};
 
 use super::wait::{self, BlockerLookup, LastSeen};
 use crate::{
@@ -79,12 +81,12 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
         if let Some(job) = &job {
             follower.print_finished(context, job).await?;
         }
-        known.version = job.as_ref().map(JobJson::version).or(known.version);
+        known.version = job.as_ref().map(|job| job.version).or(known.version);
         if let Some(job) = &job {
-            poll = if matches!(job.status(), "running" | "canceling") { LIVE_POLL } else { wait::LONG_POLL_TIMEOUT };
+            poll = if job.status.is_executing() { LIVE_POLL } else { wait::LONG_POLL_TIMEOUT };
         }
         match job {
-            Some(job) if job.is_settled() && answer.log.len() < LOG_LINES_MAX => {
+            Some(job) if job.status.is_settled() && answer.log.len() < LOG_LINES_MAX => {
                 follower.report_omissions(context);
                 return report_outcome(context, &job);
             }
@@ -137,22 +139,12 @@ struct OutputFollower<'a> {
 /// How long to wait for a worker to fill a gap in a running command's output.
 const GAP_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Deserialize)]
-struct AttemptOutput {
-    op: u64,
-    attempt: u64,
-    /// Versions up to a4ce49b omit this field.
-    lease: Option<u64>,
-    complete: bool,
-    stdout: Option<String>,
-    stderr: Option<String>,
-    stdout_bytes: Option<u64>,
-    stderr_bytes: Option<u64>,
-}
+/// The output of one attempt. Versions up to a4ce49b omit its lease.
+struct AttemptOutput(OutputResponse);
 
 impl AttemptOutput {
     /// Extracts the output that a finished attempt's report retains.
-    fn from_record(op: u64, report: &AttemptView) -> Self {
+    fn from_record(op: u32, report: &AttemptRecord) -> Self {
         let (stdout, stderr) = (report.stdout.clone(), report.stderr.clone());
         // The byte count is unknown if the worker was lost.
         let is_seen = report.exit_code.is_some();
@@ -162,24 +154,38 @@ impl AttemptOutput {
         };
         let (stdout_bytes, stderr_bytes) = (total(&stdout), total(&stderr));
         let (attempt, lease) = (report.attempt, report.lease);
-        Self { op, attempt, lease, complete: true, stdout, stderr, stdout_bytes, stderr_bytes }
+        Self(OutputResponse {
+            op,
+            attempt,
+            lease,
+            complete: true,
+            stdout,
+            stderr,
+            stdout_bytes,
+            stderr_bytes,
+            ..OutputResponse::default()
+        })
     }
 
     fn attempt_ref(&self) -> AttemptRef {
-        AttemptRef { op: Some(self.op), number: Some(self.attempt), lease: self.lease }
+        AttemptRef {
+            op: Some(self.0.op.into()),
+            number: Some(self.0.attempt.into()),
+            lease: self.0.lease.map(|lease| lease.0),
+        }
     }
 
     /// Whether the leader may have more of this output.
     fn is_truncated(&self) -> bool {
-        let texts = [&self.stdout, &self.stderr];
+        let texts = [&self.0.stdout, &self.0.stderr];
         texts.into_iter().flatten().any(|text| !Written::kept(text).is_whole())
     }
 
     /// Returns the text in the response and the total number of bytes that the command has written.
     fn window(&self, name: StreamName) -> (&str, Option<u64>) {
         let (text, total) = match name {
-            StreamName::Stdout => (&self.stdout, self.stdout_bytes),
-            StreamName::Stderr => (&self.stderr, self.stderr_bytes),
+            StreamName::Stdout => (&self.0.stdout, self.0.stdout_bytes),
+            StreamName::Stderr => (&self.0.stderr, self.0.stderr_bytes),
         };
         (text.as_deref().unwrap_or(""), total)
     }
@@ -235,25 +241,28 @@ impl<'a> OutputFollower<'a> {
 
     /// Fetches all available output of the newest attempt. Returns `None` if the job was deleted.
     async fn fetch_output(&mut self, context: &CliContext, id: u64) -> Result<Option<AttemptOutput>, CliError> {
-        let path = format!("/v1/jobs/{id}/output");
+        let context = context.between_polls();
+        let read = async |all| {
+            context.request(ShowOutput(JobId(id))).query(&OutputQuery { all }).send().await.map(AttemptOutput)
+        };
         let is_refused = |failure: &CliError, code: &str| failure.rejection().is_some_and(|error| error.code == code);
         if !self.is_old {
-            match context.read_between_polls(&path, &[("all", "true".to_owned())]).await {
+            match read(true).await {
                 Err(failure) if is_refused(&failure, "invalid") => self.is_old = true,
                 Err(failure) if is_refused(&failure, "not_found") => return Ok(None),
                 answer => return answer.map(Some),
             }
         }
-        context.read_between_polls(&path, &[]).await.map(Some)
+        read(false).await.map(Some)
     }
 
     /// Prints the output of finished attempts that was not printed live.
     async fn print_finished(&mut self, context: &CliContext, job: &JobJson) -> Result<(), CliError> {
         self.newest = running_attempt(job);
-        let ops = job.ops.iter().enumerate();
+        let ops = (0..).zip(&job.ops);
         let attempts = ops.flat_map(|(index, op)| op.history.iter().map(move |report| (index, report)));
         let outputs: Vec<AttemptOutput> =
-            attempts.map(|(index, report)| AttemptOutput::from_record(index as u64, report)).collect();
+            attempts.map(|(index, report)| AttemptOutput::from_record(index, report)).collect();
         for stored in outputs {
             let of = stored.attempt_ref();
             if context.output.is_json() || self.ended.contains(&of.lease) {
@@ -262,7 +271,7 @@ impl<'a> OutputFollower<'a> {
             let asks_leader = stored.is_truncated() && self.is_without_files;
             let more = if asks_leader { self.fetch_output(context, job.id()).await? } else { None };
             let output =
-                more.filter(|more| more.complete && more.attempt_ref().sort_key(&of).is_eq()).unwrap_or(stored);
+                more.filter(|more| more.0.complete && more.attempt_ref().sort_key(&of).is_eq()).unwrap_or(stored);
             self.print(context, job.id(), of, &output).await?;
             self.finish_attempt(context, of.lease)?;
         }
@@ -292,16 +301,16 @@ impl<'a> OutputFollower<'a> {
         let before = printed.bytes();
         for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
             let (window, total) = output.window(name);
-            let is_uncounted = output.complete && total.is_none() && of.lease.is_some();
+            let is_uncounted = output.0.complete && total.is_none() && of.lease.is_some();
             let may_lack = printed.stream(name).has_gap(window, total) || is_uncounted;
             if !self.is_without_files && may_lack {
                 let stream = output_reader::OutputStream { job: id, of, name };
-                if print_stored_output(context, &stream, &mut printed, total, output.complete).await? {
+                if print_stored_output(context, &stream, &mut printed, total, output.0.complete).await? {
                     continue;
                 }
                 self.is_without_files = true;
             }
-            let news = printed.stream(name).new_part(window, total, output.complete);
+            let news = printed.stream(name).new_part(window, total, output.0.complete);
             printed.print(context, name, news.as_bytes())?;
         }
         let bytes = printed.bytes() - before;
@@ -329,9 +338,12 @@ impl<'a> OutputFollower<'a> {
 
 /// Returns the job's running attempt.
 fn running_attempt(job: &JobJson) -> Option<AttemptRef> {
-    let runs = |op: &OpView| matches!(op.status.as_deref(), Some("running" | "canceling"));
-    let (index, op) = job.ops.iter().enumerate().find(|(_, op)| runs(op))?;
-    Some(AttemptRef { op: Some(index as u64), number: op.attempts, lease: op.lease })
+    let op = job.ops.iter().find(|op| op.status.is_executing())?;
+    Some(AttemptRef {
+        op: Some(op.index.into()),
+        number: Some(op.attempts.into()),
+        lease: op.lease.map(|lease| lease.0),
+    })
 }
 
 /// Prints new output from the nodes' files. Returns false if the nodes do not store output files.

@@ -3,32 +3,24 @@
 
 use std::time::Duration;
 
-use raftq_api::QueueView;
-use serde::Deserialize;
+use raftq_api::{JobStatus, QueueView, endpoints::ListQueues};
 
 use crate::context::CliContext;
 
 /// The timeout is short so that the report does not delay the exit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const WAITING: [&str; 3] = ["queued", "delayed", "blocked"];
-
-#[derive(Deserialize)]
-struct QueuesResponse {
-    queues: Vec<QueueView>,
-}
 
 pub async fn warn_waiting_jobs(context: &CliContext, served: &[String]) {
     // The report is optional, so ignore read errors.
-    if let Ok(Ok(QueuesResponse { queues })) =
-        tokio::time::timeout(REQUEST_TIMEOUT, context.read("/v1/queues", &[])).await
-    {
-        waiting_job_warnings(&queues, served).iter().for_each(|sentence| context.output.note(sentence));
+    if let Ok(Ok(list)) = tokio::time::timeout(REQUEST_TIMEOUT, context.request(ListQueues).send()).await {
+        waiting_job_warnings(&list.queues, served).iter().for_each(|sentence| context.output.note(sentence));
     }
 }
 
 fn waiting_job_warnings(queues: &[QueueView], served: &[String]) -> Vec<String> {
     let sentence = |queue: &QueueView| {
-        let left = WAITING.into_iter().filter_map(|status| Some((*queue.counts.get(status)?, status)));
+        let left =
+            JobStatus::WAITING.into_iter().filter_map(|status| Some((*queue.counts.get(status.name())?, status)));
         let left: Vec<_> = left.filter(|(count, _)| *count > 0).collect();
         let jobs = if left.iter().map(|(count, _)| count).sum::<u64>() == 1 { "job" } else { "jobs" };
         let left = left.iter().map(|(count, status)| format!("{count} {status}")).collect::<Vec<_>>().join(", ");

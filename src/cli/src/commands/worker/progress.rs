@@ -2,8 +2,7 @@
 
 use std::{cell::RefCell, io::IsTerminal};
 
-use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, OpView};
-
+use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, OpRecord, UserJson};
 use raftq_client::Client;
 use raftq_types::fail_reason;
 use raftq_worker::remote::Observer;
@@ -68,8 +67,13 @@ impl Observer for ProgressPrinter {
 }
 
 fn command(claimed: &ClaimedJob) -> String {
-    let op: OpView = serde_json::to_value(&claimed.op).and_then(serde_json::from_value).unwrap_or_default();
-    table::command(&[op])
+    let Some(op) = claimed.op.clone() else { return String::new() };
+    table::command(&[OpRecord {
+        kind: op.kind.to_string(),
+        args: UserJson(op.args),
+        body: op.body,
+        ..OpRecord::default()
+    }])
 }
 
 /// Whether the worker returns a job that never started, such as a prefetched job that found no slot.

@@ -1,0 +1,93 @@
+//! The changes that commands make to jobs, and the request for each change.
+
+use raftq_api::{
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobStatus, PriorityRequest,
+    endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, SetPriority},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::{context::CliContext, error::CliError, requests::job_json::JobJson};
+
+/// A change to a job. It serializes as the `do` field of a bulk request.
+#[derive(Serialize)]
+#[serde(tag = "verb", rename_all = "lowercase")]
+pub enum Operation {
+    Archive,
+    Bury(BuryRequest),
+    Cancel(CancelRequest),
+    Delete,
+    Edit(EditRequest),
+    Kick,
+    Priority(PriorityRequest),
+    Retry,
+    Unhold,
+}
+
+/// The result of an operation for one job, from either the job's own route or the bulk route.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct OperationResult {
+    pub job: Option<JobJson>,
+    pub changed: Option<bool>,
+    /// The other jobs that a cancel also ended.
+    pub dependents: Vec<JobId>,
+}
+
+impl Operation {
+    /// Returns whether only the bulk route has this operation.
+    pub fn is_bulk_only(&self) -> bool {
+        matches!(self, Self::Retry | Self::Unhold)
+    }
+
+    /// Returns the request that applies the operation to the jobs that `select` describes.
+    pub fn bulk_request(&self, select: Map<String, Value>) -> BulkRequest {
+        let Value::Object(action) = json!(self) else { unreachable!("a tagged enum serializes as an object") };
+        BulkRequest { act: BulkDo::With(action), select, limit: None, after: None, dry_run: false }
+    }
+
+    /// Applies the operation to one job. Panics if the operation is [bulk-only](Self::is_bulk_only).
+    pub async fn send(&self, context: &CliContext, id: JobId) -> Result<OperationResult, CliError> {
+        let call = match self {
+            Self::Archive => context.request(ArchiveJob(id)).into_call(),
+            Self::Bury(request) => context.request(BuryJob(id)).body(request).into_call(),
+            Self::Cancel(request) => context.request(CancelJob(id)).body(request).into_call(),
+            Self::Delete => context.request(DeleteJob(id)).into_call(),
+            Self::Edit(request) => context.request(EditJob(id)).body(request).into_call(),
+            Self::Kick => context.request(KickJob(id)).into_call(),
+            Self::Priority(request) => context.request(SetPriority(id)).body(request).into_call(),
+            Self::Retry | Self::Unhold => unreachable!("only the bulk route has this operation"),
+        };
+        context.send_json(call?).await
+    }
+}
+
+impl OperationResult {
+    /// Returns the job's status after the operation, if the node reported it.
+    pub fn status(&self) -> Option<&JobStatus> {
+        self.job.as_ref().map(|job| &job.status)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftq_api::Priority;
+
+    use super::*;
+
+    #[test]
+    fn bulk_request_puts_the_arguments_beside_the_verb() {
+        let cancel = CancelRequest { kill: true, ..CancelRequest::default() };
+        for (operation, expected) in [
+            (Operation::Unhold, json!({ "verb": "unhold" })),
+            (Operation::Bury(BuryRequest::default()), json!({ "verb": "bury" })),
+            (Operation::Cancel(cancel), json!({ "verb": "cancel", "kill": true, "after_op": false })),
+            (
+                Operation::Priority(PriorityRequest { priority: Priority(-5) }),
+                json!({ "verb": "priority", "priority": -5 }),
+            ),
+        ] {
+            assert_eq!(json!(operation.bulk_request(Map::new()))["do"], expected);
+        }
+    }
+}
