@@ -75,7 +75,7 @@ pub struct AuthRequest {
 }
 
 /// POST /v1/session
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LoginRequest {
     pub token: Box<str>,

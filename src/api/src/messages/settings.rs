@@ -38,7 +38,7 @@ pub struct LimitView {
 }
 
 /// PUT /v1/policy: an absent field leaves its setting as it is, and `null` means never.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PolicyRequest {
     pub live_jobs_max: Option<u64>,
