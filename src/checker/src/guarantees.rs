@@ -36,42 +36,45 @@ const DEADLINE_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// # Errors
 /// Returns the first violated guarantee and the evidence.
-pub fn check_guarantees(told: &Observations) -> CheckResult {
-    if let Some(fault) = told.faults.first() {
+pub fn check_guarantees(observations: &Observations) -> CheckResult {
+    if let Some(fault) = observations.faults.first() {
         return Err(fault.clone());
     }
-    GUARANTEES.iter().try_for_each(|(name, holds)| holds(told).map_err(|what| format!("{name}: {what}")))
+    GUARANTEES.iter().try_for_each(|(name, holds)| holds(observations).map_err(|what| format!("{name}: {what}")))
 }
 
-fn p01_acknowledged_jobs_exist(told: &Observations) -> CheckResult {
-    match missing_jobs(told).find(|(_, has_ended)| !has_ended) {
-        Some((id, _)) => Err(format!("job {id} was acknowledged and is gone: {:?}", told.jobs[&id])),
+fn p01_acknowledged_jobs_exist(observations: &Observations) -> CheckResult {
+    match missing_jobs(observations).find(|(_, has_ended)| !has_ended) {
+        Some((id, _)) => Err(format!("job {id} was acknowledged and is gone: {:?}", observations.jobs[&id])),
         None => Ok(()),
     }
 }
 
-fn p08_finished_jobs_stay_readable(told: &Observations) -> CheckResult {
-    match missing_jobs(told).find(|(_, has_ended)| *has_ended) {
-        Some((id, _)) => Err(format!("job {id} has ended and is gone: {:?}", told.jobs[&id])),
+fn p08_finished_jobs_stay_readable(observations: &Observations) -> CheckResult {
+    match missing_jobs(observations).find(|(_, has_ended)| *has_ended) {
+        Some((id, _)) => Err(format!("job {id} has ended and is gone: {:?}", observations.jobs[&id])),
         None => Ok(()),
     }
 }
 
 /// Returns the acknowledged jobs that a read did not find and that no client could have deleted, along with whether
 /// each job had finished.
-fn missing_jobs(told: &Observations) -> impl Iterator<Item = (JobId, bool)> {
-    let reads = told.jobs.iter().flat_map(|(id, calls)| calls.iter().map(move |read| (*id, calls, read)));
+fn missing_jobs(observations: &Observations) -> impl Iterator<Item = (JobId, bool)> {
+    let reads = observations.jobs.iter().flat_map(|(id, calls)| calls.iter().map(move |read| (*id, calls, read)));
     reads.filter(|(.., read)| read.call.outcome == Some(CallOutcome::Is(None))).filter_map(|(id, calls, read)| {
         let before =
             |timed: &&TimedCall<JobCall>| timed.ended < read.begun && timed.call.outcome == Some(CallOutcome::Done);
-        let done = |ask: fn(Operation) -> bool| calls.iter().filter(before).any(|timed| ask(timed.call.ask));
+        let done =
+            |operation: fn(Operation) -> bool| calls.iter().filter(before).any(|timed| operation(timed.call.operation));
         let is_deletion = |timed: &TimedCall<JobCall>| {
-            timed.call.ask == Operation::Delete
+            timed.call.operation == Operation::Delete
                 && timed.begun < read.ended
                 && timed.call.outcome != Some(CallOutcome::Refused)
         };
-        let is_missing = done(|ask| ask == Operation::Submit) && !calls.iter().any(is_deletion);
-        is_missing.then(|| (id, done(|ask| matches!(ask, Operation::Cancel | Operation::End(_, FinishKind::Success)))))
+        let is_missing = done(|operation| operation == Operation::Submit) && !calls.iter().any(is_deletion);
+        is_missing.then(|| {
+            (id, done(|operation| matches!(operation, Operation::Cancel | Operation::End(_, FinishKind::Success))))
+        })
     })
 }
 
@@ -98,33 +101,37 @@ fn check_increasing(what: &str, given: &[TimedCall<u64>], elsewhere: impl Iterat
 }
 
 /// Returns the numbers issued to the calls that `number` selects.
-fn issued_numbers(told: &Observations, number: impl Fn(JobId, Operation) -> Option<u64>) -> Vec<TimedCall<u64>> {
-    let calls = told.jobs.iter().flat_map(|(id, calls)| calls.iter().map(|timed| (*id, timed)));
+fn issued_numbers(
+    observations: &Observations,
+    number: impl Fn(JobId, Operation) -> Option<u64>,
+) -> Vec<TimedCall<u64>> {
+    let calls = observations.jobs.iter().flat_map(|(id, calls)| calls.iter().map(|timed| (*id, timed)));
     let given = |(id, timed): (JobId, &TimedCall<JobCall>)| {
-        Some(TimedCall { begun: timed.begun, ended: timed.ended, call: number(id, timed.call.ask)? })
+        Some(TimedCall { begun: timed.begun, ended: timed.ended, call: number(id, timed.call.operation)? })
     };
     calls.filter_map(given).collect()
 }
 
-fn p02_ids_increase(told: &Observations) -> CheckResult {
-    let submitted = issued_numbers(told, |id, ask| (ask == Operation::Submit).then_some(id.0));
-    check_increasing("job", &submitted, told.restored.iter().map(|(job, _)| job.0))
+fn p02_ids_increase(observations: &Observations) -> CheckResult {
+    let submitted = issued_numbers(observations, |id, operation| (operation == Operation::Submit).then_some(id.0));
+    check_increasing("job", &submitted, observations.restored.iter().map(|(job, _)| job.0))
 }
 
-fn p03_leases_increase(told: &Observations) -> CheckResult {
-    let granted = issued_numbers(told, |_, ask| match ask {
+fn p03_leases_increase(observations: &Observations) -> CheckResult {
+    let granted = issued_numbers(observations, |_, operation| match operation {
         Operation::Grant(lease) => Some(lease.0),
         _ => None,
     });
-    check_increasing("lease", &granted, told.restored.iter().map(|(_, lease)| lease.0))
+    check_increasing("lease", &granted, observations.restored.iter().map(|(_, lease)| lease.0))
 }
 
-fn p04_canceled_jobs_never_start(told: &Observations) -> CheckResult {
-    for (id, calls) in &told.jobs {
-        let canceled = calls.iter().filter(|timed| timed.call.ask == Operation::Cancel);
+fn p04_canceled_jobs_never_start(observations: &Observations) -> CheckResult {
+    for (id, calls) in &observations.jobs {
+        let canceled = calls.iter().filter(|timed| timed.call.operation == Operation::Cancel);
         for cancel in canceled.filter(|timed| timed.call.outcome == Some(CallOutcome::Done)) {
-            let kicked = calls.iter().any(|timed| timed.call.ask == Operation::Kick && timed.ended > cancel.begun);
-            let started = |timed: &TimedCall<JobCall>| matches!(timed.call.ask, Operation::Grant(_));
+            let kicked =
+                calls.iter().any(|timed| timed.call.operation == Operation::Kick && timed.ended > cancel.begun);
+            let started = |timed: &TimedCall<JobCall>| matches!(timed.call.operation, Operation::Grant(_));
             if !kicked && calls.iter().any(|timed| started(timed) && timed.begun > cancel.ended) {
                 return Err(format!("job {id} was canceled and started: {calls:?}"));
             }
@@ -133,19 +140,19 @@ fn p04_canceled_jobs_never_start(told: &Observations) -> CheckResult {
     Ok(())
 }
 
-fn p05_drain_holds(told: &Observations) -> CheckResult {
+fn p05_drain_holds(observations: &Observations) -> CheckResult {
     let step = |is_open: &bool, call: &DrainOperation| match call {
         DrainOperation::Submit { accepted } => (accepted == is_open).then_some(*is_open),
         DrainOperation::Drain(drained) => Some(!drained),
     };
-    match is_linearizable(true, &told.door, step) {
+    match is_linearizable(true, &observations.drain_calls, step) {
         true => Ok(()),
-        false => Err(format!("a drain did not hold, or held too long: {:?}", told.door)),
+        false => Err(format!("a drain did not hold, or held too long: {:?}", observations.drain_calls)),
     }
 }
 
-fn p06_each_job_is_one_register(told: &Observations) -> CheckResult {
-    for (id, calls) in told.jobs.iter().filter(|(id, _)| told.is_mutable(**id)) {
+fn p06_each_job_is_one_register(observations: &Observations) -> CheckResult {
+    for (id, calls) in observations.jobs.iter().filter(|(id, _)| observations.is_mutable(**id)) {
         if !is_linearizable(JobModel::default(), calls, JobModel::step) {
             let mut calls = calls.clone();
             calls.sort_by_key(|timed| timed.begun);
@@ -156,47 +163,49 @@ fn p06_each_job_is_one_register(told: &Observations) -> CheckResult {
 }
 
 /// Submitters retry until they get a response, so a job unknown to every submitter is a duplicate created by a retry.
-fn p07_retries_apply_once(told: &Observations) -> CheckResult {
-    if let Some([first, again]) = told.repeats.iter().find(|[first, again]| first != again) {
+fn p07_retries_apply_once(observations: &Observations) -> CheckResult {
+    if let Some([first, again]) = observations.repeats.iter().find(|[first, again]| first != again) {
         return Err(format!("a write was answered with {first:?}, and repeated with {again:?}"));
     }
     let is_unknown = |calls: &[TimedCall<JobCall>]| {
         let is_there = |timed: &TimedCall<JobCall>| !matches!(timed.call.outcome, Some(CallOutcome::Is(None)));
-        calls.iter().any(is_there) && calls.iter().all(|timed| timed.call.ask != Operation::Submit)
+        calls.iter().any(is_there) && calls.iter().all(|timed| timed.call.operation != Operation::Submit)
     };
-    match told.jobs.iter().find(|(_, calls)| is_unknown(calls)) {
+    match observations.jobs.iter().find(|(_, calls)| is_unknown(calls)) {
         Some((id, calls)) => Err(format!("no submitter was told of job {id}: {calls:?}")),
         None => Ok(()),
     }
 }
 
-fn p09_members_agree(told: &Observations) -> CheckResult {
-    let mut held = told.members.values();
+fn p09_members_agree(observations: &Observations) -> CheckResult {
+    let mut held = observations.members.values();
     let first = held.next();
     match held.all(|other| Some(other) == first) {
         true => Ok(()),
-        false => Err(format!("members at the same index hold different rows: {:?}", told.members)),
+        false => Err(format!("members at the same index hold different rows: {:?}", observations.members)),
     }
 }
 
 /// Checks that no job starts before it is due, and that each lease lasts until its holder closes it or it expires. Most
 /// leases are longer than the history.
-fn p10_nothing_fires_early(told: &Observations) -> CheckResult {
-    for (id, calls) in &told.jobs {
-        let grants = calls.iter().filter_map(|timed| Some((lease(timed.call.ask)?, timed.begun, timed.ended)));
+fn p10_nothing_fires_early(observations: &Observations) -> CheckResult {
+    for (id, calls) in &observations.jobs {
+        let grants = calls.iter().filter_map(|timed| Some((lease(timed.call.operation)?, timed.begun, timed.ended)));
         let mut grants: Vec<_> = grants.collect();
         grants.sort_unstable();
-        if let (Some((.., at)), Some(due)) = (grants.first(), told.due.get(id))
+        if let (Some((.., at)), Some(due)) = (grants.first(), observations.due.get(id))
             && at < due
         {
             return Err(format!("job {id} was granted at {at} µs, and due at {due} µs"));
         }
         for pair in grants.windows(2) {
             let [(lease, begun, _), (next, _, at)] = pair else { continue };
-            if told.lent.get(lease).is_some_and(|lent| begun + lent <= *at) {
+            if observations.abandoned_leases.get(lease).is_some_and(|abandoned_leases| begun + abandoned_leases <= *at)
+            {
                 continue;
             }
-            let ends = |timed: &&TimedCall<JobCall>| matches!(timed.call.ask, Operation::End(of, _) if of == *lease);
+            let ends =
+                |timed: &&TimedCall<JobCall>| matches!(timed.call.operation, Operation::End(of, _) if of == *lease);
             let may_have =
                 |timed: &TimedCall<JobCall>| timed.begun < *at && timed.call.outcome != Some(CallOutcome::Refused);
             if !calls.iter().filter(ends).any(may_have) {
@@ -207,15 +216,15 @@ fn p10_nothing_fires_early(told: &Observations) -> CheckResult {
     Ok(())
 }
 
-fn lease(ask: Operation) -> Option<LeaseId> {
-    match ask {
+fn lease(operation: Operation) -> Option<LeaseId> {
+    match operation {
         Operation::Grant(lease) => Some(lease),
         _ => None,
     }
 }
 
-fn p11_responses_meet_deadlines(told: &Observations) -> CheckResult {
-    match told.waits.iter().find(|wait| wait.took > wait.allowed + DEADLINE_TOLERANCE) {
+fn p11_responses_meet_deadlines(observations: &Observations) -> CheckResult {
+    match observations.waits.iter().find(|wait| wait.took > wait.allowed + DEADLINE_TOLERANCE) {
         Some(ResponseTime { allowed, took }) => {
             Err(format!("a node had {allowed:?} to answer or refuse, and took {took:?}"))
         }
@@ -224,14 +233,14 @@ fn p11_responses_meet_deadlines(told: &Observations) -> CheckResult {
 }
 
 /// Checks that the jobs of crashed workers are waiting for a retry or an operator once their leases have expired.
-fn p12_no_job_is_forgotten(told: &Observations) -> CheckResult {
+fn p12_no_job_is_forgotten(observations: &Observations) -> CheckResult {
     let last_read = |id: &JobId| {
-        let reads = told.jobs.get(id)?.iter().filter(|timed| timed.call.ask == Operation::Read);
+        let reads = observations.jobs.get(id)?.iter().filter(|timed| timed.call.operation == Operation::Read);
         reads.max_by_key(|timed| timed.begun)?.call.outcome
     };
     let held = [Status::Reserved, Status::Running, Status::Canceling].map(|status| Some(CallOutcome::Is(Some(status))));
-    match told.mortal.iter().find(|id| held.contains(&last_read(id))) {
-        Some(id) => Err(format!("the worker of job {id} is dead, and nobody gets it: {:?}", told.jobs[id])),
+    match observations.abandoned_jobs.iter().find(|id| held.contains(&last_read(id))) {
+        Some(id) => Err(format!("the worker of job {id} is dead, and nobody gets it: {:?}", observations.jobs[id])),
         None => Ok(()),
     }
 }

@@ -23,7 +23,7 @@ use super::linearizability::TimedCall;
 pub struct History {
     begun: Instant,
     newest: AtomicU64,
-    told: Mutex<Observations>,
+    observations: Mutex<Observations>,
 }
 
 /// The start and completion times of a call. The completion time is [`super::NEVER_COMPLETED`] if the outcome is
@@ -33,13 +33,13 @@ pub type CallSpan = (u64, u64);
 #[derive(Debug, Default)]
 pub struct Observations {
     pub jobs: BTreeMap<JobId, Vec<TimedCall<JobCall>>>,
-    pub door: Vec<TimedCall<DrainOperation>>,
+    pub drain_calls: Vec<TimedCall<DrainOperation>>,
     /// The earliest allowed start of each delayed or scheduled job. Clients do not modify these jobs.
     pub due: BTreeMap<JobId, u64>,
     /// Jobs claimed only by workers that crash immediately. Clients do not modify these jobs.
-    pub mortal: BTreeSet<JobId>,
+    pub abandoned_jobs: BTreeSet<JobId>,
     /// The leases of the crashed workers, with their minimum durations in µs.
-    pub lent: BTreeMap<LeaseId, u64>,
+    pub abandoned_leases: BTreeMap<LeaseId, u64>,
     /// A job and a lease of each cluster that was restored from this one.
     pub restored: Vec<(JobId, LeaseId)>,
     /// Both responses to each write that was retried with the same idempotency key.
@@ -61,7 +61,7 @@ pub struct ResponseTime {
 /// A call and its outcome, if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobCall {
-    pub ask: Operation,
+    pub operation: Operation,
     pub outcome: Option<CallOutcome>,
 }
 
@@ -117,7 +117,7 @@ impl CallOutcome {
 
 impl Default for History {
     fn default() -> Self {
-        Self { begun: Instant::now(), newest: AtomicU64::new(0), told: Mutex::default() }
+        Self { begun: Instant::now(), newest: AtomicU64::new(0), observations: Mutex::default() }
     }
 }
 
@@ -131,7 +131,7 @@ impl History {
     }
 
     pub fn observations(&self) -> MutexGuard<'_, Observations> {
-        self.told.lock().expect("no holder of this lock panics")
+        self.observations.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -140,19 +140,19 @@ impl Observations {
         &mut self,
         id: JobId,
         (begun, ended): CallSpan,
-        ask: Operation,
+        operation: Operation,
         outcome: Option<CallOutcome>,
     ) {
-        self.jobs.entry(id).or_default().push(TimedCall { begun, ended, call: JobCall { ask, outcome } });
+        self.jobs.entry(id).or_default().push(TimedCall { begun, ended, call: JobCall { operation, outcome } });
     }
 
     /// Returns whether clients can modify this job during its lifetime.
     pub fn is_mutable(&self, id: JobId) -> bool {
-        !self.due.contains_key(&id) && !self.mortal.contains(&id)
+        !self.due.contains_key(&id) && !self.abandoned_jobs.contains(&id)
     }
 
     pub fn record_drain_call(&mut self, (begun, ended): CallSpan, call: DrainOperation) {
-        self.door.push(TimedCall { begun, ended, call });
+        self.drain_calls.push(TimedCall { begun, ended, call });
     }
 }
 
@@ -182,7 +182,7 @@ enum JobPhase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum BuryCause {
     Failed,
-    PutAside,
+    OnHold,
     /// Either cause is possible, because the feature level at the time of the bury is uncertain.
     Either,
 }
@@ -192,28 +192,28 @@ impl JobModel {
     pub fn step(&self, call: &JobCall) -> Option<Self> {
         // Since feature level 9, burying a failed job puts it on hold. At earlier levels, the call has no effect.
         if let (Operation::Bury(level), JobPhase::Buried(cause @ (BuryCause::Failed | BuryCause::Either))) =
-            (call.ask, self.phase)
+            (call.operation, self.phase)
         {
             let is_new = level.rules().failed_jobs_can_be_held;
             let cause = match call.outcome {
                 Some(CallOutcome::Same) if !is_new => cause,
-                Some(CallOutcome::Same) if cause == BuryCause::Either => BuryCause::PutAside,
-                Some(CallOutcome::Done) => BuryCause::PutAside,
-                None if is_new => BuryCause::PutAside,
+                Some(CallOutcome::Same) if cause == BuryCause::Either => BuryCause::OnHold,
+                Some(CallOutcome::Done) => BuryCause::OnHold,
+                None if is_new => BuryCause::OnHold,
                 None => BuryCause::Either,
                 Some(_) => return None,
             };
             return Some(Self { phase: JobPhase::Buried(cause), ..*self });
         }
-        let (next, outcome) = self.apply(call.ask)?;
+        let (next, outcome) = self.apply(call.operation)?;
         call.outcome.is_none_or(|known| known == outcome).then_some(next)
     }
 
-    fn apply(&self, ask: Operation) -> Option<(Self, CallOutcome)> {
+    fn apply(&self, operation: Operation) -> Option<(Self, CallOutcome)> {
         use JobPhase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
         let to = |phase| Some((Self { phase, ..*self }, CallOutcome::Done));
         let same = |outcome| Some((*self, outcome));
-        match (ask, self.phase) {
+        match (operation, self.phase) {
             (Operation::Read, phase) => same(CallOutcome::Is(phase.status())),
             (Operation::Submit, Absent) => to(Waiting),
             (Operation::Grant(lease), Waiting) => to(Held(lease)),
@@ -227,7 +227,7 @@ impl JobModel {
             (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
             (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
             (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),
-            (Operation::Bury(level), Waiting) if level.rules().holds => to(Buried(BuryCause::PutAside)),
+            (Operation::Bury(level), Waiting) if level.rules().holds => to(Buried(BuryCause::OnHold)),
             (Operation::Bury(_), Waiting) => to(Buried(BuryCause::Either)),
             (Operation::Bury(_), Buried(_)) => same(CallOutcome::Same),
             (Operation::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, CallOutcome::Done)),
@@ -280,7 +280,7 @@ mod tests {
 
     /// Returns whether two buries of a job buried for `cause` can have these outcomes.
     fn are_bury_outcomes_possible(cause: BuryCause, level: u32, outcomes: [CallOutcome; 2]) -> bool {
-        let bury = |outcome| JobCall { ask: Operation::Bury(FeatureLevel(level)), outcome: Some(outcome) };
+        let bury = |outcome| JobCall { operation: Operation::Bury(FeatureLevel(level)), outcome: Some(outcome) };
         let job = JobModel { phase: JobPhase::Buried(cause), ..JobModel::default() };
         outcomes.into_iter().try_fold(job, |job, outcome| job.step(&bury(outcome))).is_some()
     }
@@ -296,8 +296,8 @@ mod tests {
                 && !are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Done])
         );
         assert!(
-            are_bury_outcomes_possible(BuryCause::PutAside, 9, [Same, Same])
-                && !are_bury_outcomes_possible(BuryCause::PutAside, 9, [Done, Same])
+            are_bury_outcomes_possible(BuryCause::OnHold, 9, [Same, Same])
+                && !are_bury_outcomes_possible(BuryCause::OnHold, 9, [Done, Same])
         );
     }
 }

@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn utf8_error_identifies_latin1_byte() {
         assert_eq!(utf8_error_message("caf\u{e9}".as_bytes()), None);
-        let told = utf8_error_message(b"caf\xe9").unwrap_or_default();
-        assert!(told.starts_with("byte 0xe9 (`\u{e9}` in Latin-1) is not valid UTF-8"), "{told}");
+        let message = utf8_error_message(b"caf\xe9").unwrap_or_default();
+        assert!(message.starts_with("byte 0xe9 (`\u{e9}` in Latin-1) is not valid UTF-8"), "{message}");
     }
 }

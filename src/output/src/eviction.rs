@@ -123,14 +123,14 @@ impl OutputStore {
         // Each piece requests slightly more than its length from `evict_for_write`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
         let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
-        let mut room = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
+        let mut free_bytes = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
         let mut cursor = EvictionCursor::default();
-        while room < needed {
+        while free_bytes < needed {
             let older = self.next_victim(&cursor).filter(|(_, usage)| usage.written_ms < copy.written_ms);
             let Some((victim, usage)) = older else { return false };
             cursor.after = Some((usage.written_ms, victim));
             if victim != run {
-                room = room.saturating_add(usage.disk_bytes);
+                free_bytes = free_bytes.saturating_add(usage.disk_bytes);
             }
         }
         true

@@ -13,7 +13,7 @@ impl OutputStore {
     /// Moves all output into a subdirectory, and returns its path. This is for a node that belongs to no cluster yet,
     /// because the next cluster reuses the same job IDs. The files are not deleted, because they may belong to a
     /// cluster that is about to be restored.
-    pub fn move_aside(&self) -> io::Result<Option<PathBuf>> {
+    pub fn quarantine(&self) -> io::Result<Option<PathBuf>> {
         let groups = layout::list_group_dirs(self.root())?;
         if groups.is_empty() {
             return Ok(None);
@@ -38,18 +38,18 @@ mod tests {
     use crate::{AttemptId, OutputLimits, Stream};
 
     #[test]
-    fn foreign_cluster_output_is_moved_aside_and_restorable() {
+    fn foreign_cluster_output_is_quarantined_and_restorable() {
         let directory = TempDir::new().expect("a directory");
         let outputs = OutputStore::new(directory.path().join("output"), OutputLimits::default());
-        assert_eq!(outputs.move_aside().expect("nothing to do"), None);
+        assert_eq!(outputs.quarantine().expect("nothing to do"), None);
         let run = AttemptId { job: JobId(1), lease: LeaseId(1) };
-        let text = || outputs.read(run, Stream::Stdout, 0, 100).expect("readable").map(|piece| piece.bytes);
+        let text = || outputs.read(run, Stream::Stdout, 0, 100).expect("readable").map(|chunk| chunk.bytes);
         for (number, written) in ["the first", "second"].into_iter().enumerate() {
             outputs.put(run, Stream::Stdout, 0, written.as_bytes()).expect("kept");
             assert_eq!(text().as_deref(), Some(written.as_bytes()));
             outputs.close_attempt(run);
             let place = outputs.root().join(format!("earlier-{}", number + 1));
-            assert_eq!(outputs.move_aside().expect("moved"), Some(place));
+            assert_eq!(outputs.quarantine().expect("moved"), Some(place));
             assert_eq!((text(), outputs.attempts()), (None, Vec::new()));
         }
         fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");

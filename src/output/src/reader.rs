@@ -23,7 +23,7 @@ impl OutputStore {
             match self.read_listed(run, stream, from, most as u64) {
                 // A writer renamed or dropped a segment after the listing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                piece => return Ok(piece?.map(|piece| OutputChunk { is_open, ..piece })),
+                chunk => return Ok(chunk?.map(|chunk| OutputChunk { is_open, ..chunk })),
             }
         }
     }
@@ -63,13 +63,13 @@ impl OutputStore {
         }
         segments.retain(|segment| self.is_usable(segment));
         loop {
-            let Some(piece) = locate(&segments, from) else { return Ok(None) };
+            let Some(chunk) = locate(&segments, from) else { return Ok(None) };
             let next = segments.iter().position(|segment| segment.end() > from);
-            let Some(next) = next.filter(|_| most > 0) else { return Ok(Some(piece)) };
+            let Some(next) = next.filter(|_| most > 0) else { return Ok(Some(chunk)) };
             let segment = &segments[next];
-            let (start, length) = (piece.begins - segment.name.offset, most.min(segment.end() - piece.begins));
+            let (start, length) = (chunk.begins - segment.name.offset, most.min(segment.end() - chunk.begins));
             if let Some(bytes) = self.verifier.read(segment, start, length)? {
-                return Ok(Some(OutputChunk { bytes, ..piece }));
+                return Ok(Some(OutputChunk { bytes, ..chunk }));
             }
             self.index().mark_corrupt(run);
             segments.remove(next);

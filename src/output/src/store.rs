@@ -252,7 +252,7 @@ impl OutputStore {
 
     /// Counts a piece that [`Self::put`] has just rejected as lost, if the store is full and already holds part of the
     /// run. Returns whether it did.
-    pub(super) fn drop_if_full(&self, run: AttemptId, stream: Stream, piece: Range<u64>) -> bool {
+    pub(super) fn drop_if_full(&self, run: AttemptId, stream: Stream, chunk: Range<u64>) -> bool {
         let mut writers = self.write_lock();
         let Some(state) = writers.get_mut(&run) else { return false };
         let is_full = state.failure.as_ref().is_some_and(|failure| failure.kind == io::ErrorKind::StorageFull);
@@ -260,8 +260,8 @@ impl OutputStore {
             return false;
         }
         let dropped_to = &mut state.dropped_to[stream as usize];
-        self.record_lost_bytes(piece.end.saturating_sub(piece.start.max(*dropped_to)));
-        *dropped_to = piece.end.max(*dropped_to);
+        self.record_lost_bytes(chunk.end.saturating_sub(chunk.start.max(*dropped_to)));
+        *dropped_to = chunk.end.max(*dropped_to);
         self.index().touch(run);
         true
     }

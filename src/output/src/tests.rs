@@ -29,15 +29,15 @@ fn numbered(number: u64) -> AttemptId {
 /// Everything that is stored, with the size of each gap in brackets.
 fn text(outputs: &OutputStore, run: AttemptId, stream: Stream) -> String {
     let (mut text, mut at) = (String::new(), 0);
-    while let Some(piece) = outputs.read(run, stream, at, 7).expect("readable") {
-        if piece.begins > at {
-            text += &format!("[{}]", piece.begins - at);
+    while let Some(chunk) = outputs.read(run, stream, at, 7).expect("readable") {
+        if chunk.begins > at {
+            text += &format!("[{}]", chunk.begins - at);
         }
-        if piece.bytes.is_empty() {
+        if chunk.bytes.is_empty() {
             break;
         }
-        text += std::str::from_utf8(&piece.bytes).expect("text");
-        at = piece.begins + piece.bytes.len() as u64;
+        text += std::str::from_utf8(&chunk.bytes).expect("text");
+        at = chunk.begins + chunk.bytes.len() as u64;
     }
     text
 }
@@ -102,8 +102,8 @@ fn missing_chunk_leaves_gap_of_same_size() {
     outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
     outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
-    let piece = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("there");
-    assert_eq!((piece.begins, piece.whole_to, piece.end), (3, 8, 21));
+    let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("there");
+    assert_eq!((chunk.begins, chunk.whole_to, chunk.end), (3, 8, 21));
 }
 
 #[test]
@@ -183,9 +183,9 @@ fn read_of_corrupt_segment_reports_a_gap() {
     for offset in [0, SEGMENT] {
         let (_directory, outputs, bytes) = three_segments();
         flip_byte(&segment_path(&outputs, offset), 70_000);
-        let piece = outputs.read(RUN, Stream::Stdout, offset + 1, 10).expect("readable").expect("stored");
+        let chunk = outputs.read(RUN, Stream::Stdout, offset + 1, 10).expect("readable").expect("stored");
         let next = (offset + SEGMENT) as usize;
-        assert_eq!((piece.begins, &piece.bytes[..]), (offset + SEGMENT, &bytes[next..next + 10]));
+        assert_eq!((chunk.begins, &chunk.bytes[..]), (offset + SEGMENT, &bytes[next..next + 10]));
         assert!(holding(&outputs).has_corrupt_segments);
     }
 }
@@ -270,8 +270,8 @@ fn running_stream_with_nothing_to_evict_stops_at_the_limit() {
     let limit = 5 * SEGMENT;
     let (_directory, outputs) =
         outputs(OutputLimits { stream_bytes: 16 * SEGMENT, all_bytes: Some(limit), ..OutputLimits::default() });
-    let piece = noise(30_001);
-    let rejected = (0..50_u64).find(|count| outputs.put(RUN, Stream::Stdout, count * 30_001, &piece).is_err());
+    let chunk = noise(30_001);
+    let rejected = (0..50_u64).find(|count| outputs.put(RUN, Stream::Stdout, count * 30_001, &chunk).is_err());
     assert!(rejected.is_some_and(|count| count > 10), "{rejected:?}");
     assert!(outputs.disk_bytes() <= limit, "{}", outputs.disk_bytes());
 }
@@ -352,11 +352,11 @@ fn capacity_for_copy_counts_only_older_output() {
         finish(&outputs, numbered(number), &noise(SEGMENT));
         outputs.set_written_time(numbered(number), number * 1000).expect("dated");
     }
-    let has_room =
+    let has_space =
         |length, written_ms| outputs.has_space_for(RUN, DiskUsage { disk_bytes: length, length, written_ms }, 0);
-    assert_eq!([500, 1500].map(|written_ms| has_room(SEGMENT / 2, written_ms)), [false, true]);
-    assert_eq!([1500, 2500, 5000].map(|written_ms| has_room(2 * SEGMENT + 50_000, written_ms)), [false, false, true]);
-    assert!(!has_room(5 * SEGMENT, 5000), "it is larger than the store");
+    assert_eq!([500, 1500].map(|written_ms| has_space(SEGMENT / 2, written_ms)), [false, true]);
+    assert_eq!([1500, 2500, 5000].map(|written_ms| has_space(2 * SEGMENT + 50_000, written_ms)), [false, false, true]);
+    assert!(!has_space(5 * SEGMENT, 5000), "it is larger than the store");
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl OutputStore {
         let UploadChunk { run, stream, from, skip, last, bytes } = parcel;
         let read = self.read(*run, *stream, u64::MAX, 0);
         let end = read.map_err(|error| StoreError { error: error.to_string(), is_news: true })?;
-        let (mut end, next) = (end.map_or(0, |piece| piece.end), from + bytes.len() as u64);
+        let (mut end, next) = (end.map_or(0, |chunk| chunk.end), from + bytes.len() as u64);
         if origin == ChunkOrigin::Worker {
             end = end.max(self.dropped_end_offset(*run, *stream));
         }
@@ -114,8 +114,8 @@ impl OutputStore {
     /// Reads the next non-empty piece at or after `from`.
     async fn next_chunk(self: &Arc<Self>, run: AttemptId, stream: Stream, from: u64) -> Option<OutputChunk> {
         let reading = self.run_blocking(IoClass::Read, move |outputs| outputs.read(run, stream, from, CHUNK_BYTES));
-        let piece = reading.await.ok()??;
-        Some(piece).filter(|piece| !piece.bytes.is_empty())
+        let chunk = reading.await.ok()??;
+        Some(chunk).filter(|chunk| !chunk.bytes.is_empty())
     }
 }
 
@@ -149,11 +149,11 @@ mod tests {
         sender.put(run, Stream::Stdout, 9_000_000, &text[9_000_000..]).expect("kept");
         // The first receiver is no longer available.
         while !sender.send((run, false), &mut next, |parcel| async { to(&second, parcel) }).await.expect("sent") {}
-        let mut kept = Vec::new();
-        while let Some(piece) = second.next_chunk(run, Stream::Stdout, kept.len() as u64).await {
-            assert_eq!(piece.begins, kept.len() as u64);
-            kept.extend_from_slice(&piece.bytes);
+        let mut stored = Vec::new();
+        while let Some(chunk) = second.next_chunk(run, Stream::Stdout, stored.len() as u64).await {
+            assert_eq!(chunk.begins, stored.len() as u64);
+            stored.extend_from_slice(&chunk.bytes);
         }
-        assert!(kept == text, "{} bytes of {}", kept.len(), text.len());
+        assert!(stored == text, "{} bytes of {}", stored.len(), text.len());
     }
 }

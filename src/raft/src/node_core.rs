@@ -259,8 +259,8 @@ impl NodeCore {
                 let within = deadline.saturating_duration_since(Instant::now());
                 let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
                 let question = ForwardedProposal { request, within_ms };
-                let asked = self.call_member((leader.id, &leader.member), RpcKind::Propose, &question, within).await;
-                asked.map_err(|error| {
+                let response = self.call_member((leader.id, &leader.member), RpcKind::Propose, &question, within).await;
+                response.map_err(|error| {
                     tracing::debug!(leader = leader.id, %error, "the leader did not propose for this node");
                     ProposeError::OutcomeUnknown
                 })

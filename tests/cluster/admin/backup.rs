@@ -227,7 +227,7 @@ fn restore_with_interrupted_upload_changes_nothing() {
 fn backup_is_recorded_only_after_copy_succeeds() {
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
-    let told = || {
+    let progress = || {
         let text = cluster.client_of(node).call(Call::get("/metrics")).text;
         text.lines().find_map(|line| line.strip_prefix("raftq_last_backup_seconds ").map(str::to_owned))
     };
@@ -236,7 +236,7 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     let failed = raftq(&cluster, &[&into[..], &["echo no vault; exit 3"]].concat());
     assert_eq!(failed.status.code(), Some(1));
     assert_says(&failed, &["no vault", "the backup is in kept/raftq-", "exit status: 3"]);
-    assert_eq!(told(), None, "it was sent, but nobody has a copy where it should be");
+    assert_eq!(progress(), None, "it was sent, but nobody has a copy where it should be");
 
     let old = cluster.directory().join("kept/raftq-2026-01-02T030405Z.raftq");
     fs::write(&old, "old").expect("writable");
@@ -246,13 +246,13 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     assert_eq!(answer(&made)["deleted"].as_array().map(Vec::len), Some(2), "{made:?}");
     assert_eq!(fs::read_dir(old.parent().expect("kept")).expect("there").count(), 2, "the new one, and mine");
     verified(&cluster, &cluster.directory().join("copy.raftq"));
-    let confirmed = told();
+    let confirmed = progress();
     assert!(confirmed.is_some());
 
     node.kill();
     node.start();
     cluster.wait_ready(node);
-    assert_eq!(told(), confirmed, "a restart does not forget it");
+    assert_eq!(progress(), confirmed, "a restart does not forget it");
 }
 
 /// Submits jobs in many different states that remain stable.
@@ -371,9 +371,9 @@ fn answer(output: &Output) -> Value {
 }
 
 fn assert_says(output: &Output, words: &[&str]) {
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     for word in words {
-        assert!(said.contains(word), "`{word}` is not in: {said}");
+        assert!(stderr.contains(word), "`{word}` is not in: {stderr}");
     }
 }
 

@@ -15,8 +15,8 @@ fn behind_a_balancer() -> Cluster {
     for node in &cluster.nodes {
         let text = fs::read_to_string(node.config_path()).expect("written");
         let (own, members) = text.split_once("[[member]]").expect("it has members");
-        let told = |text: String, member: &Node| text.replace(&member.api, &inner(member));
-        let members = cluster.nodes.iter().fold(members.to_owned(), told);
+        let with_inner_address = |text: String, member: &Node| text.replace(&member.api, &inner(member));
+        let members = cluster.nodes.iter().fold(members.to_owned(), with_inner_address);
         let text = format!("{own}advertise_api = \"{}\"\n\n[[member]]{members}", inner(node));
         fs::write(node.config_path(), text).expect("writable");
     }
@@ -30,9 +30,9 @@ fn client_commands_through_follower_succeed() {
     let cluster = behind_a_balancer();
     let follower = cluster.followers()[0].api.clone();
     let run = |arguments: &[&str]| {
-        let (code, said) = Process::output(&cluster, &[&["--server", &follower], arguments].concat());
-        assert_eq!(code, Some(0), "{arguments:?}: {said}");
-        said.trim().to_owned()
+        let (code, stdout) = Process::output(&cluster, &[&["--server", &follower], arguments].concat());
+        assert_eq!(code, Some(0), "{arguments:?}: {stdout}");
+        stdout.trim().to_owned()
     };
     run(&["submit", "--wait", "--", "true"]);
     let later = run(&["submit", "--delay", "1h", "--", "false"]);

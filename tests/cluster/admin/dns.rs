@@ -67,8 +67,8 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     }
     cluster.start_all();
     let is_ready = |node: &Node| {
-        let asked = cluster.client_of(node).once(&node.api, &Call::get("/readyz"));
-        asked.is_ok_and(|answer| answer.status == 200)
+        let response = cluster.client_of(node).once(&node.api, &Call::get("/readyz"));
+        response.is_ok_and(|answer| answer.status == 200)
     };
     stays("nobody leads, as each name leads to another node", Duration::from_secs(2), || {
         !cluster.nodes.iter().any(is_ready)
@@ -87,10 +87,10 @@ fn start_with_hostname_on_loopback_logs_hint() {
     node.knows_hosts(NAMES.into_iter().zip(machines));
     node.start();
     eventually("the log says it of both ports", SETTLE, || {
-        let told = |port: &str| format!("the {port} address n1:");
+        let address_text = |port: &str| format!("the {port} address n1:");
         let log = node.log();
         let lines = ["api", "peer"]
-            .map(|port| log.lines().any(|line| line.contains(&told(port)) && line.contains("/etc/hosts")));
+            .map(|port| log.lines().any(|line| line.contains(&address_text(port)) && line.contains("/etc/hosts")));
         (lines == [true; 2]).then_some(())
     });
 }

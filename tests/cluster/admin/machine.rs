@@ -154,27 +154,27 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
     const FORWARDED_MAX: usize = 32;
     let cluster = with_few_files();
     let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
-    let ask = |call: Call| {
+    let send = |call: Call| {
         let call = call.header("raftq-forward", "1").within(SETTLE);
         cluster.client_of(follower).once(&follower.api, &call).expect("the node answers")
     };
     let claim = Call::post("/v1/claim", &json!({"worker": {"id": "w"}, "queues": ["none"], "wait_ms": 10_000}));
     let submit = Call::post("/v1/jobs", &json!({"sleep": 0}));
     thread::scope(|scope| {
-        let claims: Vec<_> = (0..FORWARDED_MAX).map(|_| scope.spawn(|| ask(claim.clone()))).collect();
+        let claims: Vec<_> = (0..FORWARDED_MAX).map(|_| scope.spawn(|| send(claim.clone()))).collect();
         eventually("all claims wait at the leader", SETTLE, || {
             (metric(&cluster, leader, "raftq_waiting_claims") == FORWARDED_MAX).then_some(())
         });
-        let refused = ask(submit.clone().header("raftq-timeout-ms", "500"));
+        let refused = send(submit.clone().header("raftq-timeout-ms", "500"));
         assert!(refused.text.contains(&format!("send the request to {}", leader.api)), "{}", refused.text);
         refused.refused(429, "busy");
-        ask(Call::get("/v1/stats")).ok();
+        send(Call::get("/v1/stats")).ok();
         // Submit one job per claim, so that every claim completes.
         let jobs = vec![json!({"queue": "none", "kind": "task"}); FORWARDED_MAX];
         cluster.client_of(leader).post("/v1/jobs", &json!({"jobs": jobs})).ok();
         claims.into_iter().for_each(|claim| drop(claim.join().expect("it is answered").ok()));
     });
-    ask(submit).ok();
+    send(submit).ok();
 }
 
 fn open_to_others(path: &Path) -> Vec<PathBuf> {

@@ -18,14 +18,14 @@ fn status_of(nodes: &[&Node]) -> (Option<i32>, Value, String) {
         .args(["--json", "--server", &servers.join(","), "cluster", "status"])
         .output()
         .expect("the binary can be started");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or(Value::Null), said)
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or(Value::Null), message)
 }
 
 fn add(cluster: &Cluster, node: &Node, more: &[&str]) -> (Option<i32>, String) {
     let id = node.id.to_string();
     let order = [&["cluster", "add", &id, "--api", &node.api, "--peer", &node.peer][..], more].concat();
-    Process::said(cluster, &order)
+    Process::stderr(cluster, &order)
 }
 
 /// Runs a command whose `--timeout` outlasts the test, so the command exits only if it reaches a result without waiting
@@ -64,12 +64,12 @@ fn start_without_config_file_serves_and_accepts_members() {
     assert!(home.join("raftq/node1").is_dir(), "its data is elsewhere");
 
     let _second = start("second", cluster.node(2), &["--id", "2"]);
-    let told = eventually("it says what to type", SOON, || {
+    let hint = eventually("it says what to type", SOON, || {
         let log = fs::read_to_string(cluster.directory().join("second.log")).ok()?;
         let line = log.lines().map(str::trim).find(|line| line.starts_with("raftq cluster add 2 "))?;
         line.ends_with("--promote").then(|| line.to_owned())
     });
-    run(&cluster, &told);
+    run(&cluster, &hint);
     let members = cluster.status(cluster.node(1))["members"].clone();
     assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
 }
@@ -124,20 +124,20 @@ fn remove_member_needed_for_majority_is_rejected() {
     let leader = cluster.leader().id;
     cluster.node(down).kill();
     for id in [other, leader] {
-        let (code, said) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
+        let (code, message) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
         let expect = format!("without node {id}, only node {} of the remaining two responds", leader + other - id);
-        assert!(code == Some(1) && said.contains(&expect), "{code:?}: {said}");
+        assert!(code == Some(1) && message.contains(&expect), "{code:?}: {message}");
         world.submit(&world.task(1));
     }
-    let (code, said) = Process::said(&cluster, &["cluster", "remove", &down.to_string()]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &down.to_string()]);
+    assert_eq!(code, Some(0), "{message}");
     world.submit(&world.task(1));
 
     // The message must suggest only what is possible: with two voters, neither can be removed while the other is down.
     cluster.node(other).kill();
-    let (code, said) = Process::said(&cluster, &["cluster", "remove", &leader.to_string()]);
+    let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &leader.to_string()]);
     assert_eq!(
-        (code, said),
+        (code, message),
         (Some(1), format!("raftq: without node {leader}, no voter responds; start node {other} first\n"))
     );
 }
@@ -148,22 +148,24 @@ fn worker_after_replacement_of_all_nodes_keeps_running() {
     let given = cluster.node(1).api.clone();
     let _worker = Process::start(&cluster, "worker", &["--server", &given, "worker", "--queue", "remote"]);
     let run = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--", "true"];
-    assert_eq!(Process::said(&cluster, &run).0, Some(0));
+    assert_eq!(Process::stderr(&cluster, &run).0, Some(0));
     (4..=6).for_each(|id| cluster.enlist(id).start());
     for old in 1..=3 {
         let new = cluster.node(old + 3);
         let (old, id) = (old.to_string(), new.id.to_string());
         eventually("it is taken in", SOON, || {
             let order = ["cluster", "replace", &old, &id, "--api", &new.api, "--peer", &new.peer];
-            (Process::said(&cluster, &order).0 == Some(0)).then_some(())
+            (Process::stderr(&cluster, &order).0 == Some(0)).then_some(())
         });
         // The worker refreshes the member list every second and passes the list to its commands.
         let knows = format!("[[ $RAFTQ_SERVER = *{}* ]]", new.api);
-        let ask = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--shell", &knows];
-        eventually("the worker knows it", SOON, || (Process::said(&cluster, &ask).0 == Some(0)).then_some(()));
+        let submit_remote = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--shell", &knows];
+        eventually("the worker knows it", SOON, || {
+            (Process::stderr(&cluster, &submit_remote).0 == Some(0)).then_some(())
+        });
     }
-    let (code, said) = Process::said(&cluster, &run);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, message) = Process::stderr(&cluster, &run);
+    assert_eq!(code, Some(0), "{message}");
 }
 
 #[test]
@@ -177,8 +179,8 @@ fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
     // The disk might just be unmounted, so the exit code lets the service manager retry.
     assert_eq!(founder.wait_exit(SOON).code(), Some(1), "{}", founder.log());
     let log = founder.log();
-    let (_, told) = log.rsplit_once("expect node 1 with disk ").expect("the log names the missing node");
-    assert!(told.contains("raftq cluster replace 1 NEW_ID --peer"), "{told}");
+    let (_, hint) = log.rsplit_once("expect node 1 with disk ").expect("the log names the missing node");
+    assert!(hint.contains("raftq cluster replace 1 NEW_ID --peer"), "{hint}");
     assert!(log.contains(id.as_str().expect("an id")), "it does not name the cluster");
     World::new(&cluster, "q").submit(&json!({"body": "on"}));
 
@@ -196,11 +198,11 @@ fn server_list_with_two_clusters_prints_warning() {
     let (one, other) = (Cluster::of_one(), Cluster::of_one());
     let servers = format!("{},{}", one.node(1).api, other.node(1).api);
     for command in [&["queues"][..], &["cluster", "status"]] {
-        let (code, said) = Process::said(&one, &[&["--server", &servers], command].concat());
-        assert_eq!(code, Some(0), "{said}");
+        let (code, message) = Process::stderr(&one, &[&["--server", &servers], command].concat());
+        assert_eq!(code, Some(0), "{message}");
         for cluster in [&one, &other] {
             let id = cluster.status(cluster.node(1))["cluster"].as_str().expect("an id").to_owned();
-            assert!(said.contains("different clusters") && said.contains(&id), "{said}");
+            assert!(message.contains("different clusters") && message.contains(&id), "{message}");
         }
     }
 }
@@ -257,8 +259,8 @@ fn cluster_status_reports_current_leader_and_unreachable_members() {
     });
     assert!(others.contains(&next));
     eventually("the old one is told as missing", SOON, || {
-        let (_, _, said) = status_of(&[cluster.node(old), cluster.node(next)]);
-        said.contains(&format!("node {old} at ")).then_some(())
+        let (_, _, message) = status_of(&[cluster.node(old), cluster.node(next)]);
+        message.contains(&format!("node {old} at ")).then_some(())
     });
     cluster.wires.mend();
     cluster.settle();
@@ -269,10 +271,11 @@ fn cluster_status_reports_current_leader_and_unreachable_members() {
     cluster.node(down).kill();
     let nodes: Vec<&Node> = [9, down, cluster.leader().id].iter().map(|&id| cluster.node(id)).collect();
     eventually("each is told", SOON, || {
-        let (code, status, said) = status_of(&nodes);
-        let told =
-            said.contains("node 9 at ") && said.contains(&format!("node {down} at ")) && said.contains("refused");
-        (code == Some(0) && !status["leader"].is_null() && told).then_some(())
+        let (code, status, message) = status_of(&nodes);
+        let hint = message.contains("node 9 at ")
+            && message.contains(&format!("node {down} at "))
+            && message.contains("refused");
+        (code == Some(0) && !status["leader"].is_null() && hint).then_some(())
     });
 }
 
@@ -283,12 +286,12 @@ fn backup_without_leader_suggests_local_flag() {
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(Node::kill);
     let file = cluster.directory().join("backup.raftq");
     let file = file.to_str().expect("text");
-    let (code, said) = Process::said(&cluster, &["--timeout", "4s", "cluster", "backup", "--out", file]);
-    assert!(matches!(code, Some(3 | 6)) && said.contains("--local"), "{code:?}: {said}");
-    let (code, said) = Process::said(&cluster, &["--local", "cluster", "backup", "--out", file]);
-    assert!(code == Some(0) && fs::exists(file).expect("readable"), "{said}");
-    let (code, said) = Process::said(&cluster, &["cluster", "status"]);
-    assert!(code == Some(3) && said.contains("is not responding"), "{code:?}: {said}");
+    let (code, message) = Process::stderr(&cluster, &["--timeout", "4s", "cluster", "backup", "--out", file]);
+    assert!(matches!(code, Some(3 | 6)) && message.contains("--local"), "{code:?}: {message}");
+    let (code, message) = Process::stderr(&cluster, &["--local", "cluster", "backup", "--out", file]);
+    assert!(code == Some(0) && fs::exists(file).expect("readable"), "{message}");
+    let (code, message) = Process::stderr(&cluster, &["cluster", "status"]);
+    assert!(code == Some(3) && message.contains("is not responding"), "{code:?}: {message}");
 }
 
 #[test]
@@ -315,9 +318,9 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
     World::new(&cluster, "q").submit(&json!({"body": "on"}));
     let down = cluster.followers()[0];
     down.kill();
-    let (code, said) = run_without_timeout(&cluster, &["cluster", "verify"]);
-    let names = said.contains(&format!("member {} at {}", down.id, down.api));
-    assert!(code == Some(6) && names && said.contains("have the same state"), "{code:?}: {said}");
+    let (code, message) = run_without_timeout(&cluster, &["cluster", "verify"]);
+    let names = message.contains(&format!("member {} at {}", down.id, down.api));
+    assert!(code == Some(6) && names && message.contains("have the same state"), "{code:?}: {message}");
 }
 
 #[test]
@@ -343,8 +346,8 @@ fn remove_leader_lets_running_jobs_finish() {
     let id = world.submit(&json!({"sleep": 3, "rerun_on_loss": false}));
     world.wait_status(id, "running");
     let leader = cluster.leader();
-    let (code, said) = Process::said(&cluster, &["cluster", "remove", &leader.id.to_string()]);
-    assert!(code == Some(0) && said.contains("running jobs on the leader have"), "{code:?}: {said}");
+    let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &leader.id.to_string()]);
+    assert!(code == Some(0) && message.contains("running jobs on the leader have"), "{code:?}: {message}");
     assert_eq!(leader.wait_exit(SOON).code(), Some(0));
     let job = world.wait_status(id, "success");
     assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");

@@ -9,9 +9,9 @@ use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually};
 #[test]
 fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     let cluster = Cluster::start();
-    let (code, said) = Process::said(&cluster, &["cluster", "recover", "--yes"]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("cannot recover"), "{said}");
+    let (code, stderr) = Process::stderr(&cluster, &["cluster", "recover", "--yes"]);
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("cannot recover"), "{stderr}");
 
     let world = World::new(&cluster, "q");
     let jobs = world.submit_each(&vec![world.task(1); 3]);
@@ -23,9 +23,9 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     survivor.start_with(&[]);
     assert_eq!(cluster.status(survivor)["cluster"], old);
 
-    let (code, said) = Process::said(&cluster, &["cluster", "recover"]);
-    assert_eq!(code, Some(2), "{said}");
-    assert!(said.contains("nodes 2 and 3") && said.contains("--yes"), "{said}");
+    let (code, stderr) = Process::stderr(&cluster, &["cluster", "recover"]);
+    assert_eq!(code, Some(2), "{stderr}");
+    assert!(stderr.contains("nodes 2 and 3") && stderr.contains("--yes"), "{stderr}");
     let (code, printed) = Process::output(&cluster, &["--json", "cluster", "recover", "--yes"]);
     assert_eq!(code, Some(0), "{printed}");
     let recovered: Value = serde_json::from_str(&printed).expect("JSON");
@@ -46,8 +46,8 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     node.start_with(&[]);
     eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
     let add = ["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"];
-    let (code, said) = Process::said(&cluster, &add);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stderr) = Process::stderr(&cluster, &add);
+    assert_eq!(code, Some(0), "{stderr}");
     cluster.settle();
     assert_eq!(world.submit(&world.task(1)), recovered["last_job"].as_u64().expect("a number") + 1);
 }
@@ -74,20 +74,20 @@ fn recover_with_live_worker_runs_each_job_once() {
     eventually("both jobs run", SETTLE, || (start_count() == 2).then_some(()));
     let other = World::new(&cluster, "scripted");
     other.submit_each(&vec![other.task(1); 2]);
-    let kept = other.take();
+    let remaining_node = other.take();
     let survivor = cluster.followers()[0];
     // The read waits until the survivor knows the leases.
     cluster.client_of(survivor).get("/v1/stats").ok();
 
     let recovered = recover_on(&cluster, survivor.id);
     assert_eq!(recovered["leases_ended"], 0);
-    assert_eq!(Process::said(&cluster, &["resume", "--all"]).0, Some(0));
+    assert_eq!(Process::stderr(&cluster, &["resume", "--all"]).0, Some(0));
     // The worker has free slots, so it would have taken a requeued job before this one.
     world.wait_status(world.submit(&json!({"queue": "remote", "shell": "true"})), "success");
     jobs.iter().for_each(|id| assert_eq!(world.status(*id), "running"));
     let new = other.take();
-    assert!(new.job != kept.job && new.lease > kept.lease + 1_000_000_000, "{new:?}");
-    other.succeed(&kept, json!(null));
+    assert!(new.job != remaining_node.job && new.lease > remaining_node.lease + 1_000_000_000, "{new:?}");
+    other.succeed(&remaining_node, json!(null));
 
     fs::write(go, "").expect("written");
     for id in jobs {
@@ -113,7 +113,7 @@ fn recover_on_leader_with_long_pool_timeout_does_not_overlap_pool_commands() {
     eventually("the job runs", SETTLE, || (!logged().is_empty()).then_some(()));
 
     recover_on(&cluster, cluster.leader().id);
-    assert_eq!(Process::said(&cluster, &["resume", "--all"]).0, Some(0));
+    assert_eq!(Process::stderr(&cluster, &["resume", "--all"]).0, Some(0));
     world.wait_status(world.submit(&json!({"shell": "true"})), "success");
     fs::write(go, "").expect("written");
     eventually("the job succeeds", SETTLE * 2, || (world.status(id) == "success").then_some(()));

@@ -42,8 +42,8 @@ fn feature_above_pinned_level_is_rejected_with_the_pin() {
     });
     let socket = format!("unix:{}", cluster.node(1).data_dir().join("admin.sock").display());
     for command in [&["submit", "--gpus", "1", "--", "true"][..], &["token", "create", "vault", "--role", "backup"]] {
-        let (_, said) = Process::said(&cluster, &[&["--server", &socket, "--timeout", "3s"], command].concat());
-        assert!(said.contains("pinned at 10; remove feature_level_max from node 1"), "{said}");
-        assert!(!said.contains("run this version"), "{said}");
+        let (_, stderr) = Process::stderr(&cluster, &[&["--server", &socket, "--timeout", "3s"], command].concat());
+        assert!(stderr.contains("pinned at 10; remove feature_level_max from node 1"), "{stderr}");
+        assert!(!stderr.contains("run this version"), "{stderr}");
     }
 }

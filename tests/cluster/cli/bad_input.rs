@@ -40,8 +40,8 @@ fn bootstrap_with_missing_member_fails_and_reports_it() {
         (ready.status == 503 && ready.body["problem"].as_str()?.contains(&missing.peer)).then_some(())
     });
     let init = raftq(&["cluster", "init", "--server", &cluster.node(2).api]);
-    assert_ne!(init.status.code(), Some(0), "{}", said(&init));
-    assert_says(&said(&init), &["cannot reach", &missing.peer]);
+    assert_ne!(init.status.code(), Some(0), "{}", stderr_of(&init));
+    assert_says(&stderr_of(&init), &["cannot reach", &missing.peer]);
     assert!(cluster.status(first)["cluster"].is_null(), "something was formed");
     missing.start();
     cluster.settle();
@@ -59,8 +59,8 @@ fn request_to_uninitialized_cluster_suggests_init() {
     }
     for arguments in [&["submit", "--", "true"][..], &["list"]] {
         let output = raftq_at(&cluster.servers().join(","), &[&["--timeout", "2"], arguments].concat());
-        assert_eq!(output.status.code(), Some(3), "{}", said(&output));
-        assert_says(&said(&output), &["no leader", "raftq cluster init"]);
+        assert_eq!(output.status.code(), Some(3), "{}", stderr_of(&output));
+        assert_says(&stderr_of(&output), &["no leader", "raftq cluster init"]);
     }
 }
 
@@ -80,14 +80,14 @@ fn start_with_data_of_another_node_fails() {
     cluster.kill_all();
     let (first, second) = (cluster.node(1), cluster.node(2));
     let (mine, theirs) = (first.data_dir(), second.data_dir());
-    let aside = cluster.directory().join("aside");
-    fs::rename(&mine, &aside).expect("the directory is there");
+    let moved_dir = cluster.directory().join("aside");
+    fs::rename(&mine, &moved_dir).expect("the directory is there");
     fs::rename(&theirs, &mine).expect("the directory is there");
     first.start();
     assert!(!first.wait_exit(SOON).success(), "node 1 started on the data of node 2");
     assert_says(&first.log(), &["node 2"]);
     fs::rename(&mine, &theirs).expect("moved back");
-    fs::rename(&aside, &mine).expect("moved back");
+    fs::rename(&moved_dir, &mine).expect("moved back");
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
     let theirs = other.status(other.node(1))["cluster"].clone();
     first.kill();
     other.kill_all();
-    let (mine, aside) = (first.data_dir(), cluster.directory().join("aside"));
-    fs::rename(&mine, &aside).expect("the directory is there");
+    let (mine, moved_dir) = (first.data_dir(), cluster.directory().join("aside"));
+    fs::rename(&mine, &moved_dir).expect("the directory is there");
     fs::rename(other.node(1).data_dir(), &mine).expect("the directory is there");
     first.start();
     assert_eq!(first.wait_exit(SOON).code(), Some(2));
@@ -111,7 +111,7 @@ fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
     assert_eq!(world.status(id), "queued", "the others go on");
     // Both directories are unmodified, so each still works in its own cluster.
     fs::rename(&mine, other.node(1).data_dir()).expect("moved back");
-    fs::rename(&aside, &mine).expect("moved back");
+    fs::rename(&moved_dir, &mine).expect("moved back");
     cluster.heal();
     other.heal();
     assert_eq!(other.status(other.node(1))["cluster"], theirs);
@@ -132,9 +132,9 @@ fn foreign_node_stops_no_member_and_is_reported_without_leader() {
         let ready = cluster.client_of(first).once(&first.api, &Call::get("/readyz")).ok()?;
         (ready.status == 503 && ready.body["problem"].as_str()?.contains(&third.peer)).then_some(())
     });
-    let told = raftq(&["cluster", "status", "--server", &first.api]);
-    assert_eq!(told.status.code(), Some(3), "{}", said(&told));
-    assert_says(&said(&told), &[&third.peer, "belongs to cluster", "data_dir"]);
+    let status_output = raftq(&["cluster", "status", "--server", &first.api]);
+    assert_eq!(status_output.status.code(), Some(3), "{}", stderr_of(&status_output));
+    assert_says(&stderr_of(&status_output), &[&third.peer, "belongs to cluster", "data_dir"]);
     // The foreign node has not stopped any member, and is harmless once there is a leader.
     second.start();
     cluster.wait_ready(second);
@@ -176,8 +176,8 @@ fn start_with_newer_store_format_fails_and_changes_nothing() {
         node.start();
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "it started with a {store} store from the future");
         assert_says(&node.log(), &[store, "newer version", "Run that version"]);
-        let kept = change_format(&path, &|_| today);
-        assert_eq!(kept, today + 8, "what is not of this version was changed");
+        let original = change_format(&path, &|_| today);
+        assert_eq!(original, today + 8, "what is not of this version was changed");
     }
     cluster.heal();
     assert_eq!(world.status(id), "queued");
@@ -243,17 +243,17 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
 #[test]
 fn usage_error_and_unreachable_server_have_distinct_exit_codes() {
     let unknown = raftq(&["frobnicate"]);
-    assert_eq!(unknown.status.code(), Some(2), "{}", said(&unknown));
-    assert_says(&said(&unknown), &["frobnicate"]);
+    assert_eq!(unknown.status.code(), Some(2), "{}", stderr_of(&unknown));
+    assert_says(&stderr_of(&unknown), &["frobnicate"]);
 
     let nothing = format!("127.0.0.1:{}", unused_port());
     let unreachable = raftq(&["list", "--server", &nothing]);
-    assert_eq!(unreachable.status.code(), Some(3), "{}", said(&unreachable));
-    assert_says(&said(&unreachable), &[&nothing]);
+    assert_eq!(unreachable.status.code(), Some(3), "{}", stderr_of(&unreachable));
+    assert_says(&stderr_of(&unreachable), &[&nothing]);
 
     let missing = raftq(&["node", "--config", "no-such-file.toml"]);
     assert!(!missing.status.success());
-    assert_says(&said(&missing), &["no-such-file.toml"]);
+    assert_says(&stderr_of(&missing), &["no-such-file.toml"]);
 }
 
 #[test]
@@ -274,8 +274,13 @@ fn errors_with_json_flag_are_json() {
         (&["node", "--config", "no-such-file.toml"], 2, "usage", "no-such-file.toml"),
     ] {
         let output = raftq_at(&servers, &[&["--json"], arguments].concat());
-        assert_eq!((output.status.code(), output.stdout.len()), (Some(exit), 0), "{arguments:?}: {}", said(&output));
-        let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", said(&output)) };
+        assert_eq!(
+            (output.status.code(), output.stdout.len()),
+            (Some(exit), 0),
+            "{arguments:?}: {}",
+            stderr_of(&output)
+        );
+        let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", stderr_of(&output)) };
         let error = &line["error"];
         assert!(error["code"] == code && error["details"].is_object(), "{arguments:?}: {line}");
         assert!(error["message"].as_str().is_some_and(|message| message.contains(says)), "{arguments:?}: {line}");
@@ -284,13 +289,15 @@ fn errors_with_json_flag_are_json() {
     let jobs: Vec<Value> = json_lines(&several).into_iter().map(|line| line["job"].clone()).collect();
     assert_eq!((several.status.code(), jobs), (Some(1), vec![json!(98), json!(99)]));
     let text = raftq_at(&servers, &["show", "99"]);
-    assert!(said(&text).starts_with("raftq: "), "{}", said(&text));
+    assert!(stderr_of(&text).starts_with("raftq: "), "{}", stderr_of(&text));
 }
 
 /// Parses each line of standard error as JSON.
 fn json_lines(output: &Output) -> Vec<Value> {
     let lines = output.stderr.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    lines.map(|line| serde_json::from_slice(line).unwrap_or_else(|_| panic!("no JSON: {}", said(output)))).collect()
+    lines
+        .map(|line| serde_json::from_slice(line).unwrap_or_else(|_| panic!("no JSON: {}", stderr_of(output))))
+        .collect()
 }
 
 /// Modifies node 1's configuration, and checks that the node reports the error and creates no data.
@@ -391,6 +398,6 @@ fn command(arguments: &[&str]) -> Command {
     command
 }
 
-fn said(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }

@@ -101,7 +101,7 @@ impl Client {
         Some(answer)
     }
 
-    fn ask(&mut self, text: &str) -> String {
+    fn request(&mut self, text: &str) -> String {
         self.send(text.as_bytes());
         self.send(b"\r\n");
         let answer = self.receive().unwrap_or_else(|| panic!("no answer to {text}"));
@@ -110,7 +110,7 @@ impl Client {
 
     /// Sends the statistics command `text`, and returns the value of `key`.
     fn number(&mut self, text: &str, key: &str) -> u64 {
-        let statistics = self.ask(text);
+        let statistics = self.request(text);
         let line = statistics.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
         line.unwrap_or_else(|| panic!("no {key} in {statistics}")).parse().expect("a number")
     }
@@ -173,9 +173,9 @@ fn commands_get_beanstalkd_responses() {
     for (command, expect) in DIALOGUE {
         if command.ends_with('!') {
             client.send(&[command.trim_end_matches('!').as_bytes(), &[b'x'; 1001]].concat());
-            assert_eq!(client.ask(""), *expect, "{command}");
+            assert_eq!(client.request(""), *expect, "{command}");
         } else {
-            assert_eq!(client.ask(command), *expect, "{command}");
+            assert_eq!(client.request(command), *expect, "{command}");
         }
     }
     assert_eq!(client.number("stats-job 3", "kicks"), 1);
@@ -199,16 +199,16 @@ fn peek_and_kick_with_many_delayed_jobs_select_the_earliest() {
     let server = Server::start();
     let put_some = || {
         let mut client = server.connect();
-        (0..143).for_each(|_| assert!(client.ask("put 0 5000 60 1\r\nx").starts_with("INSERTED")));
+        (0..143).for_each(|_| assert!(client.request("put 0 5000 60 1\r\nx").starts_with("INSERTED")));
     };
     thread::scope(|scope| (0..7).for_each(|_| drop(scope.spawn(put_some))));
     let mut client = server.connect();
-    let put = client.ask("put 0 100 60 1\r\ny");
+    let put = client.request("put 0 100 60 1\r\ny");
     let soonest = put.strip_prefix("INSERTED ").expect(&put);
-    assert_eq!(client.ask("peek-delayed"), format!("FOUND {soonest} 1\r\ny"));
-    assert_eq!(client.ask("kick 1"), "KICKED 1");
-    assert_eq!(client.ask("peek-ready"), format!("FOUND {soonest} 1\r\ny"));
-    assert_eq!(client.ask("kick 2000"), "KICKED 1001");
+    assert_eq!(client.request("peek-delayed"), format!("FOUND {soonest} 1\r\ny"));
+    assert_eq!(client.request("kick 1"), "KICKED 1");
+    assert_eq!(client.request("peek-ready"), format!("FOUND {soonest} 1\r\ny"));
+    assert_eq!(client.request("kick 2000"), "KICKED 1001");
 }
 
 #[test]
@@ -231,13 +231,13 @@ fn disconnect_releases_reserved_jobs() {
     let server = Server::start();
     let (mut leaving, mut next) = (server.connect(), server.connect());
     for id in 1..=3 {
-        assert_eq!(leaving.ask("put 0 0 3600 1\r\nx"), format!("INSERTED {id}"));
-        assert_eq!(leaving.ask("reserve"), format!("RESERVED {id} 1\r\nx"));
+        assert_eq!(leaving.request("put 0 0 3600 1\r\nx"), format!("INSERTED {id}"));
+        assert_eq!(leaving.request("reserve"), format!("RESERVED {id} 1\r\nx"));
     }
-    assert_eq!(next.ask("delete 1"), "NOT_FOUND");
+    assert_eq!(next.request("delete 1"), "NOT_FOUND");
     drop(leaving);
     for id in 1..=3 {
-        assert_eq!(next.ask("reserve-with-timeout 20"), format!("RESERVED {id} 1\r\nx"));
+        assert_eq!(next.request("reserve-with-timeout 20"), format!("RESERVED {id} 1\r\nx"));
     }
 }
 
@@ -246,12 +246,12 @@ fn reservation_sends_deadline_soon_and_then_expires() {
     let server = Server::start();
     let (mut holder, mut other) = (server.connect(), server.connect());
     let begun = Instant::now();
-    assert_eq!(holder.ask("put 0 0 2 1\r\nx"), "INSERTED 1");
-    assert_eq!(holder.ask("reserve"), "RESERVED 1 1\r\nx");
-    assert_eq!(holder.ask("reserve"), "DEADLINE_SOON");
+    assert_eq!(holder.request("put 0 0 2 1\r\nx"), "INSERTED 1");
+    assert_eq!(holder.request("reserve"), "RESERVED 1 1\r\nx");
+    assert_eq!(holder.request("reserve"), "DEADLINE_SOON");
     assert!(begun.elapsed() >= Duration::from_secs(1), "{:?}", begun.elapsed());
-    assert_eq!(other.ask("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
-    assert_eq!(holder.ask("touch 1"), "NOT_FOUND");
+    assert_eq!(other.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
+    assert_eq!(holder.request("touch 1"), "NOT_FOUND");
     assert_eq!(other.number("stats-job 1", "timeouts"), 1);
     assert_eq!(other.number("stats-job 1", "reserves"), 2);
 }
@@ -264,8 +264,8 @@ fn disconnect_while_waiting_reserves_no_job() {
     eventually("it waits", SETTLE, || (client.number("stats", "current-waiting") == 1).then_some(()));
     drop(leaving);
     eventually("it is gone", SETTLE, || (client.number("stats", "current-waiting") == 0).then_some(()));
-    assert_eq!(client.ask("put 0 0 3600 1\r\nx"), "INSERTED 1");
-    assert_eq!(client.ask("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
+    assert_eq!(client.request("put 0 0 3600 1\r\nx"), "INSERTED 1");
+    assert_eq!(client.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
     assert_eq!(client.number("stats-job 1", "reserves"), 1);
 }
 
@@ -274,14 +274,14 @@ fn disconnect_while_waiting_reserves_no_job() {
 fn reserve_after_idempotency_key_eviction_gets_job() {
     let server = Server::start();
     let (mut waiting, mut busy) = (server.connect(), server.connect());
-    assert_eq!(waiting.ask("watch rare"), "WATCHING 2");
-    assert_eq!(waiting.ask("ignore default"), "WATCHING 1");
+    assert_eq!(waiting.request("watch rare"), "WATCHING 2");
+    assert_eq!(waiting.request("ignore default"), "WATCHING 1");
     waiting.send(b"reserve\r\n");
     for _ in 0..1100 {
-        assert!(busy.ask("put 0 0 9 1\r\nx").starts_with("INSERTED "));
+        assert!(busy.request("put 0 0 9 1\r\nx").starts_with("INSERTED "));
     }
-    assert_eq!(busy.ask("use rare"), "USING rare");
-    assert_eq!(busy.ask("put 0 0 9 1\r\nx"), "INSERTED 1101");
+    assert_eq!(busy.request("use rare"), "USING rare");
+    assert_eq!(busy.request("put 0 0 9 1\r\nx"), "INSERTED 1101");
     assert_eq!(waiting.receive().expect("an answer"), b"RESERVED 1101 1\r\nx\r\n");
 }
 
@@ -289,19 +289,19 @@ fn reserve_after_idempotency_key_eviction_gets_job() {
 fn jobs_survive_restart_and_sigusr1_starts_drain() {
     let mut server = Server::start();
     let mut client = server.connect();
-    assert_eq!(client.ask("put 0 0 3600 1\r\nx"), "INSERTED 1");
-    assert_eq!(client.ask("reserve"), "RESERVED 1 1\r\nx");
+    assert_eq!(client.request("put 0 0 3600 1\r\nx"), "INSERTED 1");
+    assert_eq!(client.request("reserve"), "RESERVED 1 1\r\nx");
     server.restart(Signal::SIGTERM);
     assert!(client.receive().is_none(), "the connection has ended");
     let mut client = server.connect();
-    assert_eq!(client.ask("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
+    assert_eq!(client.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
     server.restart(Signal::SIGKILL);
     let mut client = server.connect();
-    assert_eq!(client.ask("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
+    assert_eq!(client.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
     server.signal(Signal::SIGUSR1);
-    eventually("new jobs are refused", SETTLE, || (client.ask("put 0 0 9 1\r\nx") == "DRAINING").then_some(()));
-    assert!(client.ask("stats").contains("\ndraining: true\n"));
-    assert_eq!(client.ask("delete 1"), "DELETED");
+    eventually("new jobs are refused", SETTLE, || (client.request("put 0 0 9 1\r\nx") == "DRAINING").then_some(()));
+    assert!(client.request("stats").contains("\ndraining: true\n"));
+    assert_eq!(client.request("delete 1"), "DELETED");
 }
 
 /// Producers and workers keep running while the leader is killed. Every acknowledged job is processed at least once,
@@ -316,7 +316,7 @@ fn jobs_survive_failover_under_load() {
         (status["feature_level"] == status["feature_level_known"]).then_some(())
     });
     let socket = cluster.directory().join("socket");
-    let _door = Process::start(&cluster, "beanstalkd", &["beanstalkd", "-l", &format!("unix:{}", socket.display())]);
+    let _gateway = Process::start(&cluster, "beanstalkd", &["beanstalkd", "-l", &format!("unix:{}", socket.display())]);
     let (put, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let (mut acknowledged, mut done) = (BTreeSet::new(), BTreeSet::new());
     thread::scope(|scope| {
@@ -355,24 +355,24 @@ fn server_token_applies_to_its_clients() {
         let process = Process::start_with(&cluster, name, token, &["beanstalkd", "-l", &listen]);
         (process, Client::connect(&socket))
     };
-    let (_door, mut client) = connect("known", &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))]);
-    let put = client.ask("put 0 0 60 1\r\nx");
+    let (_gateway, mut client) = connect("known", &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))]);
+    let put = client.request("put 0 0 60 1\r\nx");
     let id = put.strip_prefix("INSERTED ").expect(&put);
-    assert_eq!(client.ask("reserve"), format!("RESERVED {id} 1\r\nx"));
-    assert_eq!(client.ask(&format!("delete {id}")), "DELETED");
-    assert_eq!(client.ask("use elsewhere"), "USING elsewhere");
-    assert_eq!(client.ask("put 0 0 60 1\r\nx"), "INTERNAL_ERROR");
+    assert_eq!(client.request("reserve"), format!("RESERVED {id} 1\r\nx"));
+    assert_eq!(client.request(&format!("delete {id}")), "DELETED");
+    assert_eq!(client.request("use elsewhere"), "USING elsewhere");
+    assert_eq!(client.request("put 0 0 60 1\r\nx"), "INTERNAL_ERROR");
 
     let (_stranger, mut client) = connect("unknown", &[]);
-    assert_eq!(client.ask("put 0 0 60 1\r\nx"), "INTERNAL_ERROR");
-    assert_eq!(client.ask("reserve"), "INTERNAL_ERROR");
+    assert_eq!(client.request("put 0 0 60 1\r\nx"), "INTERNAL_ERROR");
+    assert_eq!(client.request("reserve"), "INTERNAL_ERROR");
 }
 
 /// Puts jobs until the shared counter reaches `enough`. Returns the acknowledged IDs.
 fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
     let (mut client, mut ids) = (Client::connect(socket), Vec::new());
     while put.fetch_add(1, Ordering::Relaxed) < enough {
-        let answer = client.ask("put 0 0 60 1\r\nx");
+        let answer = client.request("put 0 0 60 1\r\nx");
         ids.push(answer.strip_prefix("INSERTED ").expect(&answer).parse().expect("an id"));
     }
     ids
@@ -382,11 +382,11 @@ fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
 fn work(socket: &Path, stop: &AtomicBool) -> Vec<u64> {
     let (mut client, mut ids) = (Client::connect(socket), Vec::new());
     while !stop.load(Ordering::Relaxed) {
-        let answer = client.ask("reserve-with-timeout 1");
+        let answer = client.request("reserve-with-timeout 1");
         let Some(reserved) = answer.strip_prefix("RESERVED ") else { continue };
         let id = reserved.split(' ').next().expect("an id");
         ids.push(id.parse().expect("an id"));
-        assert_eq!(client.ask(&format!("delete {id}")), "DELETED", "{id}");
+        assert_eq!(client.request(&format!("delete {id}")), "DELETED", "{id}");
     }
     ids
 }

@@ -7,10 +7,10 @@ use crate::harness::{Call, Cluster, Process, eventually};
 
 fn bench(cluster: &Cluster, arguments: &[&str]) -> Value {
     let arguments = [&["--json", "--timeout", "60s", "bench"], arguments].concat();
-    let (code, said) = Process::output(cluster, &arguments);
-    assert_eq!(code, Some(0), "{arguments:?}: {said}");
-    let report = said.lines().find(|line| line.starts_with('{')).unwrap_or_default();
-    serde_json::from_str(report).unwrap_or_else(|error| panic!("{arguments:?}: {error}: {said}"))
+    let (code, stdout) = Process::output(cluster, &arguments);
+    assert_eq!(code, Some(0), "{arguments:?}: {stdout}");
+    let report = stdout.lines().find(|line| line.starts_with('{')).unwrap_or_default();
+    serde_json::from_str(report).unwrap_or_else(|error| panic!("{arguments:?}: {error}: {stdout}"))
 }
 
 fn live_jobs(cluster: &Cluster) -> Value {
@@ -76,8 +76,8 @@ fn bench_with_http_client_options_loses_no_job() {
 fn bench_with_zero_connections_or_read_total_is_rejected() {
     let cluster = Cluster::of_one();
     for wrong in [&["submit", "--in-flight", "4", "--connections", "0"][..], &["read", "--total", "5"]] {
-        let (code, said) = Process::output(&cluster, &[&["bench"], wrong].concat());
-        assert_eq!(code, Some(2), "{wrong:?}: {said}");
+        let (code, stdout) = Process::output(&cluster, &[&["bench"], wrong].concat());
+        assert_eq!(code, Some(2), "{wrong:?}: {stdout}");
     }
 }
 
@@ -86,12 +86,12 @@ fn bench_exec_with_failing_commands_exits_after_last_failure() {
     let cluster = Cluster::of_one();
     let arguments =
         ["--json", "bench", "exec", "--jobs", "5", "--patience", "20s", "--pool-size", "3", "--", "/bin/false"];
-    let (code, said) = Process::output(&cluster, &arguments);
-    assert_eq!(code, Some(1), "{said}");
+    let (code, stdout) = Process::output(&cluster, &arguments);
+    assert_eq!(code, Some(1), "{stdout}");
     let report: Value =
-        serde_json::from_str(said.lines().find(|line| line.starts_with('{')).expect("a report")).unwrap();
+        serde_json::from_str(stdout.lines().find(|line| line.starts_with('{')).expect("a report")).unwrap();
     assert_eq!(report["failed"], json!(5), "it ended by itself, and not by its patience");
-    assert_eq!(report["pool_size"], json!(3), "{said}");
+    assert_eq!(report["pool_size"], json!(3), "{stdout}");
     let (_, pool) = Process::output(&cluster, &["--json", "pool", "status"]);
     assert!(pool.contains("\"size\":2"), "as it was before: {pool}");
 }
@@ -117,7 +117,7 @@ fn bench_waits_for_a_leader() {
     let node = cluster.node(1);
     node.start_with(&[]);
     let client = cluster.client_of(node);
-    let asked = || {
+    let request_count = || {
         let metrics = client.once(&node.api, &Call::get("/metrics")).ok()?.text;
         metrics
             .lines()
@@ -127,7 +127,7 @@ fn bench_waits_for_a_leader() {
     std::thread::scope(|scope| {
         let running =
             scope.spawn(|| bench(&cluster, &["submit", "--total", "5", "--in-flight", "1", "--warm-up", "0s"]));
-        eventually("it asks who leads", std::time::Duration::from_secs(20), asked);
+        eventually("it asks who leads", std::time::Duration::from_secs(20), request_count);
         client.call(Call::post("/v1/cluster/init", &json!({}))).ok();
         assert_eq!(running.join().expect("it ends well")["runs"][0]["missing"], json!(0));
     });

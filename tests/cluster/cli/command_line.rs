@@ -19,7 +19,7 @@ const SOON: Duration = Duration::from_secs(20);
 struct Ran {
     exit: Option<i32>,
     out: String,
-    said: String,
+    printed: String,
 }
 
 fn raftq(cluster: &Cluster, arguments: &[&str]) -> Ran {
@@ -31,7 +31,7 @@ fn raftq(cluster: &Cluster, arguments: &[&str]) -> Ran {
         .output()
         .expect("the binary can be started");
     let text = |bytes| String::from_utf8(bytes).expect("text");
-    Ran { exit: output.status.code(), out: text(output.stdout), said: text(output.stderr) }
+    Ran { exit: output.status.code(), out: text(output.stdout), printed: text(output.stderr) }
 }
 
 /// Starts a single-node cluster, which is sufficient for testing messages.
@@ -41,7 +41,13 @@ fn small() -> Cluster {
 
 #[track_caller]
 fn assert_says(ran: &Ran, words: &str) {
-    assert!(ran.said.contains(words), "{:?}, standard output: {}, standard error: {}", ran.exit, ran.out, ran.said);
+    assert!(
+        ran.printed.contains(words),
+        "{:?}, standard output: {}, standard error: {}",
+        ran.exit,
+        ran.out,
+        ran.printed
+    );
 }
 
 #[test]
@@ -59,10 +65,10 @@ fn interrupt_wait_reports_that_job_is_still_active() {
         waiting.await_handler(Signal::SIGINT);
         // The process must die from the signal instead of exiting, so that a shell reports 130 and aborts its script.
         assert_eq!(waiting.end_with(Signal::SIGINT, SOON), None);
-        let said = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("a log");
+        let printed = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("a log");
         assert!(
-            said.contains(&format!("raftq: job {id} is still active; to stop it: raftq cancel --kill {id}\n")),
-            "{said}"
+            printed.contains(&format!("raftq: job {id} is still active; to stop it: raftq cancel --kill {id}\n")),
+            "{printed}"
         );
         assert_eq!(world.status(id), "running");
         let also = Process::start(&cluster, "also", &["wait", &id.to_string(), "987"]);
@@ -70,8 +76,8 @@ fn interrupt_wait_reports_that_job_is_still_active() {
             std::fs::read_to_string(cluster.directory().join("also.log")).ok()?.contains("987").then_some(())
         });
         assert_eq!(also.end_with(Signal::SIGINT, SOON), None);
-        let said = std::fs::read_to_string(cluster.directory().join("also.log")).expect("a log");
-        assert!(said.contains(&format!("raftq: job {id} is still active;")), "{said}");
+        let printed = std::fs::read_to_string(cluster.directory().join("also.log")).expect("a log");
+        assert!(printed.contains(&format!("raftq: job {id} is still active;")), "{printed}");
         world.verb(id, "cancel", json!({"kill": true}));
         world.wait_status(id, "canceled");
     }
@@ -110,18 +116,18 @@ fn wait_with_selection_covers_matching_jobs() {
     waiting.await_handler(Signal::SIGINT);
     assert_eq!(raftq(&cluster, &["worker", "-q", "later", "--exit-when-idle"]).exit, Some(0));
     let exit = waiting.ended(SOON);
-    let said = std::fs::read_to_string(cluster.directory().join("waiting.log")).expect("a log");
-    let mut rows: Vec<&str> = said.lines().filter(|line| !line.starts_with("raftq: ")).collect();
+    let printed = std::fs::read_to_string(cluster.directory().join("waiting.log")).expect("a log");
+    let mut rows: Vec<&str> = printed.lines().filter(|line| !line.starts_with("raftq: ")).collect();
     rows.sort_unstable();
     assert_eq!(
         (exit, rows),
         (Some(0), ids.each_ref().map(|id| format!("{id}\tsuccess\t0")).iter().map(String::as_str).collect())
     );
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
-    assert_eq!((named.exit, named.out.lines().count()), (Some(1), 1), "{}{}", named.out, named.said);
+    assert_eq!((named.exit, named.out.lines().count()), (Some(1), 1), "{}{}", named.out, named.printed);
     // Jobs that have already failed are included, so that the exit code does not depend on when the wait starts.
     let failed = raftq(&cluster, &["wait", "-g", "evening"]);
-    assert_eq!((failed.exit, &*failed.out), (Some(1), "1\terror\t1\n"), "{}", failed.said);
+    assert_eq!((failed.exit, &*failed.out), (Some(1), "1\terror\t1\n"), "{}", failed.printed);
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
     assert_eq!((none.exit, &*none.out), (Some(0), ""));
     assert_says(&none, "nothing to wait for");
@@ -136,10 +142,10 @@ fn failed_command_with_output_file_reports_its_path() {
     for command in [&["why", "1"][..], &["show", "1"], &["show", "1", "--output"], &["watch", "1"]] {
         let ran = raftq(&cluster, command);
         assert!(
-            (ran.out.clone() + &ran.said).contains(file.to_str().expect("text")),
+            (ran.out.clone() + &ran.printed).contains(file.to_str().expect("text")),
             "{command:?}: {}{}",
             ran.out,
-            ran.said
+            ran.printed
         );
     }
     assert_eq!(raftq(&cluster, &["list", "-o", "command"]).out, "ls '/no such place'\n");
@@ -154,7 +160,7 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
         &submit(&["--limit", "dbb", "--on-failure", "error", "--wait"]),
         "the limit group `dbb` does not exist",
     );
-    assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).said.lines().count(), 1);
+    assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).printed.lines().count(), 1);
     assert_says(&submit(&["-d", "1"]), "use -d 1:success");
     assert_says(
         &submit(&["-d", "2"]),
@@ -199,8 +205,8 @@ fn kick_reports_skipped_jobs() {
         &ran,
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --status failed,canceled",
     );
-    let told = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
-    assert_eq!((told.out.lines().next(), &*told.said), (Some("matched\t2"), ""));
+    let kicked = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
+    assert_eq!((kicked.out.lines().next(), &*kicked.printed), (Some("matched\t2"), ""));
 }
 
 #[test]
@@ -211,11 +217,11 @@ fn unknown_group_or_queue_prints_warning() {
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit", "--sleep", "600"], arguments].concat());
     assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no unfinished job");
     submit(&["-g", "night"]);
-    assert_eq!(submit(&["-d", "group:night"]).said, "");
+    assert_eq!(submit(&["-d", "group:night"]).printed, "");
     let paused = raftq(&cluster, &["pause", "defaul"]);
     assert_eq!(paused.exit, Some(0));
     assert_says(&paused, "queue `defaul` has had no jobs yet");
-    assert_eq!(raftq(&cluster, &["pause", "default"]).said, "");
+    assert_eq!(raftq(&cluster, &["pause", "default"]).printed, "");
 }
 
 #[test]
@@ -234,11 +240,11 @@ fn command_field_works_in_output_but_not_in_filter() {
     let cluster = small();
     raftq(&cluster, &["submit", "--wait", "--shell", "sort /dev/null | uniq"]);
     let ran = raftq(&cluster, &["list", "-o", "id,command"]);
-    assert_eq!(ran.out, "1\tsort /dev/null | uniq\n", "{}", ran.said);
+    assert_eq!(ran.out, "1\tsort /dev/null | uniq\n", "{}", ran.printed);
     let refused = raftq(&cluster, &["list", "--filter", "command =~ sort"]);
     assert_says(&refused, "ops.args.shell =~");
     let found = raftq(&cluster, &["list", "--filter", "ops.args.shell =~ \"sort\"", "-o", "id"]);
-    assert_eq!(found.out, "1\n", "{}", found.said);
+    assert_eq!(found.out, "1\n", "{}", found.printed);
 }
 
 #[test]
@@ -249,5 +255,5 @@ fn submit_with_timeout_without_wait_suggests_time_limit() {
     assert_says(&ran, "--time-limit");
     let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).out).expect("JSON");
     assert_eq!(job["id"], 1);
-    assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).said, "");
+    assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).printed, "");
 }

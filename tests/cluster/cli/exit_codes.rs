@@ -10,14 +10,14 @@ use serde_json::json;
 
 use crate::harness::{Cluster, Process};
 
-pub struct Said {
+pub struct ShellOutput {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
 /// Runs `line` in bash. If the line ends with a pipeline, the exit code comes from the pipeline's first command.
-pub fn typed(cluster: &Cluster, line: &str) -> Said {
+pub fn typed(cluster: &Cluster, line: &str) -> ShellOutput {
     let binary = Path::new(env!("CARGO_BIN_EXE_raftq")).parent().expect("the binary lies in a directory");
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").expect("PATH is set"));
     let output = Command::new("bash")
@@ -29,13 +29,13 @@ pub fn typed(cluster: &Cluster, line: &str) -> Said {
         .output()
         .expect("bash is installed");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    let said = Said {
+    let result = ShellOutput {
         code: output.status.code().expect("bash is not killed"),
         stdout: text(output.stdout),
         stderr: text(output.stderr),
     };
-    assert!(!said.stderr.contains("panicked") && !said.stdout.contains("panicked"), "{line}: {}", said.stderr);
-    said
+    assert!(!result.stderr.contains("panicked") && !result.stdout.contains("panicked"), "{line}: {}", result.stderr);
+    result
 }
 
 #[test]
@@ -49,8 +49,8 @@ fn submit_with_wait_returns_exit_code_of_command() {
         ("-- true", 0),
     ] {
         for how in ["--wait", "--follow"] {
-            let said = typed(&cluster, &format!("raftq submit {how} {command}"));
-            assert_eq!(said.code, code, "{how} {command}: {}", said.stderr);
+            let result = typed(&cluster, &format!("raftq submit {how} {command}"));
+            assert_eq!(result.code, code, "{how} {command}: {}", result.stderr);
         }
     }
 }
@@ -60,11 +60,11 @@ fn submit_with_wait_returns_exit_code_of_command() {
 fn empty_list_on_terminal_mentions_archived_jobs() {
     let cluster = Cluster::of_one();
     assert_eq!(typed(&cluster, "raftq submit --wait --name nightly -- true").code, 0);
-    let told = "older jobs match: add --archived to see them";
+    let hint = "older jobs match: add --archived to see them";
     let tells = |flags: &str| {
-        let said = typed(&cluster, &format!("script -qec 'raftq list {flags}' /dev/null"));
-        assert_eq!(said.code, 0, "{flags}: {}", said.stdout);
-        said.stdout.contains(told)
+        let result = typed(&cluster, &format!("script -qec 'raftq list {flags}' /dev/null"));
+        assert_eq!(result.code, 0, "{flags}: {}", result.stdout);
+        result.stdout.contains(hint)
     };
     assert!(!tells("--name nightly"), "it is in the current list");
     assert_eq!(typed(&cluster, "raftq archive --status success").code, 0);
@@ -74,7 +74,7 @@ fn empty_list_on_terminal_mentions_archived_jobs() {
         assert_eq!(tells(flags), expected, "{flags}");
     }
     let piped = typed(&cluster, "raftq list --name nightly");
-    assert_eq!((piped.code, piped.stdout.is_empty(), piped.stderr.contains(told)), (0, true, false));
+    assert_eq!((piped.code, piped.stdout.is_empty(), piped.stderr.contains(hint)), (0, true, false));
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn status_reports_queue_without_free_slot() {
     assert!(!typed(&cluster, "raftq status --json").stdout.contains(busy));
     let claim = json!({"worker": {"id": "w"}, "queues": ["mail"], "start": true});
     assert_eq!(client.post("/v1/claim", &claim).ok()["jobs"].as_array().map(Vec::len), Some(1));
-    let told = typed(&cluster, "raftq status --json").stdout;
-    assert!(told.contains(busy), "{told}");
+    let status_json = typed(&cluster, "raftq status --json").stdout;
+    assert!(status_json.contains(busy), "{status_json}");
 }
 
 #[test]
@@ -204,9 +204,9 @@ fn check_commands(cluster: &Cluster, queue: &str) {
         "printf 'caf\\351\\n%.0s' $(seq 3000)",
     ] {
         let line = format!("raftq submit -q {queue} --follow --shell \"{}\"", command.replace('$', "\\$"));
-        let said = typed(cluster, &line);
+        let result = typed(cluster, &line);
         let expected = Command::new("bash").args(["-c", command]).output().expect("bash is installed").stdout;
-        check_followed(command, &said.stdout, &expected);
+        check_followed(command, &result.stdout, &expected);
     }
 }
 
@@ -254,9 +254,9 @@ fn after_unclear(what: &str, part: &str, written: &[u8], mut position: usize) ->
 fn list_unknown_job_prints_error_and_no_row() {
     let cluster = Cluster::of_one();
     typed(&cluster, "raftq submit -q idle --kind x --args 1");
-    let said = typed(&cluster, "raftq list -o id,status 1 1000");
-    assert_eq!((said.code, said.stdout.as_str()), (1, "1\tqueued\n"));
-    assert_eq!(said.stderr, "raftq: job 1000: there is no job 1000\n");
+    let result = typed(&cluster, "raftq list -o id,status 1 1000");
+    assert_eq!((result.code, result.stdout.as_str()), (1, "1\tqueued\n"));
+    assert_eq!(result.stderr, "raftq: job 1000: there is no job 1000\n");
 }
 
 #[test]
@@ -285,11 +285,11 @@ fn priority_command_confirms_job_and_value() {
 #[test]
 fn errors_are_printed_once_with_hint() {
     let cluster = Cluster::of_one();
-    let said = typed(&cluster, "raftq worker -q 'a b'");
-    assert_eq!((said.code, said.stderr.lines().count()), (2, 1), "{}", said.stderr);
+    let result = typed(&cluster, "raftq worker -q 'a b'");
+    assert_eq!((result.code, result.stderr.lines().count()), (2, 1), "{}", result.stderr);
     typed(&cluster, "raftq drain on");
-    let said = typed(&cluster, "raftq submit -- true");
-    assert!(said.code == 4 && said.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", said.stderr);
+    let result = typed(&cluster, "raftq submit -- true");
+    assert!(result.code == 4 && result.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", result.stderr);
 }
 
 #[test]

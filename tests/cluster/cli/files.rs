@@ -122,10 +122,10 @@ fn submit_handles_files_pipes_and_flags() {
     let mut wrong = Vec::new();
     let mut before = ids(&world).len();
     for Typed { line, code, jobs, says } in TABLE {
-        let (ended, said) = run(&cluster, directory.path(), line);
+        let (ended, printed) = run(&cluster, directory.path(), line);
         let after = ids(&world).len();
-        if ended != Some(*code) || after - before != *jobs || !said.contains(says) {
-            wrong.push(format!("{line}\n  exit {ended:?}, {} jobs: {said}", after - before));
+        if ended != Some(*code) || after - before != *jobs || !printed.contains(says) {
+            wrong.push(format!("{line}\n  exit {ended:?}, {} jobs: {printed}", after - before));
         }
         before = after;
     }

@@ -62,7 +62,7 @@ fn run_at_in_seconds_is_converted_to_milliseconds() {
 #[test]
 fn errors_refer_to_flags_and_values_as_typed() {
     let cluster = Cluster::of_one();
-    for (arguments, code, told) in [
+    for (arguments, code, expected) in [
         (&["submit", "--cores", "9999", "--", "true"][..], 2, "--cores: must be from 0 to 4096"),
         (&["submit", "--delay", "4000d", "--", "true"], 2, "--delay: must be from 0 to 3660d"),
         (&["submit", "--time-limit", "4000d", "--", "true"], 2, "--time-limit: must be from 1ms to 3660d"),
@@ -72,9 +72,9 @@ fn errors_refer_to_flags_and_values_as_typed() {
         (&["list", "-o", "prority"], 2, "did you mean `priority`?"),
         (&["list", "1000"], 1, "there is no job 1000"),
     ] {
-        let (ended, said) = Process::said(&cluster, arguments);
-        assert_eq!(ended, Some(code), "{arguments:?}: {said}");
-        assert!(said.contains(told), "{arguments:?}: {said}");
+        let (ended, stderr) = Process::stderr(&cluster, arguments);
+        assert_eq!(ended, Some(code), "{arguments:?}: {stderr}");
+        assert!(stderr.contains(expected), "{arguments:?}: {stderr}");
     }
     printed(&cluster, &["list", "--similar", "1", "-o", "+similar"]);
 }

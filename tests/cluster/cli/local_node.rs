@@ -23,8 +23,8 @@ fn printed(cluster: &Cluster, name: &str, text: &str) -> String {
 }
 
 fn succeeds(cluster: &Cluster, arguments: &[&str]) {
-    let (code, said) = Process::said(cluster, arguments);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stderr) = Process::stderr(cluster, arguments);
+    assert_eq!(code, Some(0), "{stderr}");
 }
 
 #[test]

@@ -144,7 +144,9 @@ impl<'c> Operator<'c> {
             }
             "systemctl reload raftq" => reload(node),
             "systemctl enable --now raftq-worker" => self.start_worker(&self.etc(node).join("default")),
-            kept if kept.starts_with("export ") || kept.starts_with("umask ") => self.shell += &format!("{kept}\n"),
+            setting if setting.starts_with("export ") || setting.starts_with("umask ") => {
+                self.shell += &format!("{setting}\n")
+            }
             command => drop(self.run(command)),
         }
     }
@@ -201,13 +203,13 @@ fn commands(block: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Applies the configuration changes that a step describes only in prose.
-fn change_settings(node: &Node, told: &str) {
+fn change_settings(node: &Node, changes: &str) {
     for port in ["peer_mode", "api_mode"] {
-        if told.to_lowercase().contains(&format!("set `{port} = \"require\"`")) {
+        if changes.to_lowercase().contains(&format!("set `{port} = \"require\"`")) {
             change(node, &format!("{port} = \"optional\""), &format!("{port} = \"require\""));
         }
     }
-    if told.contains("remove `insecure = true`") {
+    if changes.contains("remove `insecure = true`") {
         change(node, "insecure = true\n", "");
     }
 }

@@ -28,14 +28,14 @@ fn partition_drill_measures_outage_and_removes_namespaces() {
     }
     let directory = tempfile::tempdir().expect("a directory can be made");
     let status = end_of(start_cut_drill(directory.path()));
-    let said = fs::read_to_string(directory.path().join("said")).expect("text");
-    assert!(status.is_some_and(|status| status.success()), "{status:?}: {said}");
-    let told = |name: &str| Some(said.lines().find_map(|line| line.strip_prefix(name))?.trim().to_owned());
+    let printed = fs::read_to_string(directory.path().join("said")).expect("text");
+    assert!(status.is_some_and(|status| status.success()), "{status:?}: {printed}");
+    let value_after = |name: &str| Some(printed.lines().find_map(|line| line.strip_prefix(name))?.trim().to_owned());
     for fault in ["missing", "granted twice", "broken promises"] {
-        assert_eq!(told(fault).as_deref(), Some("0"), "{fault}: {said}");
+        assert_eq!(value_after(fault).as_deref(), Some("0"), "{fault}: {printed}");
     }
-    let gap = told("longest gap ms").and_then(|gap| gap.parse::<u64>().ok());
-    assert!(gap.is_some_and(|gap| gap > 0), "a cut is felt: {said}");
+    let gap = value_after("longest gap ms").and_then(|gap| gap.parse::<u64>().ok());
+    assert!(gap.is_some_and(|gap| gap > 0), "a cut is felt: {printed}");
     assert!(!namespaces().contains("raftq-cut"), "{}", namespaces());
 }
 
@@ -59,15 +59,15 @@ fn namespaces() -> String {
 
 /// Starts the script in its own process group, so that all of its processes can be killed together.
 fn start_cut_drill(directory: &Path) -> Child {
-    let said = File::create(directory.join("said")).expect("a file can be made");
+    let printed = File::create(directory.join("said")).expect("a file can be made");
     Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/drills/network-partition"))
         .arg("1")
         .env("RAFTQ_BIN", env!("CARGO_BIN_EXE_raftq"))
         .env("TMPDIR", directory)
         .env_remove("RAFTQ_SERVER")
         .stdin(Stdio::null())
-        .stdout(said.try_clone().expect("a descriptor can be duplicated"))
-        .stderr(said)
+        .stdout(printed.try_clone().expect("a descriptor can be duplicated"))
+        .stderr(printed)
         .process_group(0)
         .spawn()
         .expect("the script can be started")

@@ -61,7 +61,7 @@ fn stores(disk: &SmallDisk) -> Vec<u64> {
 
 #[track_caller]
 fn wait_for_remark(cluster: &Cluster, remark: &str) {
-    eventually(remark, CATCH_UP, || Process::said(cluster, &["cluster", "status"]).1.contains(remark).then_some(()));
+    eventually(remark, CATCH_UP, || Process::stderr(cluster, &["cluster", "status"]).1.contains(remark).then_some(()));
 }
 
 #[track_caller]
@@ -118,10 +118,10 @@ fn catch_up_on_small_disk_survives_shortage_and_crash() {
     });
     disk.set_free(ENOUGH);
     eventually("the warning is gone", SETTLE, || {
-        (!Process::said(&cluster, &["cluster", "status"]).1.contains("catch up")).then_some(())
+        (!Process::stderr(&cluster, &["cluster", "status"]).1.contains("catch up")).then_some(())
     });
-    let (code, said) = Process::said(&cluster, &["cluster", "verify"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stderr) = Process::stderr(&cluster, &["cluster", "verify"]);
+    assert_eq!(code, Some(0), "{stderr}");
 }
 
 #[test]
@@ -162,11 +162,11 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
         eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
     };
     let add =
-        || Process::said(&cluster, &["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"]);
+        || Process::stderr(&cluster, &["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"]);
     let add_fails = || {
-        let (code, said) = add();
-        assert_eq!(code, Some(1), "{said}");
-        assert!(said.contains("node 2 cannot catch up: a snapshot needs"), "{said}");
+        let (code, stderr) = add();
+        assert_eq!(code, Some(1), "{stderr}");
+        assert!(stderr.contains("node 2 cannot catch up: a snapshot needs"), "{stderr}");
         cluster.status(cluster.node(1))["members"].as_array().expect("a list").len()
     };
     start();
@@ -187,8 +187,8 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
         leader.delete(&format!("/v1/jobs/{id}")).ok();
     }
     wait_for_all_jobs(&cluster, node);
-    let (code, said) = add();
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stderr) = add();
+    assert_eq!(code, Some(0), "{stderr}");
 }
 
 #[test]

@@ -87,14 +87,14 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     assert_ne!(world.status(at_once), "delayed");
     stays("it is held", Duration::from_secs(3), || world.status(later) == "delayed");
 
-    let told = |line: &str, part: &str| {
+    let logged = |line: &str, part: &str| {
         let words: Vec<&str> = line.split(' ').collect();
         eventually(line, SOON, || Process::output(&cluster, &words).1.contains(part).then_some(()));
     };
     let problem = format!("the wall clock of node {} is 36", wrong.id);
-    told("cluster status", &problem);
+    logged("cluster status", &problem);
     world.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": world.task(1)})).ok();
-    told("schedule show tick", "wall clock");
+    logged("schedule show tick", "wall clock");
 
     // A leader with a correct clock starts the jobs that are due.
     let due = at(in_half_an_hour - 31 * 60_000);
@@ -116,7 +116,7 @@ fn add_schedule_with_cron_expression_preserves_and_validates_it() {
     for (cron, part) in
         [("0 2 * fri *", "field 4 (`fri`)"), ("@reboot", "startup scripts"), ("0 2 * * fri-mon", "field 5")]
     {
-        let (code, told) = Process::said(&cluster, &[&add[..], &[cron]].concat());
-        assert!(code == Some(2) && told.contains(part), "{cron}: {code:?} {told}");
+        let (code, stderr) = Process::stderr(&cluster, &[&add[..], &[cron]].concat());
+        assert!(code == Some(2) && stderr.contains(part), "{cron}: {code:?} {stderr}");
     }
 }

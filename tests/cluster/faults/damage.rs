@@ -26,8 +26,8 @@ fn restored() -> Cluster {
     let file = old.directory().join("queue.raftq");
     let file = file.to_str().expect("text");
     let succeeds = |cluster: &Cluster, arguments: &[&str]| {
-        let (code, said) = Process::said(cluster, arguments);
-        assert_eq!(code, Some(0), "{said}");
+        let (code, stderr) = Process::stderr(cluster, arguments);
+        assert_eq!(code, Some(0), "{stderr}");
     };
     succeeds(&old, &["cluster", "backup", "--out", file]);
 
@@ -115,8 +115,8 @@ fn backup_from_corrupt_node_stops_it_and_uses_the_next_node() {
     }
 
     let backup = cluster.directory().join("queue.raftq");
-    let (code, said) = Process::said(&cluster, &["cluster", "backup", "--out", backup.to_str().expect("text")]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stderr) = Process::stderr(&cluster, &["cluster", "backup", "--out", backup.to_str().expect("text")]);
+    assert_eq!(code, Some(0), "{stderr}");
     assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
     assert!(node.log().contains("`A file is corrupt`"), "{}", node.log());
 }

@@ -176,14 +176,14 @@ fn promote_lagging_learner_waits_for_catch_up() {
     let fresh = cluster.node(FRESH);
     fresh.start();
     let add = ["cluster", "add", "4", "--api", &fresh.api, "--peer", &fresh.peer];
-    eventually("it is added", SOON, || (Process::said(&cluster, &add).0 == Some(0)).then_some(()));
+    eventually("it is added", SOON, || (Process::stderr(&cluster, &add).0 == Some(0)).then_some(()));
     fresh.kill();
-    let (code, said) = Process::said(&cluster, &["--timeout", "2", "cluster", "promote", "4"]);
-    assert!(code == Some(6) && said.contains("run the command again"), "{code:?}: {said}");
+    let (code, stderr) = Process::stderr(&cluster, &["--timeout", "2", "cluster", "promote", "4"]);
+    assert!(code == Some(6) && stderr.contains("run the command again"), "{code:?}: {stderr}");
     let promotion = Process::start(&cluster, "promote", &["cluster", "promote", "4"]);
     let log = cluster.directory().join("promote.log");
-    let told = || fs::read_to_string(&log).is_ok_and(|text| text.contains("catching up"));
-    eventually("it says what it waits for", SOON, || told().then_some(()));
+    let is_catching_up = || fs::read_to_string(&log).is_ok_and(|text| text.contains("catching up"));
+    eventually("it says what it waits for", SOON, || is_catching_up().then_some(()));
     fresh.start();
     assert_eq!(promotion.ended(SOON), Some(0));
 }
@@ -278,8 +278,8 @@ pub fn agree(cluster: &Cluster, limit: Duration) {
 
 /// Returns a metric of one node, or 0 if the node does not respond.
 pub fn metric(cluster: &Cluster, node: &Node, name: &str) -> usize {
-    let told = cluster.client_of(node).once(&node.api, &Call::get("/metrics"));
-    let text = told.map_or(String::new(), |answer| answer.text);
+    let response = cluster.client_of(node).once(&node.api, &Call::get("/metrics"));
+    let text = response.map_or(String::new(), |answer| answer.text);
     text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0)
 }
 

@@ -19,8 +19,8 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     cluster.start_all();
     cluster.settle();
     for node in &cluster.nodes {
-        let told = || node.log().contains("all members run the same version").then_some(());
-        eventually("the nodes know that they run the same version", SETTLE, told);
+        let has_logged = || node.log().contains("all members run the same version").then_some(());
+        eventually("the nodes know that they run the same version", SETTLE, has_logged);
     }
 
     let (bad, good) = (World::new(&cluster, "panics"), World::new(&cluster, "other"));
@@ -31,8 +31,8 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     good.verb(free, "cancel", json!({}));
     assert_eq!((bad.status(stuck), good.status(free)), ("queued".into(), "canceled".into()));
     for node in &cluster.nodes {
-        let told = || node.log().contains("all members skip it").then_some(());
-        eventually("each node says what it has left out", Duration::from_secs(10), told);
+        let has_logged = || node.log().contains("all members skip it").then_some(());
+        eventually("each node says what it has left out", Duration::from_secs(10), has_logged);
         assert!(node.log().contains(&format!("cancel, at job {stuck}")), "{}", node.log());
     }
     assert_eq!(pids(), before);

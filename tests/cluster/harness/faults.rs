@@ -86,16 +86,16 @@ impl Node {
     /// Injects `fault` until [`Self::mend`] is called.
     pub fn fail(&self, fault: Fault) {
         let (name, number) = fault.file();
-        self.tell(name, &number.to_string());
+        self.write_control_file(name, &number.to_string());
     }
 
     /// Overrides name resolution for this node.
     pub fn knows_hosts<'n>(&self, hosts: impl IntoIterator<Item = (&'n str, Ipv4Addr)>) {
         let lines = hosts.into_iter().map(|(name, address)| format!("{name} {address}\n"));
-        self.tell("hosts", &lines.collect::<String>());
+        self.write_control_file("hosts", &lines.collect::<String>());
     }
 
-    fn tell(&self, name: &str, text: &str) {
+    fn write_control_file(&self, name: &str, text: &str) {
         // Rename the file into place, so that the node never reads a partial file.
         let (written, path) = (self.faults().join("written"), self.faults().join(name));
         fs::create_dir_all(self.faults()).expect("a directory can be made");

@@ -34,7 +34,7 @@ impl Node {
     pub fn lose_power(&self, left: Left) {
         self.kill();
         let (data, survived) = (self.data_dir(), self.faults().join("survived"));
-        Disk::of(self.durable(), &data, left).restore(&kept_name(&data), &survived);
+        Disk::of(self.durable(), &data, left).restore(&durable_name(&data), &survived);
         fs::remove_dir_all(&data).expect("the data directory can be removed");
         fs::rename(survived, data).expect("a directory can be renamed");
         self.keep_all();
@@ -43,8 +43,8 @@ impl Node {
     /// Returns the number of files and directories that were synced since all files were marked as durable.
     pub fn synced(&self) -> usize {
         // Names with a dot are temporary files.
-        let kept = fs::read_dir(self.durable()).expect("a directory can be read").flatten();
-        kept.filter(|entry| !entry.file_name().to_string_lossy().contains('.')).count()
+        let durable_copy = fs::read_dir(self.durable()).expect("a directory can be read").flatten();
+        durable_copy.filter(|entry| !entry.file_name().to_string_lossy().contains('.')).count()
     }
 
     fn durable(&self) -> PathBuf {
@@ -60,7 +60,7 @@ impl Node {
 }
 
 /// Must agree with the naming scheme in `faults.c`.
-fn kept_name(path: &Path) -> String {
+fn durable_name(path: &Path) -> String {
     let is = fs::symlink_metadata(path).expect("the file is there");
     let born = is.created().expect("the file system knows it").duration_since(UNIX_EPOCH).expect("after 1970");
     let kind = match is.file_type() {
@@ -78,17 +78,17 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
 
 /// Returns the durable form of a directory, which has one line per entry.
 fn names(directory: &Path) -> String {
-    let line = |path: &PathBuf| format!("{} {}\n", kept_name(path), path.file_name().expect("a name").display());
+    let line = |path: &PathBuf| format!("{} {}\n", durable_name(path), path.file_name().expect("a name").display());
     entries(directory).iter().map(line).collect()
 }
 
 fn keep(durable: &Path, path: &Path) {
-    let name = kept_name(path);
-    let kept = durable.join(&name);
+    let name = durable_name(path);
+    let durable_copy = durable.join(&name);
     if name.starts_with('f') {
-        _ = fs::copy(path, kept).expect("a file can be copied");
+        _ = fs::copy(path, durable_copy).expect("a file can be copied");
     } else if name.starts_with('d') {
-        fs::write(kept, names(path)).expect("a file can be written");
+        fs::write(durable_copy, names(path)).expect("a file can be written");
         entries(path).iter().for_each(|entry| keep(durable, entry));
     }
 }
@@ -112,7 +112,7 @@ impl Disk {
     }
 
     fn find(&mut self, path: &Path) {
-        self.last.insert(kept_name(path), path.to_owned());
+        self.last.insert(durable_name(path), path.to_owned());
         if path.is_dir() {
             entries(path).iter().for_each(|entry| self.find(entry));
         }

@@ -53,7 +53,7 @@ impl Process {
     }
 
     /// Runs the command to completion. Returns the exit code and standard error.
-    pub fn said(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
+    pub fn stderr(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
         let log = cluster.directory().join(format!("said-{:08x}.log", rand::random::<u32>()));
         let file = File::create(&log).expect("the log can be created");
         let status = Command::new(env!("CARGO_BIN_EXE_raftq"))

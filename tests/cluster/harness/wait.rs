@@ -9,17 +9,17 @@ const POLL: Duration = Duration::from_millis(20);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Polls until `look` returns a value. Panics with `what` if that takes longer than `limit`.
+/// Polls until `poll` returns a value. Panics with `what` if that takes longer than `limit`.
 #[track_caller]
-pub fn eventually<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) -> T {
-    within(limit, look).unwrap_or_else(|| panic!("not within {limit:?}: {what}"))
+pub fn eventually<T>(what: &str, limit: Duration, poll: impl FnMut() -> Option<T>) -> T {
+    within(limit, poll).unwrap_or_else(|| panic!("not within {limit:?}: {what}"))
 }
 
 /// Like [`eventually`], but returns `None` instead of panicking, so that the caller can give a better message.
-pub fn within<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn within<T>(limit: Duration, mut poll: impl FnMut() -> Option<T>) -> Option<T> {
     let began = Instant::now();
     loop {
-        let found = look();
+        let found = poll();
         let passed = began.elapsed();
         if found.is_some() || passed >= limit {
             return found;

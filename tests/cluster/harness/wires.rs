@@ -21,7 +21,7 @@ use std::{
 use super::socket_owner::{has_open, peer_socket_name};
 
 /// The interval at which proxy threads check for partitions and shutdown.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Shared by the nodes of a cluster and by the test that cuts the wires.
 #[derive(Clone, Default)]
@@ -89,7 +89,7 @@ impl Wires {
                     let (wires, target) = (self.clone(), target.to_owned());
                     thread::spawn(move || wires.connect(stream, to, &target));
                 }
-                Err(_) => thread::sleep(LOOK),
+                Err(_) => thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -117,13 +117,13 @@ impl Wires {
     /// Blocks while the wire is cut.
     fn hold(&self, from: u64, to: u64) {
         while self.is_cut(from, to) && !self.is_gone() {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
     fn carry(&self, mut near: TcpStream, mut far: TcpStream, from: u64, to: u64) {
         near.set_nodelay(true).expect("a stream can be told not to gather");
-        near.set_read_timeout(Some(LOOK)).expect("a stream can have a time-out");
+        near.set_read_timeout(Some(POLL_INTERVAL)).expect("a stream can have a time-out");
         let mut bytes = vec![0; 64 << 10];
         while !self.is_gone() {
             let read = near.read(&mut bytes);

@@ -24,9 +24,9 @@ fn failure_hook_receives_job_and_cause() {
     });
     let line = "echo the disk is full '$(reboot)' \"$HOME\" >&2; exit 3";
     let id = raftq(&cluster, &["submit", "--name", "nightly", "--shell", line]);
-    let told = eventually("the command ran", SOON, || fs::read_to_string(&heard).ok());
+    let notifications = eventually("the command ran", SOON, || fs::read_to_string(&heard).ok());
     for part in [&format!("job {} (nightly): buried", id.trim()), "exit code 3", line, "the disk is full $(reboot) /"] {
-        assert!(told.contains(part), "no {part} in {told}");
+        assert!(notifications.contains(part), "no {part} in {notifications}");
     }
     fs::remove_file(&heard).expect("it was there");
     let telling = World::new(&cluster, "default").get("/v1/jobs/2").ok()["ops"][0]["args"].clone();
@@ -34,8 +34,9 @@ fn failure_hook_receives_job_and_cause() {
     raftq(&cluster, &["submit", "--on-failure-run", "", "--shell", "exit 4"]);
     let own = format!("echo $RAFTQ_FAILED_REASON in $PWD > {}; exit 1", heard.display());
     raftq(&cluster, &["submit", "--on-failure-run", &own, "--cwd", "/usr", "--shell", "exit 5"]);
-    let told = eventually("its own command ran", SOON, || fs::read_to_string(&heard).ok().filter(|it| !it.is_empty()));
-    assert_eq!(told, "buried: exit_nonzero, exit code 5 in /usr\n");
+    let notifications =
+        eventually("its own command ran", SOON, || fs::read_to_string(&heard).ok().filter(|it| !it.is_empty()));
+    assert_eq!(notifications, "buried: exit_nonzero, exit code 5 in /usr\n");
     let client = cluster.client();
     eventually("the command that told of it has failed", SOON, || {
         (client.list("status=buried").len() == 4).then_some(())
@@ -66,13 +67,15 @@ fn failure_hook_runs_once_per_failure_across_failovers() {
         cluster.settle();
     }
     let client = cluster.client();
-    let told = || {
+    let notifications = || {
         let names = client.list("").into_iter().filter_map(|job| job["name"].as_str().map(str::to_owned));
         names.filter(|name| name.starts_with("failure of")).collect::<Vec<_>>()
     };
-    let mut told = eventually("all are told", SOON, || Some(told()).filter(|told| told.len() >= ids.len()));
+    let mut notifications = eventually("all are told", SOON, || {
+        Some(notifications()).filter(|notifications| notifications.len() >= ids.len())
+    });
     let mut wanted: Vec<String> = ids.iter().map(|id| format!("failure of job {id}")).collect();
-    told.sort();
+    notifications.sort();
     wanted.sort();
-    assert_eq!(told, wanted);
+    assert_eq!(notifications, wanted);
 }

@@ -191,8 +191,8 @@ fn command_receives_results_of_previous_ops() {
     for queue in ["default", "remote"] {
         let id = world.submit(&json!({"queue": queue, "ops": ops}));
         let mut results = results(&world.wait_status(id, "success"));
-        let told = results.pop().expect("the last op has a result");
-        assert_eq!(told, Value::Array(results.clone()), "{queue}");
+        let last_result = results.pop().expect("the last op has a result");
+        assert_eq!(last_result, Value::Array(results.clone()), "{queue}");
         assert_eq!((&results[0], &results[1], &results[2]["jobs"][0][0]), (&json!(7), &Value::Null, &json!(true)));
     }
 }
@@ -256,17 +256,17 @@ fn child_jobs_during_drain_are_submitted_afterward() {
         world.wait_status(id, "running");
         world.put("/v1/drain", &json!({"drained": true})).ok();
         fs::write(gate(&cluster, queue), "").expect("writable");
-        let (code, said) = Process::said(&cluster, &["wait", &id.to_string()]);
-        assert_eq!(code, Some(0), "{said}");
-        assert!(said.contains("2 child jobs were not submitted yet"), "{said}");
+        let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
+        assert_eq!(code, Some(0), "{stderr}");
+        assert!(stderr.contains("2 child jobs were not submitted yet"), "{stderr}");
         assert_eq!(world.client.list("queue=children").len(), before);
         cluster.kill_leader();
         cluster.heal();
         world.put("/v1/drain", &json!({"drained": false})).ok();
         let count = || (world.client.list("queue=children").len() == before + 2).then_some(());
         eventually("they are submitted", SETTLE, count);
-        let (code, said) = Process::said(&cluster, &["wait", &id.to_string()]);
-        assert!(code == Some(0) && said.contains(": submitted jobs"), "{said}");
+        let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
+        assert!(code == Some(0) && stderr.contains(": submitted jobs"), "{stderr}");
     }
 }
 

@@ -77,13 +77,13 @@ fn quiesce_and_drain_report_unserved_jobs() {
     let world = World::new(&cluster, "default");
     let id = world.submit(&world.task(1));
     for wait in [&["pool", "quiesce"][..], &["drain", "on", "--wait"]] {
-        let (code, said) = Process::said(&cluster, &[wait, &["--timeout", "2s"]].concat());
-        assert_eq!(code, Some(6), "{wait:?}: {said}");
-        assert!(said.contains(&format!("job {id} is waiting: no known worker serves")), "{said}");
+        let (code, stderr) = Process::stderr(&cluster, &[wait, &["--timeout", "2s"]].concat());
+        assert_eq!(code, Some(6), "{wait:?}: {stderr}");
+        assert!(stderr.contains(&format!("job {id} is waiting: no known worker serves")), "{stderr}");
     }
     world.verb(id, "cancel", json!({}));
-    let (code, said) = Process::said(&cluster, &["pool", "quiesce", "--timeout", "20s"]);
-    assert_eq!((code, said.as_str()), (Some(0), ""));
+    let (code, stderr) = Process::stderr(&cluster, &["pool", "quiesce", "--timeout", "20s"]);
+    assert_eq!((code, stderr.as_str()), (Some(0), ""));
 }
 
 #[test]

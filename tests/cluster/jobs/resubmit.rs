@@ -47,8 +47,8 @@ fn resubmit_list_applies_new_limits() {
     assert_eq!(typed(&cluster, &format!("raftq {list} --ram 1M -r 2")).code, 0);
     // A running job retains its settings.
     typed(&cluster, "raftq submit --once --shell 'sleep 600'; raftq list --wait --running");
-    let said = typed(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
-    assert!(said.contains("job 3 already exists and keeps its own retries, timeout_s"), "{said}");
+    let printed = typed(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
+    assert!(printed.contains("job 3 already exists and keeps its own retries, timeout_s"), "{printed}");
 }
 
 /// Simulates a crontab entry whose previous job has failed.
@@ -64,8 +64,8 @@ fn submit_with_unique_key_of_failed_job_reruns_it() {
     assert_eq!(typed(&cluster, "cat nights").stdout, "ran\nran\n");
     let once = "raftq submit --unique pay --no-rerun-on-loss --wait --shell 'echo paid >> paid; false' 2>&1";
     typed(&cluster, once);
-    let said = typed(&cluster, once).stdout;
-    assert!(said.contains("job 2 has this unique key and has failed or is on hold, so nothing runs"), "{said}");
+    let printed = typed(&cluster, once).stdout;
+    assert!(printed.contains("job 2 has this unique key and has failed or is on hold, so nothing runs"), "{printed}");
     assert_eq!(typed(&cluster, "cat paid").stdout, "paid\n");
 }
 
@@ -116,18 +116,18 @@ fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
         typed(&cluster, "raftq rerun 1 2 && raftq wait 4 >&2 && raftq list 4 -o status").stdout,
         "3\n4\nsuccess\n"
     );
-    let said =
+    let printed =
         typed(&cluster, "raftq pause default; raftq policy --live-jobs-max 3; raftq --json rerun 1 2 2>&1").stdout;
-    assert!(said.contains(r#""id":5"#) && said.contains("queue_full"), "{said}");
+    assert!(printed.contains(r#""id":5"#) && printed.contains("queue_full"), "{printed}");
 }
 
 #[test]
 fn kick_group_with_archived_failures_prints_hint() {
     let cluster = Cluster::of_one();
     typed(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
-    for (group, is_said) in [("night", true), ("day", false)] {
-        let said = typed(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
-        assert_eq!(said.contains("raftq list --archived"), is_said, "{said}");
+    for (group, is_printed) in [("night", true), ("day", false)] {
+        let printed = typed(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
+        assert_eq!(printed.contains("raftq list --archived"), is_printed, "{printed}");
     }
 }
 
@@ -207,8 +207,8 @@ fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
     await_newest_level(&cluster);
     mend_a_line(&cluster);
     for (old, new) in [(2, 5), (3, 6)] {
-        let said = typed(&cluster, &format!("raftq why {old}")).stdout;
-        assert!(said.contains(&format!("job {new} takes its place")) && !said.contains("kick"), "{said}");
+        let printed = typed(&cluster, &format!("raftq why {old}")).stdout;
+        assert!(printed.contains(&format!("job {new} takes its place")) && !printed.contains("kick"), "{printed}");
     }
     // Simulate a user who retries every unsuccessful job.
     let kicked = typed(&cluster, "raftq kick 1-6 2>&1");
@@ -278,9 +278,10 @@ fn mend_a_line(cluster: &Cluster) {
 fn kick_large_group_skips_jobs_on_hold() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
-    let aside = "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq bury -g big >&2";
+    let submit_held =
+        "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq bury -g big >&2";
     let kick = "raftq kick -g big --status buried >&2; raftq list -q hold --status queued | wc -l";
-    let line = format!("{aside}; raftq submit -g big --wait -- false >&2; {aside}; {kick}");
+    let line = format!("{submit_held}; raftq submit -g big --wait -- false >&2; {submit_held}; {kick}");
     assert_eq!(typed(&cluster, &line).stdout, "0\n");
     let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {kick}");
     assert_eq!(typed(&cluster, &nothing_else).stdout, "2200\n");
@@ -345,9 +346,9 @@ fn resubmit_failed_job_with_dependents_warns_of_ignored_depends() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     typed(&cluster, "raftq submit --unique k --wait -- false; raftq submit -d 1 -- true; raftq submit -q far -- true");
-    let said =
+    let printed =
         typed(&cluster, "raftq submit --unique k -d 3 -- true 2>&1; raftq wait 2 >&2; raftq list 2 -o status").stdout;
-    assert!(said.contains("keeps its own depends") && said.ends_with("\n1\nsuccess\n"), "{said}");
+    assert!(printed.contains("keeps its own depends") && printed.ends_with("\n1\nsuccess\n"), "{printed}");
 }
 
 #[test]
@@ -454,10 +455,10 @@ fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
     );
     assert_eq!(typed(&cluster, &list("true", 1, "--atomic")).stdout, before);
     assert_eq!(typed(&cluster, &list("true", 0, "")).stdout, before);
-    let said = typed(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
+    let printed = typed(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
     assert!(
-        said.contains("line 2: depends: a line that this job depends on was rejected") && said.ends_with(before),
-        "{said}"
+        printed.contains("line 2: depends: a line that this job depends on was rejected") && printed.ends_with(before),
+        "{printed}"
     );
     let mended = typed(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
     assert_eq!(mended.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
@@ -504,8 +505,8 @@ fn give_again(behind: [&[&str]; 2], flags: &str, between: &str) -> (Cluster, Str
         let first = r#"'{"shell": "test -e ok", "groups": ["g"]}'"#;
         format!("printf '%s\\n' {first} {} | raftq submit --once {flags} --file -", lines.join(" "))
     });
-    let said = typed(&cluster, &format!("({first}; raftq wait 1; {between}) >&2; {second} 2>&1")).stdout;
-    (cluster, said)
+    let printed = typed(&cluster, &format!("({first}; raftq wait 1; {between}) >&2; {second} 2>&1")).stdout;
+    (cluster, printed)
 }
 
 #[test]
@@ -514,8 +515,8 @@ fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
     let group = r#""shell": "echo b", "depends": [["group:g", []]]"#;
     let (free, error) = (r#""shell": "echo b""#, r#""shell": "echo b", "depends": [[-1, ["error"]]]"#);
     for (before, now) in [(success, free), (success, error), (group, free)] {
-        let (cluster, said) = give_again([&[before], &[now]], "", "true");
-        assert_eq!(said, "1\n3\n", "{before}, then {now}");
+        let (cluster, printed) = give_again([&[before], &[now]], "", "true");
+        assert_eq!(printed, "1\n3\n", "{before}, then {now}");
         assert_eq!(typed(&cluster, "raftq wait 3").code, 0, "{before}, then {now}");
     }
 }
@@ -529,8 +530,8 @@ fn resubmit_with_inserted_line_makes_next_batch_wait_for_it() {
 #[test]
 fn resubmit_job_on_hold_warns_of_ignored_depends() {
     let b = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
-    let (_, said) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
-    assert!(said.starts_with("1\n3\n2\n") && said.contains("keeps its own depends"), "{said}");
+    let (_, printed) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
+    assert!(printed.starts_with("1\n3\n2\n") && printed.contains("keeps its own depends"), "{printed}");
 }
 
 #[test]
@@ -541,11 +542,11 @@ fn resubmit_with_fewer_dependencies_prints_warning() {
     for (before, now, differs) in
         [(&*behind, free, true), (&group, free, true), (&behind, &behind, false), (&group, &group, false)]
     {
-        let (_, said) = give_again([&[far, before], &[far, now]], "", "true");
+        let (_, printed) = give_again([&[far, before], &[far, now]], "", "true");
         assert_eq!(
-            said.contains("job 3 already exists and keeps its own depends"),
+            printed.contains("job 3 already exists and keeps its own depends"),
             differs,
-            "{before}, then {now}: {said}"
+            "{before}, then {now}: {printed}"
         );
     }
 }
@@ -562,10 +563,10 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     };
     let unchanged = format!("{0}; raftq wait 1 >&2; {0}; raftq wait 1 >&2", list("false"));
     assert_eq!(typed(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
-    let said = typed(&cluster, &list("echo part >> ran")).stdout;
+    let printed = typed(&cluster, &list("echo part >> ran")).stdout;
     assert!(
-        said.starts_with("3\n4\n") && said.contains("blocks group `p`") && said.contains("`raftq delete 1`"),
-        "{said}"
+        printed.starts_with("3\n4\n") && printed.contains("blocks group `p`") && printed.contains("`raftq delete 1`"),
+        "{printed}"
     );
     let live = typed(&cluster, "raftq kick 2 2>&1");
     assert!(live.code != 0 && live.stdout.contains("job 4 replaces it"), "{}", live.stdout);

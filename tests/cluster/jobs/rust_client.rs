@@ -10,7 +10,7 @@ use raftq_client::{
 use serde::{Deserialize, Serialize};
 
 const HOUR: Duration = Duration::from_secs(3600);
-const PATIENCE: Duration = Duration::from_secs(120);
+const DEADLINE: Duration = Duration::from_secs(120);
 
 #[derive(Serialize, Deserialize)]
 enum Step {
@@ -30,7 +30,7 @@ async fn start_node() -> TestNode {
 }
 
 async fn final_status(job: &JobHandle<()>) -> JobStatus {
-    match job.wait_timeout(PATIENCE).await {
+    match job.wait_timeout(DEADLINE).await {
         Ok(()) => JobStatus::Success,
         Err(WaitError::Failed(failure)) => failure.status,
         Err(error) => panic!("{error}"),
@@ -111,7 +111,7 @@ fn test_node_outlives_starting_thread_and_stops_on_drop() -> anyhow::Result<()> 
     assert_eq!(runtime.block_on(node.client().count_jobs(JobFilter::new()))?, 0);
     let mut connection = TcpStream::connect(node.address().trim_start_matches("http://"))?;
     drop(node);
-    connection.set_read_timeout(Some(PATIENCE))?;
+    connection.set_read_timeout(Some(DEADLINE))?;
     let end = std::io::Read::read(&mut connection, &mut [0]).map_err(|error| error.kind());
     assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
     Ok(())

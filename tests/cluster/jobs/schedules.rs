@@ -100,9 +100,9 @@ fn schedule_commands_manage_full_lifecycle() {
     eventually("a slot is taken", SOON, || raftq("schedule list").1.contains("submitted (job ").then_some(()));
     let events =
         |server: &str| raftq(&format!("events --server {server} --from 0.0 --kind schedule_slot --count 2 --json")).1;
-    let told: Vec<String> = cluster.servers().iter().map(|server| events(server)).collect();
-    assert!(told.iter().all(|events| *events == told[0]), "each node tells the same: {told:?}");
-    let first: Value = serde_json::from_str(told[0].lines().next().expect("two lines")).expect("JSON");
+    let event_lists: Vec<String> = cluster.servers().iter().map(|server| events(server)).collect();
+    assert!(event_lists.iter().all(|events| *events == event_lists[0]), "each node tells the same: {event_lists:?}");
+    let first: Value = serde_json::from_str(event_lists[0].lines().next().expect("two lines")).expect("JSON");
     let (data, slot) = (&first["data"], &first["data"]["slot"]);
     assert_eq!((&data["schedule"], &slot["outcome"]), (&json!("poll"), &json!("submitted")), "{first}");
     assert!(slot["job"].is_u64() && slot["slot_at"].is_u64(), "{first}");

@@ -29,14 +29,14 @@ fn bootstrap_exposed_cluster_requires_insecure() {
     let node = cluster.node(1);
     node.start();
     let problem = eventually("the node says why it forms no cluster", SETTLE, || {
-        let said = cluster.client_of(node).get("/readyz").body["problem"].as_str().map(str::to_owned);
-        said.filter(|problem| problem.contains(&name))
+        let message = cluster.client_of(node).get("/readyz").body["problem"].as_str().map(str::to_owned);
+        message.filter(|problem| problem.contains(&name))
     });
     assert!(problem.contains("`insecure = true`") && problem.contains("127.0.0.1:7401"), "{problem}");
 
-    let (code, said) = Process::said(&cluster, &["cluster", "init"]);
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains("raftq cluster init --insecure"), "{said}");
+    let (code, message) = Process::stderr(&cluster, &["cluster", "init"]);
+    assert_eq!(code, Some(4), "{message}");
+    assert!(message.contains("raftq cluster init --insecure"), "{message}");
     assert_eq!(Process::output(&cluster, &["cluster", "init", "--insecure"]).0, Some(0));
     cluster.settle();
 
@@ -88,13 +88,13 @@ fn add_open_node_to_local_cluster_needs_insecure() {
     second.start();
     cluster.status(second);
     let add = ["cluster", "add", "2", "--api", &name, "--peer", &second.peer];
-    let (code, said) = Process::said(&cluster, &add);
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains(&name) && said.contains("--insecure"), "{said}");
+    let (code, message) = Process::stderr(&cluster, &add);
+    assert_eq!(code, Some(4), "{message}");
+    assert!(message.contains(&name) && message.contains("--insecure"), "{message}");
 
     first.terminate(SETTLE);
     first.start_with(&["--insecure"]);
     cluster.wait_ready(first);
-    let (code, said) = Process::said(&cluster, &add);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, message) = Process::stderr(&cluster, &add);
+    assert_eq!(code, Some(0), "{message}");
 }

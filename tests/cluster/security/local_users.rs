@@ -232,9 +232,9 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
     let revoke = |user: &str| {
         make(&cluster, user, with_token(&cluster, &ops, &["token", "create", user, "--role", "read"]));
-        let (code, said) = Process::said(&cluster, &["--server", &socket, "token", "revoke", "--user", user]);
-        assert_eq!(code, Some(0), "{said}");
-        said.contains("tokens are not required")
+        let (code, printed) = Process::stderr(&cluster, &["--server", &socket, "token", "revoke", "--user", user]);
+        assert_eq!(code, Some(0), "{printed}");
+        printed.contains("tokens are not required")
     };
     assert!(revoke("ann"));
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));

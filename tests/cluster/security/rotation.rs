@@ -42,14 +42,14 @@ fn rotate_certificates_and_cas_fails_no_request() {
     // The command validates files in the same way as the nodes.
     let node = cluster.directory().join("node1");
     let show = ["certs", "show", node.to_str().expect("text")];
-    assert_eq!(Process::said(&cluster, &show).0, Some(0));
+    assert_eq!(Process::stderr(&cluster, &show).0, Some(0));
     fs::copy(cluster.directory().join("node2/peer.key"), node.join("peer.key")).expect("copied");
-    let (code, said) = Process::said(&cluster, &show);
-    assert!(code != Some(0) && said.contains("does not match the certificate"), "{code:?} {said}");
+    let (code, printed) = Process::stderr(&cluster, &show);
+    assert!(code != Some(0) && printed.contains("does not match the certificate"), "{code:?} {printed}");
 
     let old = cluster.directory().join("ca/api-ca.pem");
-    let (code, said) = Process::said(&cluster, &["--ca", old.to_str().expect("text"), "--timeout", "2s", "list"]);
-    assert!(code == Some(3) && said.contains("not signed by any CA"), "{code:?} {said}");
+    let (code, printed) = Process::stderr(&cluster, &["--ca", old.to_str().expect("text"), "--timeout", "2s", "list"]);
+    assert!(code == Some(3) && printed.contains("not signed by any CA"), "{code:?} {printed}");
     cluster.node(1).kill();
     load.goes_on();
     load.end();

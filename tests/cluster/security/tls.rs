@@ -54,14 +54,14 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     refused.refused(426, "tls_required");
     let ca = ca(&cluster);
     let peer_ca = cluster.directory().join("ca/peer-ca.pem");
-    for (flags, code, told) in [
+    for (flags, code, expected) in [
         (vec!["--ca", ca.to_str().expect("text")], 4, "this cluster requires a token"),
         (vec!["--ca", peer_ca.to_str().expect("text")], 3, "specify the CA of the nodes with --ca"),
         (vec![], 3, "this port requires TLS"),
     ] {
         let arguments = [&flags[..], &["--timeout", "2s", "submit", "-q", "build", "--", "true"]].concat();
-        let (ended, said) = Process::said(&cluster, &arguments);
-        assert!(ended == Some(code) && said.contains(told), "{flags:?}: {ended:?} {said}");
+        let (ended, printed) = Process::stderr(&cluster, &arguments);
+        assert!(ended == Some(code) && printed.contains(expected), "{flags:?}: {ended:?} {printed}");
     }
 }
 
@@ -88,9 +88,9 @@ impl User {
                 .envs(environment)
                 .output()
                 .expect("it starts");
-            let said = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-            let id = said.lines().next().and_then(|line| line.parse().ok()).expect("the id comes first");
+            let printed = String::from_utf8_lossy(&output.stdout);
+            assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+            let id = printed.lines().next().and_then(|line| line.parse().ok()).expect("the id comes first");
             acknowledged.lock().expect("nobody panics with it").insert(id);
         });
         Self { environment, work }
@@ -164,13 +164,13 @@ impl Crowd {
 fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
     let cluster = start_secure();
     let (node, ca) = (cluster.node(1), ca(&cluster));
-    let ask = |address: &str, version: &str| {
+    let handshake = |address: &str, version: &str| {
         let url = format!("https://{address}/healthz");
         let output = Command::new("curl").args(["--silent", "--tls-max", version, &url, "--cacert"]).arg(&ca).output();
         output.expect("curl is installed").status.code()
     };
-    assert_eq!((ask(&node.api, "1.2"), ask(&node.api, "1.3")), (Some(0), Some(0)));
-    assert_eq!(ask(&node.peer, "1.2"), Some(35), "no TLS connection comes about");
+    assert_eq!((handshake(&node.api, "1.2"), handshake(&node.api, "1.3")), (Some(0), Some(0)));
+    assert_eq!(handshake(&node.peer, "1.2"), Some(35), "no TLS connection comes about");
     cluster
         .client_of(node)
         .once(&node.api, &Call::get("/v1/cluster"))
@@ -232,8 +232,8 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     operator.follow(&new[4].without("raftq cluster init"));
     operator.follow(&steps[3]);
     eventually("those without TLS and without a token are listed", SETTLE, || {
-        let told = [operator.run("raftq cluster status"), operator.run("raftq auth")];
-        (told[0].contains("clients connect to node") && told[1].contains("no_token")).then_some(())
+        let reports = [operator.run("raftq cluster status"), operator.run("raftq auth")];
+        (reports[0].contains("clients connect to node") && reports[1].contains("no_token")).then_some(())
     });
     let (acknowledged, users) = crowd.moves(&mut operator, &cluster, &new[5]);
 
@@ -242,7 +242,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     operator.follow(&steps[6]);
     let authority = ca(&cluster);
     let stranger = ["--ca", authority.to_str().expect("text"), "list"];
-    eventually("strangers are refused", SETTLE, || (Process::said(&cluster, &stranger).0 == Some(4)).then_some(()));
+    eventually("strangers are refused", SETTLE, || (Process::stderr(&cluster, &stranger).0 == Some(4)).then_some(()));
     users.iter().for_each(|user| user.work.goes_on());
     let status = operator.run("raftq cluster status");
     assert!(["anyone who can connect", "without TLS"].iter().all(|no| !status.contains(no)), "{status}");

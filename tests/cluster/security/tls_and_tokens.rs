@@ -34,9 +34,9 @@ impl Guarded {
     }
 
     fn report(&self, arguments: &[&str]) -> Value {
-        let (code, said) = self.run(&[&["--json", "--timeout", "60s"], arguments].concat());
-        assert_eq!(code, Some(0), "{arguments:?}: {said}");
-        let report = said.lines().find(|line| line.starts_with('{')).expect("a report");
+        let (code, printed) = self.run(&[&["--json", "--timeout", "60s"], arguments].concat());
+        assert_eq!(code, Some(0), "{arguments:?}: {printed}");
+        let report = printed.lines().find(|line| line.starts_with('{')).expect("a report");
         serde_json::from_str(report).expect("JSON")
     }
 }
@@ -70,8 +70,8 @@ fn commands_of_a_worker_get_no_token() {
     ];
     let _worker = Process::start_with(cluster, "worker", &environment, &["worker", "-q", "remote", "--slots", "1"]);
     let submit = ["submit", "-q", "remote", "--env-inherit", "--follow", "--timeout", "60s", "--shell", "env"];
-    let (code, said) = guarded.run(&submit);
-    assert!(code == Some(0) && said.contains("RAFTQ_CA=") && !said.contains("RAFTQ_TOKEN"), "{code:?} {said}");
-    let told = fs::read_to_string(cluster.directory().join("worker.log")).expect("written");
-    assert_eq!(told.matches("expires on").count(), 1, "the token expires soon: {told}");
+    let (code, printed) = guarded.run(&submit);
+    assert!(code == Some(0) && printed.contains("RAFTQ_CA=") && !printed.contains("RAFTQ_TOKEN"), "{code:?} {printed}");
+    let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("written");
+    assert_eq!(worker_log.matches("expires on").count(), 1, "the token expires soon: {worker_log}");
 }

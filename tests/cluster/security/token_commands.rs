@@ -53,8 +53,8 @@ fn login_stores_token_and_errors_report_its_source() {
         let output = command.stdin(input).output().expect("the binary can be started");
         (output.status.code(), String::from_utf8(output.stderr).expect("text"))
     };
-    let (code, said) = raftq(&["login"], File::open(&ci).expect("there").into());
-    assert!(code == Some(0) && said.contains("logged in as ci"), "{code:?} {said}");
+    let (code, printed) = raftq(&["login"], File::open(&ci).expect("there").into());
+    assert!(code == Some(0) && printed.contains("logged in as ci"), "{code:?} {printed}");
     assert_eq!(raftq(&["submit", "--", "true"], Stdio::null()).0, Some(0));
     // `RAFTQ_TOKEN` overrides the stored token, and `RAFTQ_TOKEN_FILE` overrides both.
     let administrator = fs::read_to_string(&ops).expect("there");
@@ -64,17 +64,17 @@ fn login_stores_token_and_errors_report_its_source() {
         ("ops", &[("RAFTQ_TOKEN", "none"), ("RAFTQ_TOKEN_FILE", text(&ops))][..]),
     ] {
         let environment = [&[("XDG_CONFIG_HOME", text(&home))][..], own].concat();
-        let (_, told) = Process::output_with(&cluster, &environment, &["auth", "--json"]);
-        let told: Value = serde_json::from_str(&told).expect("JSON");
-        assert_eq!(told["you"]["user"], user, "{own:?}");
+        let (_, stdout) = Process::output_with(&cluster, &environment, &["auth", "--json"]);
+        let stdout: Value = serde_json::from_str(&stdout).expect("JSON");
+        assert_eq!(stdout["you"]["user"], user, "{own:?}");
     }
 
     let id = fs::read_to_string(&ci).expect("there")[6..14].to_owned();
     assert_eq!(with(&cluster, &ops, &["token", "revoke", &id]).0, Some(0));
-    let (code, said) = raftq(&["submit", "--", "true"], Stdio::null());
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains(&format!("the token {id} (ci) was revoked on ")), "{said}");
-    assert!(said.contains(&format!("(the token is from {}", home.display())), "{said}");
+    let (code, printed) = raftq(&["submit", "--", "true"], Stdio::null());
+    assert_eq!(code, Some(4), "{printed}");
+    assert!(printed.contains(&format!("the token {id} (ci) was revoked on ")), "{printed}");
+    assert!(printed.contains(&format!("(the token is from {}", home.display())), "{printed}");
 }
 
 #[test]
@@ -199,9 +199,9 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     let backup = cluster.directory().join("backup");
     cluster.settle();
     let on_node = |arguments: &[&str]| {
-        let (code, told) = Process::output(&cluster, &[&["--server", &socket(node)][..], arguments].concat());
+        let (code, stdout) = Process::output(&cluster, &[&["--server", &socket(node)][..], arguments].concat());
         assert_eq!(code, Some(0), "{arguments:?}");
-        told
+        stdout
     };
     let gone = on_node(&["token", "create", "gone", "--role", "read"]);
     on_node(&["cluster", "backup", "--out", text(&backup)]);
@@ -233,8 +233,8 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     assert_eq!(with(&cluster, &ops, &["token", "edit", &id, "--role", "operate"]).0, Some(0));
     assert_eq!(with(&cluster, &op, &schedule).0, Some(0));
     let (_, job) = with(&cluster, &op, &["submit", "-q", "remote", "--", "true"]);
-    let (_, told) = with(&cluster, &op, &["auth"]);
-    assert!(told.contains("op") && told.contains("operate") && told.contains("limits"), "{told}");
+    let (_, stdout) = with(&cluster, &op, &["auth"]);
+    assert!(stdout.contains("op") && stdout.contains("operate") && stdout.contains("limits"), "{stdout}");
 
     assert_eq!(with(&cluster, &ops, &["token", "revoke", "--user", "op"]).0, Some(0));
     assert_ne!(with(&cluster, &op, &["list"]).0, Some(0));
@@ -246,10 +246,10 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let nightly = ["schedule", "add", "nightly", "--every", "1h", "--cwd", "/", "--", "true"];
     assert_eq!(with(&cluster, &gone, &nightly).0, Some(0));
     let id = &fs::read_to_string(&gone).expect("there")[6..14];
-    let (code, said) = Process::said(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
-    assert!(code == Some(0) && said.contains("schedules of gone stay active: nightly"), "{code:?} {said}");
-    let (_, said) = Process::said(&cluster, &["--token-file", text(&ops), "token", "revoke", "--user", "gnoe"]);
-    assert!(said.contains("gnoe has no tokens"), "{said}");
+    let (code, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
+    assert!(code == Some(0) && printed.contains("schedules of gone stay active: nightly"), "{code:?} {printed}");
+    let (_, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", "--user", "gnoe"]);
+    assert!(printed.contains("gnoe has no tokens"), "{printed}");
 }
 
 #[test]

@@ -67,8 +67,8 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     eventually("the node's log says who has made it", SETTLE, || node.log().contains(&us).then_some(()));
     let created = with(&cluster, &ops, &["token", "create", "ci", "--role", "submit", "--queue", "guarded"]);
     let ci = make(&cluster, "ci", created);
-    let (code, said) = Process::said(&cluster, &["auth", "require"]);
-    assert!(code == Some(4) && said.contains("locked out"), "{code:?} {said}");
+    let (code, printed) = Process::stderr(&cluster, &["auth", "require"]);
+    assert!(code == Some(4) && printed.contains("locked out"), "{code:?} {printed}");
     assert_eq!(with(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     assert_eq!(with(&cluster, &ci, &["submit", "-q", "elsewhere", "--", "true"]).0, Some(4), "out of reach");
 
@@ -93,8 +93,8 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
                 .env("URL", format!("http://{follower}/v1/jobs"))
                 .output()
                 .expect("it starts");
-            let said = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success() && said.contains(r#""id":"#), "{script}: {said}{output:?}");
+            let printed = String::from_utf8_lossy(&output.stdout);
+            assert!(output.status.success() && printed.contains(r#""id":"#), "{script}: {printed}{output:?}");
             jobs += 1;
         }
     }
@@ -119,7 +119,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     is_stored_nowhere(&cluster, &secret, &backup);
     assert!(has(&fs::read(&backup).expect("there"), &env), "jobs are not encrypted");
     let shown = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
-    let refused = Process::said(&cluster, &shown);
+    let refused = Process::stderr(&cluster, &shown);
     assert!(refused.0 == Some(4) && refused.1.contains("the role backup"), "{refused:?}");
 
     // This is the risk that `--same-user` accepted above.

@@ -34,13 +34,13 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     let newest = cluster.status(cluster.node(1))["feature_level_known"].as_u64().expect("a node knows levels");
     let hold = json!({"max": PINNED_LEVEL, "nodes": [2], "possible": newest});
     is_held(&cluster, &hold);
-    let (_, told) = Process::output(&cluster, &["cluster", "status"]);
-    assert!(told.contains(&format!("at {PINNED_LEVEL} by node 2; level {newest} is possible")), "{told}");
+    let (_, status_text) = Process::output(&cluster, &["cluster", "status"]);
+    assert!(status_text.contains(&format!("at {PINNED_LEVEL} by node 2; level {newest} is possible")), "{status_text}");
     eventually("all is well, and nobody forgets the hold", SETTLE, || {
         let health = cluster.client().get("/v1/health").ok();
         let end = format!("Feature level {newest} is available, but the level is pinned by node 2.");
-        let is_told = |text: &str| text.ends_with(&end);
-        (health["level"] == "ok" && health["text"].as_str().is_some_and(is_told)).then_some(())
+        let ends_with_notice = |text: &str| text.ends_with(&end);
+        (health["level"] == "ok" && health["text"].as_str().is_some_and(ends_with_notice)).then_some(())
     });
     load.iter().for_each(Load::goes_on);
 
@@ -53,8 +53,8 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     is_at(&cluster, newest);
     load.iter().for_each(Load::goes_on);
     load.into_iter().for_each(Load::end);
-    let (code, said) = Process::output(&cluster, &["cluster", "verify"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
+    assert_eq!(code, Some(0), "{stdout}");
 }
 
 /// Starts one client that submits jobs and another client that also waits for each job.

@@ -134,8 +134,8 @@ fn open_data_of_each_release_preserves_state() {
         assert!(next > last_job(&release), "{next} was given before");
         cluster.kill_leader();
         cluster.heal();
-        let (code, said) = Process::output(&cluster, &["cluster", "verify"]);
-        assert_eq!(code, Some(0), "{said}");
+        let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
+        assert_eq!(code, Some(0), "{stdout}");
     }
 }
 

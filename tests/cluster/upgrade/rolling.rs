@@ -78,8 +78,8 @@ pub(super) fn rolling_upgrade(release: &str) {
     });
     assert!(rounds.load(Ordering::Relaxed) > 20, "there was no load");
     everything_ends(&cluster);
-    let (code, said) = Process::output(&cluster, &["cluster", "verify"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
+    assert_eq!(code, Some(0), "{stdout}");
 }
 
 struct StopsLoad<'a>(&'a AtomicBool);

@@ -31,8 +31,8 @@ fn start_with_data_that_crashed_a_release_succeeds() {
         let next = world.submit(&world.task(1));
         let name = archive.file_name().to_string_lossy().into_owned();
         assert_eq!(name.split('-').next(), Some(&*next.to_string()), "{name}");
-        let (code, said) = Process::output(&cluster, &["cluster", "verify"]);
-        assert_eq!(code, Some(0), "{said}");
+        let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
+        assert_eq!(code, Some(0), "{stdout}");
         node.kill();
         node.wipe();
     }

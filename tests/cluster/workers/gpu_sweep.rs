@@ -26,7 +26,7 @@ fn gpu_sweep_with_failover_never_oversubscribes_a_device() {
     for (gpus, jobs) in ARRAYS {
         let (indexes, script) = (format!("1-{jobs}"), job_script(gpus, &journal, &gate));
         let submit = ["submit", "--queue", "sweep", "--gpus", gpus, "--array", &indexes, "--shell", &script];
-        let (code, errors) = Process::said(&cluster, &submit);
+        let (code, errors) = Process::stderr(&cluster, &submit);
         assert_eq!(code, Some(0), "{errors}");
     }
     // The workers have more slots than half devices, so only the GPUs limit concurrency.

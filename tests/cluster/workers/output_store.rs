@@ -108,7 +108,7 @@ fn new_member_receives_the_output_of_a_sole_node() {
     cluster.enlist(2).start_with(&[]);
     let new = cluster.node(2);
     let add = ["cluster", "add", "2", "--api", &new.api, "--peer", &new.peer, "--server", &cluster.node(1).api];
-    eventually("the node is added", SOON, || (Process::said(&cluster, &add).0 == Some(0)).then_some(()));
+    eventually("the node is added", SOON, || (Process::stderr(&cluster, &add).0 == Some(0)).then_some(()));
     eventually("the gauge falls", SOON, || (unreplicated(&cluster) == Some(0)).then_some(()));
     assert_eq!(copies(&cluster.nodes, expected.len()), 2);
 }

@@ -88,9 +88,9 @@ fn logs_with_missing_output_reports_unreachable_member() {
     runner.start();
     cluster.wait_ready(runner);
     for command in [&["logs", "1"][..], &["watch", "1"]] {
-        let (code, said) = Process::said(&cluster, command);
-        let told = format!("part of the output of job 1 is missing: node {} may have it", holder.id);
-        assert!(code == Some(0) && said.contains(&told), "{command:?}: {said}");
+        let (code, printed) = Process::stderr(&cluster, command);
+        let expected = format!("part of the output of job 1 is missing: node {} may have it", holder.id);
+        assert!(code == Some(0) && printed.contains(&expected), "{command:?}: {printed}");
     }
 }
 
@@ -102,7 +102,7 @@ fn low_disk_space_drops_output_without_failing_commands() {
     // Output is stored while 1 GiB is free, or a quarter of a small disk. Jobs are accepted down to half of that.
     let reserve = (1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4);
     let little = Fault::LittleSpace(reserve / 3 * 2);
-    let is_told = || {
+    let has_notice = || {
         let problems = world.get("/v1/health").ok()["problems"].clone();
         problems.as_array().expect("a list").iter().any(|problem| problem["code"] == "output")
     };
@@ -114,12 +114,12 @@ fn low_disk_space_drops_output_without_failing_commands() {
     let log = world.get("/v1/jobs/1/log").ok().to_string();
     assert!(log.contains("cannot store part of the output: the disk has less than"), "{log}");
     assert!(!files(cluster.leader()).exists(), "it was kept");
-    eventually("health tells it", SOON, || is_told().then_some(()));
+    eventually("health tells it", SOON, || has_notice().then_some(()));
 
     cluster.nodes.iter().for_each(|node| node.mend(little));
     assert_eq!(run(), Some(0));
     assert_same(&Process::output(&cluster, &["logs", "2"]).1, &expected, "logs once there is room");
-    eventually("all is well again", SOON, || (!is_told()).then_some(()));
+    eventually("all is well again", SOON, || (!has_notice()).then_some(()));
 }
 
 /// The first attempt is released and therefore not counted, so the next attempt has the same number.
@@ -155,9 +155,9 @@ fn watch_during_backoff_prints_retry_time() {
     let spec = json!({ "shell": "echo tried; exit 1", "retries": 1, "backoff": { "base_ms": 3_600_000, "cap_ms": 3_600_000 } });
     let id = World::new(&cluster, "default").submit(&spec).to_string();
     let _watch = Process::start(&cluster, "watch", &["watch", &id]);
-    let said = || fs::read_to_string(cluster.directory().join("watch.log")).expect("readable");
-    let told = format!("job {id} is waiting until ");
-    eventually("it says so", SOON, || (said().contains("tried\n") && said().contains(&told)).then_some(()));
+    let printed = || fs::read_to_string(cluster.directory().join("watch.log")).expect("readable");
+    let expected = format!("job {id} is waiting until ");
+    eventually("it says so", SOON, || (printed().contains("tried\n") && printed().contains(&expected)).then_some(()));
 }
 
 #[test]
@@ -312,11 +312,11 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
         File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("made");
     }
     let remove = ["cluster", "remove", &gone.id.to_string()];
-    let (code, said) = Process::said(&cluster, &[&["--timeout", "3s"][..], &remove].concat());
-    assert!(code == Some(6) && said.contains("until it has copied"), "{code:?}: {said}");
-    assert!(said.contains("run the command again to continue") && gone.exited().is_none(), "{said}");
-    let (code, said) = Process::said(&cluster, &remove);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = Process::stderr(&cluster, &[&["--timeout", "3s"][..], &remove].concat());
+    assert!(code == Some(6) && printed.contains("until it has copied"), "{code:?}: {printed}");
+    assert!(printed.contains("run the command again to continue") && gone.exited().is_none(), "{printed}");
+    let (code, printed) = Process::stderr(&cluster, &remove);
+    assert_eq!(code, Some(0), "{printed}");
     for job in [1, 2] {
         let others = cluster.nodes.iter().filter(|node| node.id != gone.id);
         assert_eq!(others.map(|node| stored_bytes(node, job)).max(), Some(60_000_000), "job {job}");
@@ -374,11 +374,11 @@ fn remove_member_of_older_version_warns_about_output() {
     others.iter().for_each(|node| restart_with(&cluster, node, None));
     let next = others[0].id.to_string();
     eventually("a new node leads", SOON, || {
-        Process::said(&cluster, &["cluster", "transfer", &next]);
+        Process::stderr(&cluster, &["cluster", "transfer", &next]);
         (cluster.leader().id != old).then_some(())
     });
-    let (code, said) = Process::said(&cluster, &["cluster", "remove", &old.to_string()]);
-    assert!(code == Some(0) && said.contains("runs a version that cannot copy output"), "{code:?}: {said}");
+    let (code, printed) = Process::stderr(&cluster, &["cluster", "remove", &old.to_string()]);
+    assert!(code == Some(0) && printed.contains("runs a version that cannot copy output"), "{code:?}: {printed}");
 }
 
 #[test]
@@ -400,9 +400,9 @@ fn short_output_of_long_job_survives_worker_crash() {
     let world = World::new(&cluster, "far");
     let worker = Process::start(&cluster, "worker", &["worker", "-q", "far", "--lease", "4s"]);
     let id = world.submit(&json!({ "queue": "far", "shell": "seq 100; sleep 600", "rerun_on_loss": false }));
-    let kept = || fs::read_dir(files(cluster.node(1))).into_iter().flatten().flatten();
-    let is_kept = || kept().any(|file| file.metadata().is_ok_and(|found| found.len() > 0));
-    eventually("a node has it", SOON, || is_kept().then_some(()));
+    let stored_files = || fs::read_dir(files(cluster.node(1))).into_iter().flatten().flatten();
+    let is_stored = || stored_files().any(|file| file.metadata().is_ok_and(|found| found.len() > 0));
+    eventually("a node has it", SOON, || is_stored().then_some(()));
     worker.end_with(Signal::SIGKILL, SOON);
     eventually("the job is lost", SOON, || (world.status(id) == "buried").then_some(()));
     assert_same(&Process::output(&cluster, &["logs", "1"]).1, &numbers(100), "logs");

@@ -68,11 +68,11 @@ fn worker_batches_reports_despite_one_expired_lease() {
     let world = World::new(&cluster, "q");
     let (go, again) = (cluster.directory().join("go"), cluster.directory().join("again"));
     let line = format!("echo '::raftq log begun'; while ! test -e {}; do sleep 0.05; done", go.display());
-    let kept: Vec<u64> = (0..3).map(|_| command(&world, &line, json!({"lease_ms": 60_000}))).collect();
+    let running: Vec<u64> = (0..3).map(|_| command(&world, &line, json!({"lease_ms": 60_000}))).collect();
     let line = format!("test -e {0} && exit 0; touch {0}; sleep 300", again.display());
     let lost = command(&world, &line, json!({"lease_ms": 4000}));
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
-    for id in &kept {
+    for id in &running {
         eventually("its line is in the log", Duration::from_secs(20), || (log(&world, *id) == ["begun"]).then_some(()));
     }
     eventually("the short lease runs too", Duration::from_secs(20), || again.exists().then_some(()));
@@ -84,12 +84,12 @@ fn worker_batches_reports_despite_one_expired_lease() {
     fs::write(&go, "").expect("writable");
     world.wait_status(lost, "queued");
     worker.resume();
-    let versions = kept.iter().map(|id| world.wait_status(*id, "success")["version"].to_string());
+    let versions = running.iter().map(|id| world.wait_status(*id, "success")["version"].to_string());
     let entries: BTreeSet<String> = versions.collect();
-    assert!(entries.len() < kept.len(), "each end was told by itself: {entries:?}");
+    assert!(entries.len() < running.len(), "each end was told by itself: {entries:?}");
     let job = world.wait_status(lost, "success");
     assert_eq!((&job["attempts"], &job["lost"]), (&json!(2), &json!(1)), "{job}");
-    for id in kept {
+    for id in running {
         let job = world.job(id);
         assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
         assert_eq!(log(&world, id), ["begun"], "told once");
@@ -237,8 +237,8 @@ fn stop_worker_without_leader_kills_commands_and_reports_lost_results() {
     leave_a_minority(&cluster);
     assert_eq!(worker.end_with(Signal::SIGTERM, END_UNSERVED), Some(6), "the cluster was not told");
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists(), "its command goes with it");
-    let said = fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
-    assert!(said.contains("cannot report the results of some jobs"), "{said}");
+    let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
+    assert!(worker_log.contains("cannot report the results of some jobs"), "{worker_log}");
     cluster.heal();
     assert_eq!(world.job(id)["lost"], json!(0), "the lease goes on until it lapses");
 }
@@ -253,10 +253,10 @@ fn second_signal_to_worker_kills_commands() {
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     eventually("it ignores the signal", Duration::from_secs(20), || (log(&world, id) == ["deaf"]).then_some(()));
     worker.interrupt();
-    let said = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
-    eventually("it has heard", Duration::from_secs(20), || said().contains("again to kill them").then_some(()));
-    assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(20)), Some(0), "{}", said());
-    assert!(said().contains("killing running jobs"), "{}", said());
+    let worker_log = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
+    eventually("it has heard", Duration::from_secs(20), || worker_log().contains("again to kill them").then_some(()));
+    assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(20)), Some(0), "{}", worker_log());
+    assert!(worker_log().contains("killing running jobs"), "{}", worker_log());
     world.wait_status(id, "queued");
     assert_eq!(world.job(id)["lost"], json!(0), "it was given back");
 }
@@ -268,18 +268,18 @@ fn wait_for_unserved_job_prints_reason_once() {
     let id = world.submit(&json!({"queue": "unserved", "shell": "true"}));
     let commands = ["wait", "watch"];
     let waiting = commands.map(|command| Process::start(&cluster, command, &[command, &id.to_string()]));
-    let told = |command: &str| {
-        let said = fs::read_to_string(cluster.directory().join(format!("{command}.log"))).expect("readable");
-        said.matches(&format!("job {id} is waiting: ")).count()
+    let logged = |command: &str| {
+        let worker_log = fs::read_to_string(cluster.directory().join(format!("{command}.log"))).expect("readable");
+        worker_log.matches(&format!("job {id} is waiting: ")).count()
     };
     eventually("both say why", Duration::from_secs(30), || {
-        commands.iter().all(|command| told(command) > 0).then_some(())
+        commands.iter().all(|command| logged(command) > 0).then_some(())
     });
     let served = Process::output(&cluster, &["worker", "--queue", "unserved", "--slots", "1", "--exit-when-idle"]);
     assert_eq!(served.0, Some(0));
     for (command, process) in commands.into_iter().zip(waiting) {
         assert_eq!(process.ended(Duration::from_secs(20)), Some(0), "{command}: the job has succeeded");
-        assert_eq!(told(command), 1, "{command}");
+        assert_eq!(logged(command), 1, "{command}");
     }
 }
 
@@ -290,19 +290,19 @@ fn first_signal_to_stopping_worker_preserves_grace_period() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory().to_owned();
-    let (asked, kept) = (directory.join("asked"), directory.join("kept"));
+    let (signal_file, checkpoint_file) = (directory.join("asked"), directory.join("kept"));
     let script = format!(
         "trap 'touch {0}; sleep 1; touch {1}; exit 0' TERM; while true; do sleep 0.05; done",
-        asked.display(),
-        kept.display()
+        signal_file.display(),
+        checkpoint_file.display()
     );
     let id = command(&world, &script, json!({"lease_ms": 60_000}));
     let arguments = ["worker", "--queue", "remote", "--slots", "1", "--max-time", "9s"];
     let worker = Process::start(&cluster, "worker", &arguments);
     world.wait_status(id, "running");
-    eventually("its command is asked to end", Duration::from_secs(20), || asked.exists().then_some(()));
+    eventually("its command is asked to end", Duration::from_secs(20), || signal_file.exists().then_some(()));
     worker.end_with(Signal::SIGTERM, Duration::from_secs(20));
-    assert!(kept.exists(), "it had its time to keep what it had done");
+    assert!(checkpoint_file.exists(), "it had its time to keep what it had done");
 }
 
 #[test]

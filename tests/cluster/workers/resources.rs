@@ -127,7 +127,7 @@ fn worker_with_invalid_resource_flags_exits_with_usage_error() {
         ("--resource", "io=1,io=2", "each name once"),
         ("--pass-env", "A=1", "name of an environment variable"),
     ] {
-        let (code, stderr) = Process::said(&cluster, &["worker", flag, value]);
+        let (code, stderr) = Process::stderr(&cluster, &["worker", flag, value]);
         assert!(code == Some(2) && stderr.contains(expected), "{flag} {value}: {code:?} {stderr}");
     }
 }

@@ -54,7 +54,7 @@ fn pid(process: u32) -> Pid {
 /// service or the machine.
 fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
     let spec = |line: String| json!({"queue": queue, "shell": line});
-    let told = cluster.directory().join("told");
+    let report_file = cluster.directory().join("told");
     let mut once = spec(twice(cluster, "once", "-", "sleep 300"));
     once["rerun_on_loss"] = json!(false);
     [
@@ -65,7 +65,7 @@ fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
             cluster,
             "deaf",
             "''",
-            &format!("until test -e {}; do sleep 0.05; done; sleep 1.5", told.display()),
+            &format!("until test -e {}; do sleep 0.05; done; sleep 1.5", report_file.display()),
         )),
         once,
     ]

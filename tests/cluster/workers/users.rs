@@ -33,8 +33,8 @@ fn shell(cluster: &Cluster, token: &Path, flags: &[&str], line: &str) -> (bool, 
     let arguments = [&["submit", "--follow", "--cwd", "/"], flags, &["--shell", line]].concat();
     let token = [("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))];
     let token = if token[0].1.is_empty() { &token[..0] } else { &token[..] };
-    let (code, said) = Process::output_with(cluster, token, &arguments);
-    (code == Some(0), said.trim().to_owned())
+    let (code, printed) = Process::output_with(cluster, token, &arguments);
+    (code == Some(0), printed.trim().to_owned())
 }
 
 fn owned_by(user: &str, path: PathBuf, text: &str) -> PathBuf {
@@ -114,7 +114,7 @@ fn token_run_as_determines_command_user() {
 
     let child = r#"echo '{"shell": "id -un", "run_as": "daemon", "name": "child"}' > $RAFTQ_JOBS_FILE"#;
     assert!(shell(&cluster, &ci, &[], child).0);
-    let said = eventually("the child has run", SETTLE, || {
+    let printed = eventually("the child has run", SETTLE, || {
         let (_, jobs) = Process::output_with(&cluster, &ops_token, &["list", "--json"]);
         let jobs: Value = serde_json::from_str(&jobs).ok()?;
         let id =
@@ -122,5 +122,5 @@ fn token_run_as_determines_command_user() {
                 .to_string();
         Some(Process::output_with(&cluster, &ops_token, &["show", &id]).1)
     });
-    assert!(said.contains("nobody"), "{said}");
+    assert!(printed.contains("nobody"), "{printed}");
 }

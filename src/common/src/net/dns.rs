@@ -58,7 +58,7 @@ pub fn demote_address(node: &Authority, address: SocketAddr) {
 type LookupFn = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 struct Resolver {
-    ask: Box<LookupFn>,
+    lookup: Box<LookupFn>,
     known: Mutex<BTreeMap<String, CacheEntry>>,
 }
 
@@ -80,8 +80,8 @@ struct PendingLookup {
 type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
 impl Resolver {
-    fn new(ask: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { ask: Box::new(ask), known: Mutex::default() })
+    fn new(lookup: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self { lookup: Box::new(lookup), known: Mutex::default() })
     }
 
     async fn resolve(self: &Arc<Self>, name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
@@ -120,13 +120,13 @@ impl Resolver {
             return Ok((known.last.clone(), asking.clone()));
         }
         let (sender, answer) = watch::channel(None);
-        let (this, asked) = (Arc::clone(self), name.to_owned());
-        let look_up = move || {
-            let answer = (this.ask)(&asked).map_err(Arc::new);
-            this.finish_lookup(&asked, &answer);
+        let (this, hostname) = (Arc::clone(self), name.to_owned());
+        let run_lookup = move || {
+            let answer = (this.lookup)(&hostname).map_err(Arc::new);
+            this.finish_lookup(&hostname, &answer);
             sender.send_replace(Some(answer));
         };
-        thread::Builder::new().name("look-up".into()).spawn(look_up)?;
+        thread::Builder::new().name("look-up".into()).spawn(run_lookup)?;
         let asking = PendingLookup { since: Instant::now(), answer };
         known.asking = Some(asking.clone());
         Ok((known.last.clone(), asking))
@@ -162,13 +162,13 @@ mod tests {
     /// A resolver that returns scripted results. Each lookup blocks until the test sends its result.
     fn scripted() -> (Arc<Resolver>, mpsc::Sender<io::Result<Vec<SocketAddr>>>, Arc<AtomicUsize>) {
         let (say, answers) = mpsc::channel::<io::Result<Vec<SocketAddr>>>();
-        let (answers, asked) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
-        let count = Arc::clone(&asked);
+        let (answers, lookup_count) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
+        let count = Arc::clone(&lookup_count);
         let names = Resolver::new(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
             answers.lock().expect("one at a time").recv().expect("the test says something")
         });
-        (names, say, asked)
+        (names, say, lookup_count)
     }
 
     fn soon() -> Instant {
@@ -177,13 +177,13 @@ mod tests {
 
     #[tokio::test]
     async fn unresponsive_resolver_is_queried_once_and_cache_is_used() {
-        let (names, say, asked) = scripted();
+        let (names, say, lookup_count) = scripted();
         say.send(Ok(vec![address(1)])).expect("asked");
         assert_eq!(names.resolve("node:1", soon()).await.expect("found"), [address(1)]);
         for _ in 0..50 {
             assert_eq!(names.resolve("node:1", soon()).await.expect("as before"), [address(1)]);
         }
-        assert_eq!(asked.load(Ordering::SeqCst), 2, "one look-up at a time");
+        assert_eq!(lookup_count.load(Ordering::SeqCst), 2, "one look-up at a time");
         say.send(Ok(vec![address(2)])).expect("it answers at last");
         say.send(Err(io::Error::other("broken"))).expect("and fails then");
         while names.lock()["node:1"].last != Some(vec![address(2)]) {

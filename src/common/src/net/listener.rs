@@ -37,7 +37,7 @@ pub struct Listener {
     /// One socket for each address of the host name.
     sockets: Vec<TcpListener>,
     places: Arc<ConnectionLimit>,
-    told: Mutex<Option<Instant>>,
+    last_warning: Mutex<Option<Instant>>,
     #[cfg(feature = "node")]
     local_users: Option<LocalUsers>,
 }
@@ -76,7 +76,7 @@ impl Listener {
         Self {
             sockets,
             places: ConnectionLimit::new(places),
-            told: Mutex::default(),
+            last_warning: Mutex::default(),
             #[cfg(feature = "node")]
             local_users: None,
         }
@@ -124,9 +124,9 @@ impl Listener {
     }
 
     fn handle_accept_error(&self, error: &io::Error) {
-        let mut told = self.told.lock().expect("nothing panics under this lock");
-        if told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
-            *told = Some(Instant::now());
+        let mut last_warning = self.last_warning.lock().expect("nothing panics under this lock");
+        if last_warning.is_none_or(|last_warning| last_warning.elapsed() >= ERROR_LOG_INTERVAL) {
+            *last_warning = Some(Instant::now());
             let port = self.sockets.first().and_then(|socket| socket.local_addr().ok());
             tracing::warn!(%error, ?port, "cannot accept connections; if there are too many open files, raise the limit (ulimit -n)");
         }
@@ -252,8 +252,8 @@ mod tests {
             let ended = timeout(SOON, clients[expected].read(&mut [0])).await.expect("closed for the new one");
             assert!(!matches!(ended, Ok(1..)));
         }
-        let asked = timeout(Duration::from_millis(20), clients[0].read(&mut [0])).await;
-        assert!(asked.is_err(), "something is asked on the first connection");
+        let response = timeout(Duration::from_millis(20), clients[0].read(&mut [0])).await;
+        assert!(response.is_err(), "something is asked on the first connection");
     }
 
     #[tokio::test]

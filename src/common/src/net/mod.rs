@@ -85,9 +85,9 @@ pub fn round_trip_time(stream: &TcpStream) -> io::Result<Duration> {
     let into = std::ptr::from_mut(&mut info).cast();
     // SAFETY: the descriptor is open for as long as `stream` is borrowed, and the kernel writes at most `bytes` bytes
     // to `info`.
-    let asked =
+    let status =
         unsafe { libc::getsockopt(stream.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, into, &raw mut bytes) };
-    if asked == 0 { Ok(Duration::from_micros(info.tcpi_rtt.into())) } else { Err(io::Error::last_os_error()) }
+    if status == 0 { Ok(Duration::from_micros(info.tcpi_rtt.into())) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Only Linux reports the round-trip time.

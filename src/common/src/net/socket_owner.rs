@@ -71,7 +71,7 @@ pub fn connection_owner(accepted: &TcpStream) -> Result<ConnectionOwner, OwnerEr
     let addresses = || accepted.peer_addr().and_then(|client| Ok((client, accepted.local_addr()?)));
     let (client, server) = addresses().map_err(|_| OwnerError::Closed)?;
     // Without an exact match, the kernel returns any listener on the client's port.
-    let found = look_up(client, server)?.filter(|socket| socket.state != STATE_LISTEN);
+    let found = find_socket(client, server)?.filter(|socket| socket.state != STATE_LISTEN);
     // After a reset, the addresses could belong to a newer connection of another user.
     addresses().map_err(|_| OwnerError::Closed)?;
     match found {
@@ -86,7 +86,7 @@ pub fn connection_owner(accepted: &TcpStream) -> Result<ConnectionOwner, OwnerEr
 /// Checks that lookups work here, by looking up the socket on which this process listens.
 pub fn check_support(listener: SocketAddr) -> Result<(), OwnerError> {
     // A kernel without the TCP diagnostics module responds as if the socket did not exist.
-    let own = look_up(listener, SocketAddr::new(listener.ip(), 0))?;
+    let own = find_socket(listener, SocketAddr::new(listener.ip(), 0))?;
     own.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?.owner().map(drop)
 }
 
@@ -97,7 +97,7 @@ impl SocketInfo {
 }
 
 /// Finds the socket at `source` that is connected to `target`.
-fn look_up(source: SocketAddr, target: SocketAddr) -> io::Result<Option<SocketInfo>> {
+fn find_socket(source: SocketAddr, target: SocketAddr) -> io::Result<Option<SocketInfo>> {
     let netlink =
         socket(AddressFamily::Netlink, SockType::Datagram, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkSockDiag)?;
     send(netlink.as_raw_fd(), &request(source, target), MsgFlags::empty())?;

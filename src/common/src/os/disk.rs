@@ -52,9 +52,9 @@ mod tests {
         for (left, total, free_mb, files_left) in
             [(60, 64, 30, Some(60)), (0, 64, 0, Some(0)), (1_000_000, 2_000_000, 3 << 10, None), (0, 0, 3 << 10, None)]
         {
-            let room = disk.limit_by_inodes(left, total);
-            assert_eq!((room.free >> 20, room.files_left), (free_mb, files_left), "{left} of {total} files");
-            assert!(room.free <= room.total);
+            let usable = disk.limit_by_inodes(left, total);
+            assert_eq!((usable.free >> 20, usable.files_left), (free_mb, files_left), "{left} of {total} files");
+            assert!(usable.free <= usable.total);
         }
     }
 }

@@ -65,10 +65,10 @@ impl LineWriter {
     }
 
     fn write(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> io::Result<()> {
-        let patience_ms = if self.is_stuck { 0 } else { WRITE_TIMEOUT_MS };
+        let timeout_ms = if self.is_stuck { 0 } else { WRITE_TIMEOUT_MS };
         let mut left = line;
         while !left.is_empty() {
-            wait_until_writable(out, patience_ms)?;
+            wait_until_writable(out, timeout_ms)?;
             match out.write(&left[..left.len().min(CHUNK_BYTES)]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => left = &left[written..],
@@ -81,10 +81,10 @@ impl LineWriter {
     }
 }
 
-fn wait_until_writable(out: &impl AsFd, patience_ms: u8) -> io::Result<()> {
+fn wait_until_writable(out: &impl AsFd, timeout_ms: u8) -> io::Result<()> {
     loop {
-        let mut asked = [PollFd::new(out.as_fd(), PollFlags::POLLOUT)];
-        match poll(&mut asked, PollTimeout::from(patience_ms)) {
+        let mut poll_fds = [PollFd::new(out.as_fd(), PollFlags::POLLOUT)];
+        match poll(&mut poll_fds, PollTimeout::from(timeout_ms)) {
             Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
             Ok(_) => return Ok(()),
             Err(Errno::EINTR) => {}

@@ -48,7 +48,7 @@ pub struct Credentials {
     pub certified: Arc<CertifiedKey>,
     pub roots: Arc<RootCertStore>,
     /// The node's own certificate.
-    pub own: CertificateInfo,
+    pub certificate: CertificateInfo,
     /// The trusted CAs. Empty if the system's CAs are used.
     pub authorities: Vec<CertificateDer<'static>>,
     /// The file that contains `authorities`.
@@ -62,9 +62,9 @@ impl Credentials {
     pub fn load(files: &PortFiles, now: u64) -> Result<Self, TlsError> {
         let path = &files.certificate;
         let chain = certificates(path)?;
-        let own = CertificateInfo::parse(&chain[0])
+        let certificate = CertificateInfo::parse(&chain[0])
             .ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))?;
-        check_validity_period(path, &own, now)?;
+        check_validity_period(path, &certificate, now)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| TlsError::unreadable(&files.key, error))?;
         let certified =
             CertifiedKey::from_der(chain, key, &provider()).map_err(|error| key_mismatch_error(files, &error))?;
@@ -75,12 +75,12 @@ impl Credentials {
             Some(authorities) => build_root_store(authorities.clone()),
             None => system_roots()?,
         };
-        check_chain(files, &certified, &own, &roots, now)?;
+        check_chain(files, &certified, &certificate, &roots, now)?;
         let authorities = authorities.unwrap_or_default();
         Ok(Self {
             certified: Arc::new(certified),
             roots,
-            own,
+            certificate,
             authorities,
             authorities_path: files.ca.clone(),
             ca_ends,
@@ -141,12 +141,12 @@ fn key_mismatch_error(files: &PortFiles, error: &Error) -> TlsError {
     }
 }
 
-fn check_validity_period(path: &Path, own: &CertificateInfo, now: u64) -> Result<(), TlsError> {
-    if own.ends <= now {
-        return Err(TlsError::Expired { path: path.to_owned(), ended: format_date(own.ends) });
+fn check_validity_period(path: &Path, certificate: &CertificateInfo, now: u64) -> Result<(), TlsError> {
+    if certificate.ends <= now {
+        return Err(TlsError::Expired { path: path.to_owned(), ended: format_date(certificate.ends) });
     }
-    if own.begins > now {
-        return Err(TlsError::NotYetValid { path: path.to_owned(), begins: format_date(own.begins) });
+    if certificate.begins > now {
+        return Err(TlsError::NotYetValid { path: path.to_owned(), begins: format_date(certificate.begins) });
     }
     Ok(())
 }

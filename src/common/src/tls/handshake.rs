@@ -123,10 +123,10 @@ fn plain_name(name: &str) -> String {
 }
 
 /// Builds the server configuration for the client port, which does not request client certificates.
-pub fn server_config(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(config_error)?;
-    let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&own.certified)));
+    let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&credentials.certified)));
     let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
     // Some load balancers use HTTP/1.0 for health checks.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
@@ -177,10 +177,10 @@ impl TrustStore {
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
         let config = Arc::clone(&self.config.read().expect("nothing panics under this lock"));
         connect_tls(config, host, stream).await.map_err(|error| {
-            let told = error.to_string();
+            let message = error.to_string();
             match &self.file {
-                Some(file) if told.contains(TRUSTED_HERE) => {
-                    io::Error::new(error.kind(), told.replace(TRUSTED_HERE, &format!("in {}", file.display())))
+                Some(file) if message.contains(TRUSTED_HERE) => {
+                    io::Error::new(error.kind(), message.replace(TRUSTED_HERE, &format!("in {}", file.display())))
                 }
                 _ => error,
             }
@@ -201,13 +201,13 @@ mod tests {
         let presented = vec![r#"DnsName("n1.example.org")"#.to_owned()];
         let other_node = TlsError::NodeIdMismatch { path: "peer.pem".into(), found: 2, own: 1 }.to_string();
         let (_, other_node) = other_node.split_once("peer.pem ").expect("it names the file");
-        for said in [
+        for error_text in [
             describe_certificate_error(&CertificateError::NotValidForNameContext { expected, presented }),
             describe_certificate_error(&CertificateError::UnknownIssuer),
             describe_error(&Error::AlertReceived(AlertDescription::ProtocolVersion)),
             other_node.split(';').next().unwrap_or_default().to_owned(),
         ] {
-            assert!(PAGE.contains(&format!("| `{said}` |")), "{said}");
+            assert!(PAGE.contains(&format!("| `{error_text}` |")), "{error_text}");
         }
     }
 }

@@ -52,18 +52,18 @@ pub struct TlsPorts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveCertificate {
     /// `api`, `peer`, `api-ca` or `peer-ca`.
-    pub of: &'static str,
+    pub purpose: &'static str,
     /// The expiry time, in seconds since 1970.
     pub ends: u64,
     /// The total validity period.
-    pub(super) life: u64,
+    pub(super) lifetime_s: u64,
 }
 
 impl ActiveCertificate {
     /// Whether the operator should replace the certificate. Short-lived certificates are renewed automatically before
     /// the last third of their lifetime, so they are reported only after that point.
     pub fn expires_soon(&self, now: u64) -> bool {
-        self.ends.saturating_sub(now) < EXPIRY_WARNING_S.min(self.life / 3)
+        self.ends.saturating_sub(now) < EXPIRY_WARNING_S.min(self.lifetime_s / 3)
     }
 }
 
@@ -82,11 +82,19 @@ impl TlsPorts {
 
     pub fn certificates(&self) -> Vec<ActiveCertificate> {
         let mut in_use = Vec::new();
-        for (of, ca, port) in [("api", "api-ca", &self.api), ("peer", "peer-ca", &self.peer)] {
+        for (purpose, ca, port) in [("api", "api-ca", &self.api), ("peer", "peer-ca", &self.peer)] {
             if let Some(credentials) = &port.config().credentials {
-                let own = &credentials.own;
-                in_use.push(ActiveCertificate { of, ends: own.ends, life: own.ends.saturating_sub(own.begins) });
-                in_use.extend(credentials.ca_ends.map(|ends| ActiveCertificate { of: ca, ends, life: u64::MAX }));
+                let certificate = &credentials.certificate;
+                in_use.push(ActiveCertificate {
+                    purpose,
+                    ends: certificate.ends,
+                    lifetime_s: certificate.ends.saturating_sub(certificate.begins),
+                });
+                in_use.extend(credentials.ca_ends.map(|ends| ActiveCertificate {
+                    purpose: ca,
+                    ends,
+                    lifetime_s: u64::MAX,
+                }));
             }
         }
         in_use
@@ -107,19 +115,28 @@ pub fn api_port_config(settings: &PortSettings, host: Option<&str>, now: u64) ->
     if settings.mode == PortTlsMode::Off {
         return Ok(PortConfig::default());
     }
-    let own = Credentials::load(&settings.files, now)?;
-    let (server, client) =
-        (Some(handshake::server_config(&own)?), Some(handshake::client_config(Arc::clone(&own.roots))?));
-    let refused_at = host.filter(|host| !own.is_valid_for_host(host, now)).map(str::to_owned);
+    let credentials = Credentials::load(&settings.files, now)?;
+    let (server, client) = (
+        Some(handshake::server_config(&credentials)?),
+        Some(handshake::client_config(Arc::clone(&credentials.roots))?),
+    );
+    let refused_at = host.filter(|host| !credentials.is_valid_for_host(host, now)).map(str::to_owned);
     if let Some(host) = &refused_at {
-        let names = own.own.names.join(", ");
+        let names = credentials.certificate.names.join(", ");
         tracing::warn!(
             host,
             names,
             "clients reject this node, because its certificate is for other hosts; {NEW_HOST_HINT}"
         );
     }
-    Ok(PortConfig { mode: settings.mode, server, client, refused_at, credentials: Some(own), ..PortConfig::default() })
+    Ok(PortConfig {
+        mode: settings.mode,
+        server,
+        client,
+        refused_at,
+        credentials: Some(credentials),
+        ..PortConfig::default()
+    })
 }
 
 pub fn peer_port_config(
@@ -131,19 +148,26 @@ pub fn peer_port_config(
     if settings.mode == PortTlsMode::Off {
         return Ok(PortConfig::default());
     }
-    let own = Credentials::load(&settings.files, now)?;
+    let credentials = Credentials::load(&settings.files, now)?;
     let path = || settings.files.certificate.clone();
     let found = match names {
-        Some(names) => names.find_id(&own.own.names).map(|found| (found, names.clone())),
-        None => own.own.names.iter().find_map(|name| PeerNamePattern::infer(name)),
+        Some(names) => names.find_id(&credentials.certificate.names).map(|found| (found, names.clone())),
+        None => credentials.certificate.names.iter().find_map(|name| PeerNamePattern::infer(name)),
     };
-    let (found, names) =
-        found.ok_or_else(|| TlsError::MissingNodeName { path: path(), names: own.own.names.join(", ") })?;
+    let (found, names) = found
+        .ok_or_else(|| TlsError::MissingNodeName { path: path(), names: credentials.certificate.names.join(", ") })?;
     if found != id {
         return Err(TlsError::NodeIdMismatch { path: path(), found, own: id });
     }
-    peer::check_client_use(&own, now).map_err(|why| TlsError::Unusable { path: path(), why })?;
-    let (server, client) = (peer::server_config(&own)?, peer::client_config(&own, &names)?);
+    peer::check_client_use(&credentials, now).map_err(|why| TlsError::Unusable { path: path(), why })?;
+    let (server, client) = (peer::server_config(&credentials)?, peer::client_config(&credentials, &names)?);
     let (server, client, names) = (Some(server), Some(client), Some(names));
-    Ok(PortConfig { mode: settings.mode, server, client, names, credentials: Some(own), ..PortConfig::default() })
+    Ok(PortConfig {
+        mode: settings.mode,
+        server,
+        client,
+        names,
+        credentials: Some(credentials),
+        ..PortConfig::default()
+    })
 }

@@ -24,25 +24,25 @@ use super::{
 
 /// Checks that the certificate is valid for client authentication. A node acts as both server and client, but loading
 /// the credentials only checks server authentication.
-pub fn check_client_use(own: &Credentials, now: u64) -> Result<(), String> {
-    let verifier = client_verifier(own).map_err(|error| error.to_string())?;
-    let (first, between) = own.certified.cert.split_first().ok_or("the certificate chain is empty")?;
+pub fn check_client_use(credentials: &Credentials, now: u64) -> Result<(), String> {
+    let verifier = client_verifier(credentials).map_err(|error| error.to_string())?;
+    let (first, between) = credentials.certified.cert.split_first().ok_or("the certificate chain is empty")?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
     verifier.verify_client_cert(first, between, now).map(|_| ()).map_err(|error| {
         format!("other nodes would reject it ({error}). It needs both extended key usages, serverAuth and clientAuth")
     })
 }
 
-fn client_verifier(own: &Credentials) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&own.roots), provider()).build();
+fn client_verifier(credentials: &Credentials) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&credentials.roots), provider()).build();
     verifier.map_err(|error| TlsError::Rejected(error.to_string()))
 }
 
-pub fn server_config(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
-    let verifier = client_verifier(own)?;
+pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
+    let verifier = client_verifier(credentials)?;
     let builder =
         ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(config_error)?;
-    let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
+    let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&credentials.certified)));
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(resolver);
     // Disable session tickets. They would arrive unsolicited and look like a response on an idle connection. Disabling
     // them also prevents a peer from resuming a session after its certificate has expired.
@@ -51,13 +51,13 @@ pub fn server_config(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-pub fn client_config(own: &Credentials, names: &PeerNamePattern) -> Result<Arc<ClientConfig>, TlsError> {
-    let chain = WebPkiServerVerifier::builder_with_provider(Arc::clone(&own.roots), provider()).build();
+pub fn client_config(credentials: &Credentials, names: &PeerNamePattern) -> Result<Arc<ClientConfig>, TlsError> {
+    let chain = WebPkiServerVerifier::builder_with_provider(Arc::clone(&credentials.roots), provider()).build();
     let chain = chain.map_err(|error| TlsError::Rejected(error.to_string()))?;
     let builder =
         ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(config_error)?;
     let verifier = Arc::new(ClusterNodeVerifier { chain, names: names.clone() });
-    let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
+    let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&credentials.certified)));
     let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_client_cert_resolver(resolver);
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
@@ -70,9 +70,9 @@ pub fn peer_node_id(stream: &MaybeTlsStream, names: &PeerNamePattern) -> io::Res
     let shown = stream.get_ref().1.peer_certificates().and_then(|chain| CertificateInfo::parse(chain.first()?));
     let shown = shown.map_or_else(Vec::new, |certificate| certificate.names);
     names.find_id(&shown).ok_or_else(|| {
-        let told =
+        let message =
             format!("its certificate does not match the node name pattern {names}: it is for {}", shown.join(", "));
-        io::Error::new(io::ErrorKind::PermissionDenied, told)
+        io::Error::new(io::ErrorKind::PermissionDenied, message)
     })
 }
 
@@ -93,8 +93,8 @@ impl ServerCertVerifier for ClusterNodeVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let names = CertificateInfo::parse(shown).map_or_else(Vec::new, |certificate| certificate.names);
-        let own = names.into_iter().find(|name| self.names.id(name).is_some());
-        let name = own.and_then(|name| ServerName::try_from(name).ok());
+        let credentials = names.into_iter().find(|name| self.names.id(name).is_some());
+        let name = credentials.and_then(|name| ServerName::try_from(name).ok());
         let unnamed = || Error::InvalidCertificate(rustls::CertificateError::NotValidForName);
         self.chain.verify_server_cert(shown, between, &name.ok_or_else(unnamed)?, ocsp, now)
     }

@@ -28,7 +28,7 @@ pub struct CertReloader {
     /// The state of the files when they were last loaded or reported as invalid.
     done: FileStamps,
     /// The number of failed checks since then.
-    looks: u32,
+    check_count: u32,
     /// The threshold in days of the last warning for each certificate.
     warned: Vec<(&'static str, u64)>,
 }
@@ -39,7 +39,7 @@ impl CertReloader {
         // Before the files are read, so that a change right after that is noticed.
         let done = stamps(&settings);
         let ports = TlsPorts::open(&settings, id, now)?;
-        Ok((ports.clone(), Self { settings, id, ports, done, looks: 0, warned: Vec::new() }))
+        Ok((ports.clone(), Self { settings, id, ports, done, check_count: 0, warned: Vec::new() }))
     }
 
     /// Reloads the files if they have changed. `now` is in seconds since 1970.
@@ -49,14 +49,14 @@ impl CertReloader {
         if stamps == self.done {
             return;
         }
-        self.looks += 1;
+        self.check_count += 1;
         match self.read(now) {
             Ok(()) => self.finish(stamps),
-            Err(error) if self.looks < FAILED_CHECKS_MAX => {
+            Err(error) if self.check_count < FAILED_CHECKS_MAX => {
                 tracing::debug!(%error, "new certificates are not consistent yet");
             }
             Err(error) => {
-                (self.done, self.looks) = (stamps, 0);
+                (self.done, self.check_count) = (stamps, 0);
                 self.fail(&error);
             }
         }
@@ -86,7 +86,7 @@ impl CertReloader {
     }
 
     fn finish(&mut self, stamps: FileStamps) {
-        (self.done, self.looks) = (stamps, 0);
+        (self.done, self.check_count) = (stamps, 0);
         self.ports.reload_failed.store(false, Ordering::Relaxed);
         let (api, peer) = (self.ports.api.mode().name(), self.ports.peer.mode().name());
         tracing::info!(api, peer, "certificates reloaded");
@@ -99,25 +99,25 @@ impl CertReloader {
 
     fn warn_if_expiring(&mut self, now: u64) {
         for certificate in self.ports.certificates() {
-            let (of, left) = (certificate.of, certificate.ends.saturating_sub(now) / DAY_S);
+            let (purpose, left) = (certificate.purpose, certificate.ends.saturating_sub(now) / DAY_S);
             let due = WARN_DAYS.into_iter().find(|days| left < *days);
             let Some(due) = due.filter(|_| certificate.expires_soon(now)) else {
-                self.warned.retain(|(known, _)| *known != of);
+                self.warned.retain(|(known, _)| *known != purpose);
                 continue;
             };
-            if self.warned.contains(&(of, due)) {
+            if self.warned.contains(&(purpose, due)) {
                 continue;
             }
-            self.warned.retain(|(known, _)| *known != of);
-            self.warned.push((of, due));
-            tracing::warn!(certificate = of, days = left, "a certificate expires soon; {}", renewal_hint(of));
+            self.warned.retain(|(known, _)| *known != purpose);
+            self.warned.push((purpose, due));
+            tracing::warn!(certificate = purpose, days = left, "a certificate expires soon; {}", renewal_hint(purpose));
         }
     }
 }
 
 /// Returns advice on replacing an expiring certificate from [`TlsPorts::certificates`].
-pub fn renewal_hint(of: &str) -> &'static str {
-    match of.ends_with("-ca") {
+pub fn renewal_hint(purpose: &str) -> &'static str {
+    match purpose.ends_with("-ca") {
         true => "replace this CA as in docs/operations/certificates.md, `When certificates expire`",
         false => "renew it with `raftq certs renew` or your own CA",
     }
@@ -145,9 +145,9 @@ mod tests {
             CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
         for (days_left, warned) in [(31, None), (29, Some(30)), (6, Some(7)), (2, Some(3)), (0, Some(1))] {
             reloader.reload_if_changed(now() + (365 - days_left) * DAY_S);
-            for of in ["api", "peer"] {
-                let last = reloader.warned.iter().find(|(known, _)| *known == of).map(|(_, days)| *days);
-                assert_eq!(last, warned, "{of}, {days_left} days before");
+            for purpose in ["api", "peer"] {
+                let last = reloader.warned.iter().find(|(known, _)| *known == purpose).map(|(_, days)| *days);
+                assert_eq!(last, warned, "{purpose}, {days_left} days before");
             }
         }
     }

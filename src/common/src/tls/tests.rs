@@ -24,9 +24,9 @@ fn each_port_has_certificate_from_separate_ca() {
     let place = Certificates::new(&[1, 2], now());
     let node = place.path("node1");
     let (peer, api) = (load(&node, "peer").expect("valid"), load(&node, "api").expect("valid"));
-    assert_eq!(peer.own.names, ["n1.peer.prod.raftq.internal"]);
-    assert_eq!(api.own.names, ["n.example", "localhost", "127.0.0.1", "::1"]);
-    assert_eq!((peer.own.ends - now()).div_ceil(DAY_S), 365);
+    assert_eq!(peer.certificate.names, ["n1.peer.prod.raftq.internal"]);
+    assert_eq!(api.certificate.names, ["n.example", "localhost", "127.0.0.1", "::1"]);
+    assert_eq!((peer.certificate.ends - now()).div_ceil(DAY_S), 365);
     assert_eq!((peer.ca_ends.expect("its own CA") - now()).div_ceil(DAY_S), 3650);
 
     // The peer port does not accept an API certificate.
@@ -290,7 +290,7 @@ fn invalid_files_never_replace_valid_files() {
     let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).expect("signed");
     cert_dir::write_node(&place.path("old"), &old, &authorities).expect("written");
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
-    let own = place.path("node1");
+    let certificate = place.path("node1");
     let read = |name: &str| fs::read(place.path(name)).expect("there");
     let half = |name: &str| read(name)[..100].to_owned();
     for (fault, files) in [
@@ -302,11 +302,11 @@ fn invalid_files_never_replace_valid_files() {
     ] {
         let before = ports.peer.config();
         let good: Vec<_> = files.iter().map(|(name, _)| (*name, read(&format!("node1/{name}")))).collect();
-        files.iter().for_each(|(name, bytes)| fs::write(own.join(name), bytes).expect("written"));
+        files.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).expect("written"));
         (0..3).for_each(|_| reloader.reload_if_changed(now()));
         assert!(ports.has_reload_failed(), "{fault}");
         assert!(Arc::ptr_eq(&before, &ports.peer.config()), "{fault}: the old set stays");
-        good.iter().for_each(|(name, bytes)| fs::write(own.join(name), bytes).expect("written"));
+        good.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).expect("written"));
         reloader.reload_if_changed(now());
         assert!(!ports.has_reload_failed(), "{fault} is mended");
     }

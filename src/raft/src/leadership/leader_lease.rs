@@ -49,12 +49,12 @@ mod tests {
     async fn lease_end_after_suspend_uses_earlier_sample() {
         let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
         lease.sample(&clock);
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         tokio::time::advance(std::time::Duration::from_millis(1)).await;
         // The machine sleeps: boot time moves, the monotonic clock does not.
         clock.advance_ms(60_000);
         lease.sample(&clock);
-        let end = lease.to_boot_ms(asked).expect("sampled before it was asked");
+        let end = lease.to_boot_ms(sent_at).expect("sampled before it was asked");
         assert!(end < 60_000, "{end}");
     }
 
@@ -63,15 +63,15 @@ mod tests {
     fn old_instant_can_still_be_converted_after_many_samples() {
         let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
         lease.sample(&clock);
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         (0..SAMPLES_MAX * 10).for_each(|_| lease.sample(&clock));
-        assert!(lease.to_boot_ms(asked).is_some());
+        assert!(lease.to_boot_ms(sent_at).is_some());
     }
 
     #[test]
     fn lease_end_without_earlier_sample_is_unknown() {
-        let (lease, asked) = (LeaderLeaseClock::default(), Instant::now());
+        let (lease, sent_at) = (LeaderLeaseClock::default(), Instant::now());
         lease.sample(&Clock::manual(0));
-        assert_eq!(lease.to_boot_ms(asked), None);
+        assert_eq!(lease.to_boot_ms(sent_at), None);
     }
 }

@@ -96,9 +96,9 @@ impl NodeCore {
         // A leader starts its term by appending an entry, so the last entry always belongs to this leader.
         let last = self.metrics().last_log_index.map(|index| LogId { leader_id, index });
         let request = TransferRequest { from_leader: vote, to: next, last_log_id: last };
-        let asked: Result<TransferResponse, _> =
+        let response: Result<TransferResponse, _> =
             self.call_member((next, &member), RpcKind::Transfer, &request, lease).await;
-        let refused = match asked {
+        let refused = match response {
             Ok(taken) => taken.err().map(|error| error.to_string()),
             Err(error) => Some(error.to_string()),
         };

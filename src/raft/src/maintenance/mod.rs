@@ -70,7 +70,7 @@ pub struct MaintenanceTask {
     was_member: bool,
     stall: StallCheck,
     /// The last logged state of this node's feature level pin.
-    told_hold: Option<LocalPinEffect>,
+    logged_pin_effect: Option<LocalPinEffect>,
 }
 
 impl MaintenanceTask {
@@ -92,7 +92,7 @@ impl MaintenanceTask {
             next_rows: RangeStart::default(),
             was_member: false,
             stall: StallCheck::default(),
-            told_hold: None,
+            logged_pin_effect: None,
         }
     }
 
@@ -103,7 +103,7 @@ impl MaintenanceTask {
         while !self.core.stop.is_set() {
             ticks.tick().await;
             self.core.publish_leadership();
-            self.core.log_local_pin(&mut self.told_hold);
+            self.core.log_local_pin(&mut self.logged_pin_effect);
             self.check_raft().await;
             self.stall.check(&self.core).await;
             self.check_snapshot().await;
@@ -309,13 +309,13 @@ impl NodeCore {
 
     /// Determines the disk state of a majority of the voters: of three, the second-best disk counts.
     fn check_disk_space(&self, replies: &BTreeMap<u64, StatusReply>) {
-        let room = |reply: &StatusReply| {
+        let free_space = |reply: &StatusReply| {
             FreeSpace::from_disk(
                 DiskSpace { free: reply.disk_free, total: reply.disk_total, files_left: None },
                 &self.options.raft,
             )
         };
-        let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, room(reply))).collect();
+        let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, free_space(reply))).collect();
         let voters = self.voters();
         let mut spaces: Vec<DiskState> =
             voters.iter().map(|id| disks.get(id).map_or(DiskState::Full, |disk| disk.state())).collect();

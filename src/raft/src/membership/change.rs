@@ -332,8 +332,8 @@ impl NodeCore {
     /// and are accepted.
     async fn ensure_reachable_from(&self, peer: &str) -> MembershipResult<()> {
         let own = &self.options.peer;
-        let looked = self.send_hello(peer, ProbeTarget::At(own.clone())).await;
-        let reason = match looked.ok().and_then(|answer| answer.found).map(|found| found.who) {
+        let probe = self.send_hello(peer, ProbeTarget::At(own.clone())).await;
+        let reason = match probe.ok().and_then(|answer| answer.found).map(|found| found.who) {
             Some(Err(error)) => error,
             Some(Ok(who)) if who.process != self.incarnation => format!("it reaches node {} at that address", who.node),
             Some(Ok(_)) | None => return Ok(()),
@@ -424,9 +424,9 @@ impl NodeCore {
 
     pub(crate) async fn notify_removed(&self, id: u64, member: &Member) {
         let membership = self.membership().log_id().map_or(0, |log_id| log_id.index);
-        let told: Result<(), _> =
+        let notified: Result<(), _> =
             self.call_member((id, member), RpcKind::Removed, &RemovedNotification { membership }, PROBE_TIMEOUT).await;
-        if let Err(error) = told {
+        if let Err(error) = notified {
             tracing::info!(node = id, %error, "cannot notify the removed node; it will learn of the removal when it requests votes");
         }
     }

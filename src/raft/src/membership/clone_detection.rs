@@ -103,8 +103,8 @@ impl NodeCore {
     }
 
     /// Handles an introduction from another node.
-    pub(crate) async fn handle_hello(&self, HelloRequest { sender, look }: HelloRequest) -> HelloReply {
-        let found = match look {
+    pub(crate) async fn handle_hello(&self, HelloRequest { sender, target }: HelloRequest) -> HelloReply {
+        let found = match target {
             ProbeTarget::Nowhere => None,
             ProbeTarget::At(address) => Some(self.probe_address(address, None).await),
             ProbeTarget::ForSender => {
@@ -128,9 +128,9 @@ impl NodeCore {
         ProbeResult { address, membership, who }
     }
 
-    /// Introduces this node to `peer`, which reports the process that it finds at the address that `look` selects.
-    pub(crate) async fn send_hello(&self, peer: &str, look: ProbeTarget) -> Result<HelloReply, CallError> {
-        let question = HelloRequest { sender: self.process_identity(), look };
+    /// Introduces this node to `peer`, which reports the process that it finds at the address that `target` selects.
+    pub(crate) async fn send_hello(&self, peer: &str, target: ProbeTarget) -> Result<HelloReply, CallError> {
+        let question = HelloRequest { sender: self.process_identity(), target };
         let line = self.peers.link(peer, ConnectionKind::Service);
         line.call(RpcKind::Introduce, self.envelope(0, None), &question, RESPONSE_TIMEOUT).await
     }
@@ -181,7 +181,7 @@ impl NodeCore {
         let leads = self.own_leadership().is_some();
         let met = match self.probe_own_addresses().await {
             Ok(()) if leads || self.leader().is_none() => self.send_hello_to_members().await,
-            looked => looked.map(|()| Vec::new()),
+            probed => probed.map(|()| Vec::new()),
         };
         let mut remarks = match met {
             Ok(remarks) => remarks,

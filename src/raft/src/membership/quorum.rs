@@ -205,8 +205,8 @@ mod tests {
     #[test]
     fn unfinished_change_lists_awaited_members() {
         let change = JointConfig { from: set(&[1, 2, 3]), to: set(&[1, 3]), waits_for: set(&[3]) };
-        let said = change.to_string();
-        assert!(said.contains("from nodes 1, 2 and 3 to nodes 1 and 3 is incomplete"), "{said}");
-        assert!(said.contains("node 3 does not respond. Restart node 3"), "{said}");
+        let description = change.to_string();
+        assert!(description.contains("from nodes 1, 2 and 3 to nodes 1 and 3 is incomplete"), "{description}");
+        assert!(description.contains("node 3 does not respond. Restart node 3"), "{description}");
     }
 }

@@ -33,17 +33,18 @@ impl NodeCore {
     /// Requests the leader's permission to stop.
     pub async fn request_stop_permission(&self) -> bool {
         let Some(leader) = self.leader().filter(|leader| leader.id != self.options.id) else { return true };
-        let asked = self.call_member((leader.id, &leader.member), RpcKind::Leave, &StopRequest, REQUEST_TIMEOUT).await;
+        let response =
+            self.call_member((leader.id, &leader.member), RpcKind::Leave, &StopRequest, REQUEST_TIMEOUT).await;
         // A leader that is gone needs no followers. After a timeout the leader may still be running, so this node must
         // retry.
-        asked.unwrap_or_else(|error| !matches!(error, CallError::Timeout { .. }))
+        response.unwrap_or_else(|error| !matches!(error, CallError::Timeout { .. }))
     }
 
     /// Decides whether member `id` can stop now.
     pub(crate) fn permits_stop(&self, id: u64) -> bool {
         let Some(heard) = self.time_since_contact().filter(|_| self.own_leadership().is_some()) else { return true };
         let requests = &self.stop_requests;
-        requests.asked_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
+        requests.requested_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
         let stays = |(&other, &silent): (&u64, &Duration)| {
             (other != id && silent <= self.contact_timeout() && !requests.has_stopped(other, silent)).then_some(other)
         };

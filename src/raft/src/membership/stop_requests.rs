@@ -12,7 +12,7 @@ const REQUEST_LIFETIME: Duration = Duration::from_secs(1);
 /// The leader's record of stop requests.
 pub struct StopRequests {
     /// When each member last requested permission.
-    pub asked_at: Mutex<BTreeMap<u64, Instant>>,
+    pub requested_at: Mutex<BTreeMap<u64, Instant>>,
     /// When each member was last permitted to stop.
     pub permitted_at: Mutex<BTreeMap<u64, Instant>>,
     /// When the leader last denied permission to a member that it needs for its majority.
@@ -24,7 +24,7 @@ pub struct StopRequests {
 impl Default for StopRequests {
     fn default() -> Self {
         Self {
-            asked_at: Mutex::default(),
+            requested_at: Mutex::default(),
             permitted_at: Mutex::default(),
             refused_at: watch::Sender::new(None),
             permit_all: watch::Sender::new(false),
@@ -49,8 +49,8 @@ impl StopRequests {
     }
 
     pub fn wants_to_stop(&self, id: u64) -> bool {
-        let asked_at = self.asked_at.lock().expect("no holder of this lock panics");
-        asked_at.get(&id).is_some_and(|at| at.elapsed() < REQUEST_LIFETIME)
+        let requested_at = self.requested_at.lock().expect("no holder of this lock panics");
+        requested_at.get(&id).is_some_and(|at| at.elapsed() < REQUEST_LIFETIME)
     }
 
     /// Whether member `id`, which has not responded for `silent`, is still the process that was permitted to stop.

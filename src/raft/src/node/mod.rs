@@ -335,9 +335,9 @@ impl Node {
         self.core.exists_on_peer(paths).await
     }
 
-    /// Runs `look` on the state that this node has applied.
-    pub fn with_state<T>(&self, look: impl FnOnce(&ReadGuard<'_>) -> T) -> T {
-        look(&self.core.replica.read())
+    /// Runs `read` on the state that this node has applied.
+    pub fn with_state<T>(&self, read: impl FnOnce(&ReadGuard<'_>) -> T) -> T {
+        read(&self.core.replica.read())
     }
 
     /// A view at `min_index` or later. If `consistency` is linearizable, it includes everything acknowledged before

@@ -25,7 +25,7 @@ pub struct OutputLocation {
     /// The member with the best copy.
     pub node: Option<u64>,
     /// The range that this member has, without its bytes.
-    pub kept: Option<OutputChunk>,
+    pub best_chunk: Option<OutputChunk>,
     /// Members that did not respond and may have more.
     pub unasked: BTreeSet<u64>,
 }
@@ -73,8 +73,10 @@ impl OutputLocation {
     /// Keeps the better of the current copy and the one that member `id` reported.
     fn consider(&mut self, id: u64, response: Result<Option<OutputChunk>, NoResponse>, from: u64) {
         match response {
-            Ok(Some(piece)) if self.kept.as_ref().is_none_or(|kept| rank(&piece, from) > rank(kept, from)) => {
-                (self.node, self.kept) = (Some(id), Some(piece));
+            Ok(Some(chunk))
+                if self.best_chunk.as_ref().is_none_or(|best_chunk| rank(&chunk, from) > rank(best_chunk, from)) =>
+            {
+                (self.node, self.best_chunk) = (Some(id), Some(chunk));
             }
             Ok(_) => {}
             Err(NoResponse) => {
@@ -86,8 +88,8 @@ impl OutputLocation {
     /// Whether no other member can have a better copy. An open copy without the next byte is not enough, because its
     /// worker may have switched to another member.
     fn is_sufficient(&self, from: u64, total: Option<u64>) -> bool {
-        let Some(piece) = self.kept.as_ref().filter(|piece| piece.begins <= from) else { return false };
-        (piece.is_open && piece.whole_to > from) || total.is_some_and(|total| piece.whole_to >= total)
+        let Some(chunk) = self.best_chunk.as_ref().filter(|chunk| chunk.begins <= from) else { return false };
+        (chunk.is_open && chunk.whole_to > from) || total.is_some_and(|total| chunk.whole_to >= total)
     }
 }
 
@@ -106,15 +108,15 @@ impl NodeCore {
     async fn find_output(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
         let (outputs, question) = (&self.options.outputs, OutputRequest { run, stream, from, most: 0 });
         let mut place = OutputLocation::default();
-        let (own_id, own) = self.look_up_output(self.options.id, question).await;
+        let (own_id, own) = self.query_output(self.options.id, question).await;
         place.consider(own_id, own, from);
-        let is_upload_current = total.is_none() && place.kept.is_some() && outputs.was_recently_compared(run);
+        let is_upload_current = total.is_none() && place.best_chunk.is_some() && outputs.was_recently_compared(run);
         if place.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
             return place;
         }
         let mut lookups = FuturesUnordered::new();
         for id in self.copy_targets(None) {
-            lookups.push(self.look_up_output(id, question));
+            lookups.push(self.query_output(id, question));
         }
         while let Some((id, response)) = lookups.next().await {
             place.consider(id, response, from);
@@ -125,7 +127,8 @@ impl NodeCore {
         if place.node == Some(own_id) {
             outputs.mark_compared(run);
         }
-        let reaches_end = place.kept.as_ref().zip(total).is_some_and(|(kept, total)| kept.end >= total);
+        let reaches_end =
+            place.best_chunk.as_ref().zip(total).is_some_and(|(best_chunk, total)| best_chunk.end >= total);
         if let Some(holder) = place.node
             && reaches_end
             && !place.unasked.is_empty()
@@ -139,7 +142,7 @@ impl NodeCore {
 
     /// Queries a member for its range, unless it is known to be unreachable. This node is treated as unreachable while
     /// its disk hangs.
-    async fn look_up_output(&self, id: u64, question: OutputRequest) -> (u64, Result<Option<OutputChunk>, NoResponse>) {
+    async fn query_output(&self, id: u64, question: OutputRequest) -> (u64, Result<Option<OutputChunk>, NoResponse>) {
         let normal = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
         match self.reachability.timeout(id, normal) {
             Some(within) => (id, self.fetch_output(id, question, within).await),
@@ -186,6 +189,6 @@ impl NodeCore {
 }
 
 /// The better copy has the earliest bytes at or after `from`. Among equals, the longer one is better.
-fn rank(piece: &OutputChunk, from: u64) -> (Option<Reverse<u64>>, u64, u64) {
-    ((piece.whole_to > from).then_some(Reverse(piece.begins)), piece.whole_to, piece.end)
+fn rank(chunk: &OutputChunk, from: u64) -> (Option<Reverse<u64>>, u64, u64) {
+    ((chunk.whole_to > from).then_some(Reverse(chunk.begins)), chunk.whole_to, chunk.end)
 }

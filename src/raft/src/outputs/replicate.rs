@@ -247,14 +247,14 @@ impl NodeCore {
         let (mut holding, mut from) = (StreamInventory::default(), 0);
         loop {
             let question = OutputRequest { run, stream, from, most: 0 };
-            let piece: Option<OutputChunk> =
+            let chunk: Option<OutputChunk> =
                 self.call_member(peer, RpcKind::Output, &question, REQUEST_TIMEOUT).await?;
-            let Some(piece) = piece.filter(|piece| piece.whole_to > from) else { return Ok(holding) };
-            holding.ranges.push((piece.begins, piece.whole_to));
-            if piece.whole_to >= piece.end {
+            let Some(chunk) = chunk.filter(|chunk| chunk.whole_to > from) else { return Ok(holding) };
+            holding.ranges.push((chunk.begins, chunk.whole_to));
+            if chunk.whole_to >= chunk.end {
                 return Ok(holding);
             }
-            from = piece.whole_to;
+            from = chunk.whole_to;
         }
     }
 
@@ -303,9 +303,9 @@ impl NodeCore {
         let (peer, capacity) = ((target.id, &target.member), target.inventory.capacity);
         if !capacity.fits(due.usage) {
             let request = CopySpaceRequest { run: due.run, usage: due.usage };
-            let has_room = capacity.has_older_than(due.usage)
-                && self.call_member::<_, bool>(peer, RpcKind::OutputRoom, &request, REQUEST_TIMEOUT).await?;
-            if !has_room {
+            let has_space = capacity.has_older_than(due.usage)
+                && self.call_member::<_, bool>(peer, RpcKind::OutputSpace, &request, REQUEST_TIMEOUT).await?;
+            if !has_space {
                 return Ok(false);
             }
             target.has_evicted = true;
@@ -355,15 +355,15 @@ impl NodeCore {
         while from < range.end {
             let most = REPAIR_CHUNK_BYTES.min(range.end - from) as u32;
             let question = OutputRequest { run, stream: corrupt.stream(), from, most };
-            let piece: Option<OutputChunk> =
+            let chunk: Option<OutputChunk> =
                 self.call_member(peer, RpcKind::Output, &question, REQUEST_TIMEOUT).await.ok()?;
-            let piece = piece.filter(|piece| piece.begins == from && piece.whole_to >= range.end)?;
-            let (segment, length) = (corrupt.clone(), piece.bytes.len());
+            let chunk = chunk.filter(|chunk| chunk.begins == from && chunk.whole_to >= range.end)?;
+            let (segment, length) = (corrupt.clone(), chunk.bytes.len());
             if length == 0 {
                 return None;
             }
             let writing =
-                outputs.run_blocking(IoClass::Write, move |store| store.overwrite(&segment, from, &piece.bytes));
+                outputs.run_blocking(IoClass::Write, move |store| store.overwrite(&segment, from, &chunk.bytes));
             writing.await.ok()?;
             sleep(throttle_delay(length)).await;
             from += length as u64;

@@ -120,12 +120,12 @@ impl ProposalSender {
         request: CommandRequest,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        let asked = match codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) {
+        let encoded_request = match codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) {
             Some(encoded) => self.enqueue(request, encoded),
             None => return Either::Right(self.clone().propose_large(request, deadline).boxed()),
         };
-        Either::Left(match asked {
-            Ok(asked) => Either::Left(asked.wait_until(deadline)),
+        Either::Left(match encoded_request {
+            Ok(encoded_request) => Either::Left(encoded_request.wait_until(deadline)),
             Err(error) => Either::Right(ready(Err(error))),
         })
     }

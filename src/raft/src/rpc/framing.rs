@@ -203,7 +203,7 @@ mod tests {
         let (mut near, far) = pair().await;
         let mut far = FramedConnection::new(far).expect("open");
         let long = Bytes::from(vec![7; 3 * WRITE_BUFFER_BYTES]);
-        let asking = async {
+        let sending = async {
             near.feed(Bytes::from_static(b"head")).await?;
             near.feed(long.clone()).await?;
             near.finish_request().await
@@ -211,13 +211,13 @@ mod tests {
         let reading = async {
             [far.next_frame().await, far.next_frame().await, far.next_frame().await].map(|f| f.unwrap().unwrap())
         };
-        let (asked, read) = tokio::join!(asking, reading);
-        asked.expect("written");
+        let (sent, read) = tokio::join!(sending, reading);
+        sent.expect("written");
         assert_eq!(read, [Bytes::from_static(b"head"), long, Bytes::new()]);
         for wire in [&mut near, &mut far] {
             wire.shrink_buffers();
-            let kept = [wire.frames.read_buffer().capacity(), wire.frames.write_buffer().capacity()];
-            assert_eq!(kept, [0, 0], "an idle connection holds no large buffer");
+            let capacities = [wire.frames.read_buffer().capacity(), wire.frames.write_buffer().capacity()];
+            assert_eq!(capacities, [0, 0], "an idle connection holds no large buffer");
         }
         near.finish_request().await.expect("written");
         assert_eq!(far.next_frame().await.expect("read"), Some(Bytes::new()), "and works all the same");
@@ -236,14 +236,14 @@ mod tests {
         let (mut near, far) = pair().await;
         let mut far = FramedConnection::new(far).expect("open");
         let body = Bytes::from(vec![7; 2 * HEADER_BYTES_MAX]);
-        let asking = async {
+        let sending = async {
             near.feed(Bytes::from_static(b"head")).await?;
             near.feed(body.clone()).await?;
             near.finish_request().await
         };
         let reading = async { (far.read_header().await.expect("a head"), far.next_frame().await.expect("a body")) };
-        let (asked, read) = tokio::join!(asking, reading);
-        asked.expect("written");
+        let (sent, read) = tokio::join!(sending, reading);
+        sent.expect("written");
         assert_eq!(read, (Some(Bytes::from_static(b"head")), Some(body)));
     }
 
@@ -260,7 +260,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_frame_extends_idle_timeout() {
-        const PATIENCE: Duration = Duration::from_millis(300);
+        const TIMEOUT: Duration = Duration::from_millis(300);
         // A stall of this process looks like an idle sender, so a transfer that times out is retried. Every transfer
         // takes longer than the timeout, so all transfers fail if progress does not extend the timeout.
         let mut retries = 0..20;
@@ -269,11 +269,11 @@ mod tests {
             let slow = async {
                 far.write_all(&10_u32.to_be_bytes()).await.expect("written");
                 for byte in 0..10 {
-                    tokio::time::sleep(PATIENCE / 4).await;
+                    tokio::time::sleep(TIMEOUT / 4).await;
                     far.write_all(&[byte]).await.expect("written");
                 }
             };
-            let (frame, ()) = tokio::join!(near.next_frame_with_idle_timeout(PATIENCE), slow);
+            let (frame, ()) = tokio::join!(near.next_frame_with_idle_timeout(TIMEOUT), slow);
             if let Ok(frame) = frame {
                 assert_eq!(frame.expect("a complete frame").len(), 10);
                 break (near, far);
@@ -281,7 +281,7 @@ mod tests {
             assert!(retries.next().is_some(), "every transfer failed: {frame:?}");
         };
         far.write_all(&10_u32.to_be_bytes()).await.expect("written");
-        let error = near.next_frame_with_idle_timeout(PATIENCE).await.expect_err("nothing follows");
+        let error = near.next_frame_with_idle_timeout(TIMEOUT).await.expect_err("nothing follows");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
@@ -303,9 +303,12 @@ mod tests {
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         near.reject_http().await.expect("written");
         drop(near);
-        let mut told = String::new();
+        let mut message = String::new();
         // Unread bytes of the request may reset the connection after the response.
-        _ = far.read_to_string(&mut told).await;
-        assert!(told.starts_with("HTTP/1.1 400 ") && told.contains("clients must use the api address"), "{told}");
+        _ = far.read_to_string(&mut message).await;
+        assert!(
+            message.starts_with("HTTP/1.1 400 ") && message.contains("clients must use the api address"),
+            "{message}"
+        );
     }
 }

@@ -62,7 +62,7 @@ pub enum RpcKind {
     /// Requests the ID of the member's last log entry. Releases up to cc494421 reject this topic.
     LastLogId,
     /// Sent only to members that support [`Self::OutputInventory`].
-    OutputRoom,
+    OutputSpace,
     /// Requests a [`SnapshotSpaceReply`]. Releases up to 0.11.0 reject this topic.
     SnapshotSpace,
 }
@@ -205,7 +205,7 @@ pub struct RowHashReply {
 pub struct HelloRequest {
     pub sender: ProcessIdentity,
     /// An additional address that the receiver should probe.
-    pub look: ProbeTarget,
+    pub target: ProbeTarget,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

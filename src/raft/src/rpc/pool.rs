@@ -331,7 +331,7 @@ mod tests {
         FramedConnection::new(listener.accept().await.expect("accepted").0).expect("open")
     }
 
-    async fn asked(line: &PeerLink, within: Duration) -> Result<u64, CallError> {
+    async fn call_peer(line: &PeerLink, within: Duration) -> Result<u64, CallError> {
         line.call(RpcKind::ReadIndex, envelope(), &ReadIndexRequest, within).await
     }
 
@@ -360,13 +360,13 @@ mod tests {
             question(&mut third).await;
             third.send_response(number(4)).await.expect("answered");
         });
-        assert!(matches!(asked(&line, LATE).await, Err(CallError::Timeout { .. })));
-        assert_eq!(asked(&line, SOON).await.expect("answered"), 2);
-        assert_eq!(asked(&line, SOON).await.expect("on the same connection"), 3);
+        assert!(matches!(call_peer(&line, LATE).await, Err(CallError::Timeout { .. })));
+        assert_eq!(call_peer(&line, SOON).await.expect("answered"), 2);
+        assert_eq!(call_peer(&line, SOON).await.expect("on the same connection"), 3);
         let hung_up = line.take_idle().expect("kept");
         hung_up.wait_for_hangup().await;
         line.release_connection(hung_up);
-        assert_eq!(asked(&line, SOON).await.expect("on a new one, for the peer had closed it"), 4);
+        assert_eq!(call_peer(&line, SOON).await.expect("on a new one, for the peer had closed it"), 4);
         peer.await.expect("no panic");
     }
 
@@ -386,8 +386,8 @@ mod tests {
             right.send_response(number(4)).await.expect("answered");
             drop(other);
         });
-        assert!(matches!(asked(&line, SOON).await, Err(CallError::Rejected { .. })));
-        assert_eq!(asked(&line, SOON).await.expect("of the right node"), 4);
+        assert!(matches!(call_peer(&line, SOON).await, Err(CallError::Rejected { .. })));
+        assert_eq!(call_peer(&line, SOON).await.expect("of the right node"), 4);
         peer.await.expect("no panic");
     }
 
@@ -408,14 +408,14 @@ mod tests {
                 wire.send_response(number(answer)).await.expect("answered");
             }
         });
-        let asked = async || {
+        let call_peer = async || {
             let envelope = Envelope { disk: Some(disk), ..envelope() };
             line.call::<_, u64>(RpcKind::ReadIndex, envelope, &ReadIndexRequest, SOON).await
         };
-        assert_eq!(asked().await.expect("at the new address"), 1);
+        assert_eq!(call_peer().await.expect("at the new address"), 1);
         line.clear_idle();
-        assert!(asked().await.is_err(), "nobody is there any more");
-        assert_eq!(asked().await.expect("at the old one"), 2);
+        assert!(call_peer().await.is_err(), "nobody is there any more");
+        assert_eq!(call_peer().await.expect("at the old one"), 2);
         peer.await.expect("no panic");
     }
 
@@ -434,7 +434,7 @@ mod tests {
             wire.send_response(number(1)).await.expect("answered");
             codec::decode::<RpcHeader>(Format::PEER, &head).expect("a head")
         });
-        let error = asked(&PeerPool::new(SOON, own).link(&address, ConnectionKind::Service), SOON)
+        let error = call_peer(&PeerPool::new(SOON, own).link(&address, ConnectionKind::Service), SOON)
             .await
             .expect_err("not node 2");
         assert!(error.to_string().contains("presented the certificate of node 3"), "{error}");
@@ -452,7 +452,7 @@ mod tests {
             stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("written");
             stream
         });
-        match asked(&line, SOON).await {
+        match call_peer(&line, SOON).await {
             Err(CallError::Malformed { reason, .. }) => assert!(reason.contains("peer address"), "{reason}"),
             other => panic!("{other:?}"),
         }

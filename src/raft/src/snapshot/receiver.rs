@@ -168,12 +168,12 @@ impl LoadFailure {
 impl ReceiverDisk {
     fn stage(&self, meta: &SnapshotMeta, input: ChunkReader) -> Result<StagedState, SnapshotError> {
         let (mut loaded, mut checked) = (0, 0);
-        self.make_room(loaded)?;
+        self.ensure_disk_space(loaded)?;
         let staged = self.snapshots.stage(meta, input, &mut |row_bytes| {
             loaded += row_bytes;
             if loaded >= checked + CHECK_BYTES {
                 checked = loaded;
-                self.make_room(loaded)?;
+                self.ensure_disk_space(loaded)?;
             }
             Ok(())
         })?;
@@ -182,7 +182,7 @@ impl ReceiverDisk {
     }
 
     /// Checks that half of the margin is still free. The rest of the margin absorbs errors in the leader's estimate.
-    fn make_room(&self, loaded: u64) -> io::Result<()> {
+    fn ensure_disk_space(&self, loaded: u64) -> io::Result<()> {
         let missing = (margin(loaded) / 2).saturating_sub(self.free_bytes());
         if missing > 0 && self.outputs.evict_bytes(self.snapshots.data.path(), missing) < missing {
             return Err(io::ErrorKind::StorageFull.into());

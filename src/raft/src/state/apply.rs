@@ -405,10 +405,10 @@ fn apply_queue_entry(
     current: &mut CurrentState,
     index: u64,
     work: &QueueEntry,
-    pieces: ApplyUnits,
+    units: ApplyUnits,
     done: &mut ApplyResults,
 ) -> EntryResponses {
-    let applied = with_rows(&current.store, |rows| current.state.apply_pieces(rows, Index(index), work, pieces));
+    let applied = with_rows(&current.store, |rows| current.state.apply_pieces(rows, Index(index), work, units));
     let applied = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
     assert_eq!(applied.answers.len(), work.requests.len(), "apply answers every request once");
     current.applied.clocks = work.clocks;

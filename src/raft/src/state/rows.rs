@@ -380,14 +380,14 @@ mod tests {
         for gone in [alone, few, many, (1..=1_100).collect()] {
             let directory = tempfile::tempdir().expect("a directory");
             let store = Store::open(directory.path(), FAMILIES).expect("opens");
-            let (mut batch, mut kept) = (Batch::new(), std::collections::BTreeSet::new());
+            let (mut batch, mut retained) = (Batch::new(), std::collections::BTreeSet::new());
             for job in (1..=7).chain(66..=71).chain(130..=140).chain(998..=1_005) {
                 // Some jobs have only the row that every job has.
                 let keys = of_one_job(JobId(job));
                 for key in keys.iter().filter(|key| job % 5 > 0 || matches!(key, RowKey::Spec(_))) {
                     let (family, bytes) = encode_key(key);
                     batch.put(family, &bytes, b"row");
-                    kept.extend((!gone.contains(&job)).then_some((family, bytes)));
+                    retained.extend((!gone.contains(&job)).then_some((family, bytes)));
                 }
             }
             store.write(batch).expect("writes");
@@ -401,7 +401,7 @@ mod tests {
                 let mut each = |key: &[u8], _: &[u8]| left.insert((family, key.to_vec()));
                 store.scan(family, &[], &[], &mut each).expect("reads");
             }
-            assert_eq!(left, kept, "{} jobs dropped", gone.len());
+            assert_eq!(left, retained, "{} jobs dropped", gone.len());
         }
     }
 

@@ -17,12 +17,12 @@ impl StateView {
         Self { replica, at_least }
     }
 
-    /// Runs a short `look` on the state and the rows at one index, which is at least the requested index. No entry can
+    /// Runs a short `read` on the state and the rows at one index, which is at least the requested index. No entry can
     /// be applied during the call, but the caller can keep the rows for more work afterward.
-    pub fn with_state<T>(&self, look: impl FnOnce(&ReadGuard<'_>) -> T) -> T {
+    pub fn with_state<T>(&self, read: impl FnOnce(&ReadGuard<'_>) -> T) -> T {
         let reading = self.replica.read();
         assert!(reading.index() >= self.at_least, "the applied index never decreases");
-        look(&reading)
+        read(&reading)
     }
 
     /// Like [`Self::with_state`], for work whose cost grows with the state. Other tasks continue on another thread.

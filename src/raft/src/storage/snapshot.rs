@@ -236,10 +236,10 @@ mod tests {
         };
         store.scan_all(ROWS, &5_000_u32.to_be_bytes(), &mut count).expect("reads");
         store.pin().scan_all(ROWS, &mut count).expect("reads");
-        let kept = store.usage().cache_bytes - before;
+        let cached_bytes = store.usage().cache_bytes - before;
         store.scan(ROWS, &[], &[], &mut count).expect("reads");
         assert_eq!(rows, 5_000 + 10_000 + 10_000);
-        assert!(kept < 100_000, "{kept} bytes of what was read once are kept");
+        assert!(cached_bytes < 100_000, "{cached_bytes} bytes of what was read once are kept");
         assert!(store.usage().cache_bytes - before > 2_000_000, "another scan would have filled it");
     }
 

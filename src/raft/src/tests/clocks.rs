@@ -96,9 +96,9 @@ async fn status_does_not_deadlock_with_clock_comparison() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let (telling, comparing) = (cluster.leader().await, cluster.leader().await);
     // Use dedicated threads, because the runtime could not shut down if one of its threads hung.
-    let told = std::thread::spawn(move || (0..20_000).for_each(|_| drop(telling.status())));
+    let reader = std::thread::spawn(move || (0..20_000).for_each(|_| drop(telling.status())));
     let compared =
         std::thread::spawn(move || (0..200_000).for_each(|_| comparing.core().wall_clock.send_modify(|_| {})));
-    wait_until("both are done", async || told.is_finished() && compared.is_finished()).await;
+    wait_until("both are done", async || reader.is_finished() && compared.is_finished()).await;
     cluster.shutdown().await;
 }

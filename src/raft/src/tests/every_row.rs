@@ -117,7 +117,7 @@ async fn schedules(leader: &Node) {
         let definition = Definition { timing, missed, overlap, paused, spec: spec(|_| {}) };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: true })
     };
-    ask(leader, put("resting", Some(true))).await;
+    propose_ok(leader, put("resting", Some(true))).await;
     let version = leader.propose(request(put("s", None)), test_deadline()).await.expect("commits").index;
     let (first, second) = (NextSlot::Slot(WallMs(1)), NextSlot::Slot(WallMs(2)));
     let slot = |at, missed| Some(DueSlot { at: WallMs(at), text: "then".into(), missed });
@@ -125,24 +125,25 @@ async fn schedules(leader: &Node) {
         [(NextSlot::Unplanned, first, None), (first, second, slot(1, true)), (second, NextSlot::Never, slot(2, false))];
     for (from, to, slot) in steps {
         let advance = ScheduleAdvance { name: "s".into(), version: Index(version), from, to, slot };
-        ask(leader, Command::Schedule(ScheduleChange::Advance(advance))).await;
+        propose_ok(leader, Command::Schedule(ScheduleChange::Advance(advance))).await;
     }
 }
 
-async fn ask(leader: &Node, command: Command) -> CommandResponse {
+async fn propose_ok(leader: &Node, command: Command) -> CommandResponse {
     let answer = leader.propose(request(command), test_deadline()).await.expect("commits").answer;
     assert!(!matches!(answer, CommandResponse::Refused(_)), "{answer:?}");
     answer
 }
 
 async fn call(leader: &Node, job: JobId, lease: LeaseId, action: LeaseAction) {
-    let answer = ask(leader, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }).await;
+    let answer =
+        propose_ok(leader, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }).await;
     assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
 }
 
 async fn claim(leader: &Node, job: JobId, pool: bool) -> LeaseId {
     let claim = Claim { pid: 1, pool, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) };
-    let CommandResponse::Claimed(claimed) = ask(leader, Command::Claim(claim)).await else {
+    let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
         panic!("a claim is answered so")
     };
     claimed[0].as_ref().expect("granted").lease
@@ -204,10 +205,10 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     for id in ["w", "other"] {
         let (queues, resources) = (vec!["far".into()], Some(resources));
         let serving = WorkerChange::Serving { id: id.into(), info: json(), ttl_ms: 600_000, resources, queues };
-        ask(leader, Command::Worker(serving)).await;
+        propose_ok(leader, Command::Worker(serving)).await;
     }
     let job = spec(|spec| (spec.queue, spec.ops[0].kind) = ("far".into(), KIND_EXEC.into()));
-    let answer = ask(leader, Command::Submit { jobs: vec![Ok(job); 3], atomic: false }).await;
+    let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(job); 3], atomic: false }).await;
     let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
     let mut held = Vec::new();
     for job in submitted.iter().map(|job| job.as_ref().expect("there is room").id) {
@@ -218,7 +219,7 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
 
 /// Submits one more job, which is deleted when it finishes.
 async fn removed(leader: &Node) {
-    let answer = ask(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: false }).await;
+    let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: false }).await;
     let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
     let job = submitted[0].as_ref().expect("there is room").id;
     let lease = claim(leader, job, false).await;
@@ -240,23 +241,25 @@ async fn take_turns(leader: &Node) {
     let (id, ttl_ms) = (Arc::<str>::from("gpu"), Some(9_000_000));
     let worker =
         WorkerRegistration { id: id.clone(), info: json(), ttl_ms, resources: None, queues: Vec::new(), capabilities };
-    ask(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
-    ask(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
-    ask(leader, Command::Submit { jobs: vec![Ok(job); 2], atomic: true }).await;
+    propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
+    propose_ok(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
+    propose_ok(leader, Command::Submit { jobs: vec![Ok(job); 2], atomic: true }).await;
     let claim = Claim { start: true, named_resources, ..Claim::of(&id, ClaimTarget::Queues(vec!["fair".into()])) };
-    let CommandResponse::Claimed(claimed) = ask(leader, Command::Claim(claim)).await else { panic!("expected grants") };
+    let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
+        panic!("expected grants")
+    };
     let grant = claimed[0].as_ref().expect("granted");
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
     call(leader, grant.job, grant.lease, success).await;
     let change = LimitChange { delay_ms: Some(9_000_000), ..LimitChange::default() };
-    ask(leader, Command::EditLimit { name: "rated".into(), change }).await;
-    ask(leader, Command::PauseWorker { id, paused: true }).await;
+    propose_ok(leader, Command::EditLimit { name: "rated".into(), change }).await;
+    propose_ok(leader, Command::PauseWorker { id, paused: true }).await;
 }
 
 async fn fill(leader: &Node) {
-    ask(leader, Command::Environment { digest: 7, value: json() }).await;
-    ask(leader, Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into()))).await;
-    ask(leader, jobs()).await;
+    propose_ok(leader, Command::Environment { digest: 7, value: json() }).await;
+    propose_ok(leader, Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into()))).await;
+    propose_ok(leader, jobs()).await;
     work_through(leader, JobId(1)).await;
     succeed(leader, JobId(12), "1", Vec::new()).await;
     hold(leader, JobId(6), false).await;
@@ -287,7 +290,7 @@ async fn fill(leader: &Node) {
         Command::Worker(WorkerChange::Pool { id: "pool".into(), info: json(), resources: Free::default() }),
     ];
     for command in settings {
-        ask(leader, command).await;
+        propose_ok(leader, command).await;
     }
     for (name, number) in [("busy", 3), ("busy", 4), ("once", 3), ("single", 0)] {
         let key = Some(IdempotencyKey { name: name.into(), number, digest: 4 });
@@ -297,7 +300,7 @@ async fn fill(leader: &Node) {
     take_turns(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
-    let parent = ask(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
+    let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
     let CommandResponse::Submitted(submitted) = parent else { panic!("{parent:?}") };
     let parent = submitted[0].as_ref().expect("there is room").id;
     let lease = claim(leader, parent, false).await;
@@ -305,12 +308,15 @@ async fn fill(leader: &Node) {
     let lease = claim(leader, parent, false).await;
     removed(leader).await;
     // This claim causes a panic, so the node puts the job on hold.
-    ask(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.queue = PANIC_TEST_QUEUE.into()))], atomic: false })
-        .await;
-    ask(leader, Command::Claim(Claim::of("w", ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into()])))).await;
+    propose_ok(
+        leader,
+        Command::Submit { jobs: vec![Ok(spec(|spec| spec.queue = PANIC_TEST_QUEUE.into()))], atomic: false },
+    )
+    .await;
+    propose_ok(leader, Command::Claim(Claim::of("w", ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into()])))).await;
     let held = left_to_others(leader).await;
     // These are the last state changes. Later submissions are rejected and only grow the log.
-    ask(leader, Command::Drain { drained: true, reason: Some("enough".into()) }).await;
+    propose_ok(leader, Command::Drain { drained: true, reason: Some("enough".into()) }).await;
     let jobs = vec![Ok(spec(|_| {}))];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: report() };
     call(leader, parent, lease, action).await;
@@ -321,7 +327,9 @@ async fn fill(leader: &Node) {
     // The first worker becomes unhealthy when another worker runs one of these jobs.
     let (job, _) = held[0];
     let other = Claim { start: true, ..Claim::of("other", ClaimTarget::Ids(vec![job])) };
-    let CommandResponse::Claimed(claimed) = ask(leader, Command::Claim(other)).await else { panic!("expected grants") };
+    let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(other)).await else {
+        panic!("expected grants")
+    };
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
     call(leader, job, claimed[0].as_ref().expect("granted").lease, success).await;
 }
@@ -340,7 +348,8 @@ async fn tokens(leader: &Node) {
     };
     let make = |id: &str| Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token.clone()) });
     let job =
-        ask(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.policy.retries = 1))], atomic: false }).await;
+        propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.policy.retries = 1))], atomic: false })
+            .await;
     let CommandResponse::Submitted(submitted) = job else { panic!("{job:?}") };
     let job = submitted[0].as_ref().expect("there is room").id;
     for command in [
@@ -349,25 +358,26 @@ async fn tokens(leader: &Node) {
         Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }),
         Command::AuthMode(AuthMode::Require),
     ] {
-        ask(leader, command).await;
+        propose_ok(leader, command).await;
     }
     let with_token = |command| Command::As("bbbbbbbb".into(), Box::new(command));
     let claim = || Command::Claim(Claim { pid: 1, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) });
-    let CommandResponse::Claimed(claimed) = ask(leader, with_token(claim())).await else {
+    let CommandResponse::Claimed(claimed) = propose_ok(leader, with_token(claim())).await else {
         panic!("a claim is answered so")
     };
     let lease = claimed[0].as_ref().expect("granted").lease;
     let (fail_reason, retryable, delay_ms) = ("lost_contact".into(), Some(true), Some(0));
     let action = LeaseAction::Failure { fail_reason, retryable, delay_ms, report: report() };
-    ask(leader, with_token(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None })).await;
-    ask(leader, with_token(claim())).await;
+    propose_ok(leader, with_token(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }))
+        .await;
+    propose_ok(leader, with_token(claim())).await;
 }
 
 /// The paths of all fields that row types have, and whether a row of this node has a value there.
 fn fields(node: &Node) -> BTreeMap<String, bool> {
     let mut fields = BTreeMap::new();
     for row in rows(node).into_iter().flat_map(|(_, row)| by_type(row)) {
-        look_into(String::new(), &serde_json::to_value(row).expect("a row is plain data"), &mut fields);
+        collect_fields(String::new(), &serde_json::to_value(row).expect("a row is plain data"), &mut fields);
     }
     fields
 }
@@ -387,18 +397,18 @@ fn by_type(row: Row) -> Vec<Row> {
     }
 }
 
-fn look_into(path: String, value: &Value, fields: &mut BTreeMap<String, bool>) {
+fn collect_fields(path: String, value: &Value, fields: &mut BTreeMap<String, bool>) {
     let has_value = match value {
         Value::Null => false,
         Value::Bool(is_so) => *is_so,
         Value::Number(number) => number.as_f64() != Some(0.0),
         Value::String(text) => !text.is_empty(),
         Value::Array(all) => {
-            all.iter().for_each(|value| look_into(format!("{path}[]"), value, fields));
+            all.iter().for_each(|value| collect_fields(format!("{path}[]"), value, fields));
             !all.is_empty()
         }
         Value::Object(all) => {
-            all.iter().for_each(|(name, value)| look_into(format!("{path}.{name}"), value, fields));
+            all.iter().for_each(|(name, value)| collect_fields(format!("{path}.{name}"), value, fields));
             !all.is_empty()
         }
     };

@@ -111,8 +111,8 @@ impl RetryableApply for SingleEntry {
         current.applied.log_id = Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: INDEX });
         assert!(!self.is_unwell.take(), "a bit has flipped");
         let (entry, store) = (self.on_panic(INDEX).expect("there is one"), Arc::clone(&current.store));
-        let pieces = self.program.units_for_entry(left_out, INDEX);
-        let applied = with_rows(&store, |rows| current.state.apply_pieces(rows, Index(INDEX), &entry, pieces));
+        let units = self.program.units_for_entry(left_out, INDEX);
+        let applied = with_rows(&store, |rows| current.state.apply_pieces(rows, Index(INDEX), &entry, units));
         applied.expect("rows can be read").answers
     }
 

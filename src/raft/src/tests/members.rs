@@ -217,9 +217,9 @@ async fn leader_remains_after_failed_transfer() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let term = leader.status().term;
     // The follower responds to heartbeats, but the transfer request carries the vote of an earlier term.
-    let asked =
+    let response =
         leader.core().trigger_election_on(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
-    assert_eq!(asked, Ok(None));
+    assert_eq!(response, Ok(None));
     leader.propose(tick(), test_deadline()).await.expect("it leads on");
     assert_eq!(leader.status().term, term);
     cluster.shutdown().await;
@@ -482,9 +482,9 @@ async fn request_for_another_node_disk_or_cluster_is_rejected() {
 async fn refusal(address: &str, envelope: &Envelope) -> PeerRejection {
     let vote = openraft::raft::VoteRequest::<super::types::TypeConfig>::new(openraft::Vote::new(99, 2), None);
     let line = PeerPool::default().link(address, ConnectionKind::Vote);
-    let asked: Result<openraft::raft::VoteResponse<super::types::TypeConfig>, _> =
+    let response: Result<openraft::raft::VoteResponse<super::types::TypeConfig>, _> =
         line.call(RpcKind::Vote, envelope.clone(), &vote, Duration::from_secs(5)).await;
-    match asked {
+    match response {
         Err(CallError::Rejected { refusal, .. }) => refusal,
         other => panic!("not refused: {other:?}"),
     }

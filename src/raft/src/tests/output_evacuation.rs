@@ -19,14 +19,14 @@ fn written(node: &Node, run: AttemptId, text: &[u8]) {
 /// Reads a run's output from the node's local store.
 fn own(node: &Node, run: AttemptId) -> Vec<u8> {
     let mut text = Vec::new();
-    while let Some(piece) =
+    while let Some(chunk) =
         node.outputs().local_store().read(run, Stream::Stdout, text.len() as u64, 1 << 20).expect("reads")
     {
-        if piece.bytes.is_empty() {
+        if chunk.bytes.is_empty() {
             break;
         }
-        assert_eq!(piece.begins, text.len() as u64);
-        text.extend_from_slice(&piece.bytes);
+        assert_eq!(chunk.begins, text.len() as u64);
+        text.extend_from_slice(&chunk.bytes);
     }
     text
 }
@@ -213,19 +213,20 @@ async fn uncopyable_outputs_do_not_block_removal() {
     for node in cluster.running().filter(|node| node.id() != gone.id()) {
         std::fs::write(node.outputs().local_store().root(), "in the way").expect("written");
     }
-    let told = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
-    assert!(told.as_ref().is_some_and(|told| told.contains("found no other node")), "{told:?}");
+    let removal = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
+    assert!(removal.as_ref().is_some_and(|removal| removal.contains("found no other node")), "{removal:?}");
 
     // A stopped member cannot report its output.
     let new = cluster.join(4).await;
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
     drop(new);
     cluster.halt(4).await;
-    let told = leader.remove_member(4, test_deadline()).await.expect("removed");
+    let removal = leader.remove_member(4, test_deadline()).await.expect("removed");
     assert!(
-        told.as_ref()
-            .is_some_and(|told| told.contains("only node 4 has was not copied, because the node is not responding")),
-        "{told:?}"
+        removal.as_ref().is_some_and(
+            |removal| removal.contains("only node 4 has was not copied, because the node is not responding")
+        ),
+        "{removal:?}"
     );
     drop((leader, gone));
     cluster.shutdown().await;

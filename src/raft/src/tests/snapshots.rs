@@ -145,7 +145,7 @@ async fn log_is_retained_for_snapshot_receiver() {
     let leader = cluster.leader().await;
     let taken = leader.core().snapshots.current().expect("something was applied");
     let index = taken.meta.last_log_id.expect("there is one").index;
-    let kept = taken.snapshot.retain_log(&taken.meta);
+    let retention = taken.snapshot.retain_log(&taken.meta);
     let sent = taken.snapshot.chunks().count().await;
     assert!(sent > 0, "it has left, and is not installed yet");
     wait_until("the log is longer than what is kept", async || {
@@ -154,7 +154,7 @@ async fn log_is_retained_for_snapshot_receiver() {
     })
     .await;
     assert!(leader.status().purged.is_none_or(|purged| purged <= index), "the entries behind it are there");
-    drop(kept);
+    drop(retention);
     wait_until("the log is cut", async || leader.status().purged.is_some_and(|purged| purged > index)).await;
     cluster.shutdown().await;
 }

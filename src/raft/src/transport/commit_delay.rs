@@ -39,7 +39,7 @@ struct DelayedCommitStream<S> {
     sent_at: Option<Instant>,
     is_busy: bool,
     /// The newest commit that was sent to the follower, and when it was sent.
-    told: Option<(LogId, Instant)>,
+    last_sent: Option<(LogId, Instant)>,
     hold: Duration,
 }
 
@@ -51,8 +51,16 @@ pub fn delay_commits<S>(
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    DelayedCommitStream { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold: COMMIT_DELAY_MAX }
-        .stream()
+    DelayedCommitStream {
+        requests,
+        newest,
+        sent: 0,
+        sent_at: None,
+        is_busy: false,
+        last_sent: None,
+        hold: COMMIT_DELAY_MAX,
+    }
+    .stream()
 }
 
 impl<S> DelayedCommitStream<S>
@@ -92,13 +100,14 @@ where
     fn withhold_recent_commit(&mut self, request: &mut Request) {
         let now = Instant::now();
         let last = request.entries.last().map(|entry| entry.log_id);
-        match self.told {
-            Some((told, at)) if last > request.leader_commit && now - at < self.hold => {
-                request.leader_commit = Some(told);
+        match self.last_sent {
+            Some((last_sent, at)) if last > request.leader_commit && now - at < self.hold => {
+                request.leader_commit = Some(last_sent);
             }
-            told => {
-                let newer = request.leader_commit.filter(|commit| told.is_none_or(|(told, _)| *commit > told));
-                self.told = newer.map(|commit| (commit, now)).or(told);
+            last_sent => {
+                let newer =
+                    request.leader_commit.filter(|commit| last_sent.is_none_or(|(last_sent, _)| *commit > last_sent));
+                self.last_sent = newer.map(|commit| (commit, now)).or(last_sent);
             }
         }
     }
@@ -129,11 +138,11 @@ mod tests {
         newest: &watch::Sender<u64>,
     ) -> impl Stream<Item = Request> + Send + Unpin + use<> {
         let (requests, newest) = (stream::iter(requests), newest.subscribe());
-        DelayedCommitStream { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold }.stream()
+        DelayedCommitStream { requests, newest, sent: 0, sent_at: None, is_busy: false, last_sent: None, hold }.stream()
     }
 
     /// Returns the commit indexes that a follower receives, given each request's last entry and commit index.
-    async fn told(hold: Duration, requests: &[(u64, u64)]) -> Vec<u64> {
+    async fn last_sent(hold: Duration, requests: &[(u64, u64)]) -> Vec<u64> {
         let named = |&(last, commit): &(u64, u64)| Request { leader_commit: Some(log_id(commit)), ..request(last) };
         let held = held_for(hold, requests.iter().map(named).collect(), &watch::Sender::new(u64::MAX));
         held.map(|request| request.leader_commit.expect("each names one").index).collect().await
@@ -156,9 +165,9 @@ mod tests {
     #[tokio::test]
     async fn commit_soon_after_another_is_deferred() {
         const AGES: Duration = Duration::from_secs(3600);
-        assert_eq!(told(AGES, &[(2, 1), (3, 2), (5, 3), (0, 5)]).await, [1, 1, 1, 5]);
-        assert_eq!(told(AGES, &[(2, 1), (3, 3), (4, 3)]).await, [1, 3, 3], "no other commit may come after 3");
-        assert_eq!(told(Duration::ZERO, &[(2, 1), (3, 2), (0, 3)]).await, [1, 2, 3]);
+        assert_eq!(last_sent(AGES, &[(2, 1), (3, 2), (5, 3), (0, 5)]).await, [1, 1, 1, 5]);
+        assert_eq!(last_sent(AGES, &[(2, 1), (3, 3), (4, 3)]).await, [1, 3, 3], "no other commit may come after 3");
+        assert_eq!(last_sent(Duration::ZERO, &[(2, 1), (3, 2), (0, 3)]).await, [1, 2, 3]);
     }
 
     #[tokio::test]

@@ -261,7 +261,7 @@ impl RaftClient {
         sent_bytes: &mut u64,
     ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
         let _sending = self.transfers.mark_sending(self.envelope.to);
-        let _kept = snapshot.snapshot.retain_log(&snapshot.meta);
+        let _log_retention = snapshot.snapshot.retain_log(&snapshot.meta);
         let prologue = SnapshotPrologue { vote, meta: snapshot.meta };
         let prologue = Bytes::from(codec::encode(Format::PEER, &prologue));
         let rows = snapshot.snapshot.chunks().inspect_ok(|chunk| *sent_bytes += chunk.len() as u64);

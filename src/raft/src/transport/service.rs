@@ -42,7 +42,7 @@ pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeade
         }
         RpcKind::DateOutput => respond(request, |date| core.set_output_timestamp(date)).await,
         RpcKind::OutputInventory => respond(request, |InventoryRequest { runs }| core.local_inventory(runs)).await,
-        RpcKind::OutputRoom => respond(request, |copy| core.has_space_for_copy(copy)).await,
+        RpcKind::OutputSpace => respond(request, |copy| core.has_space_for_copy(copy)).await,
         RpcKind::LastLogId => respond(request, |()| async { Ok(core.log.last_id()) }).await,
         RpcKind::SnapshotSpace => respond(request, |()| async { Ok(core.local_snapshot_space()) }).await,
         RpcKind::Append

@@ -130,13 +130,13 @@ impl NodeCore {
     }
 
     /// Logs the effect of this node's pin whenever it changes.
-    pub(crate) fn log_local_pin(&self, told: &mut Option<LocalPinEffect>) {
+    pub(crate) fn log_local_pin(&self, logged: &mut Option<LocalPinEffect>) {
         let in_force = self.replica.summary().feature_level;
         let now = self.options.level_max.get().map(|max| match max < in_force {
             true => LocalPinEffect::TooLate(max),
             false => LocalPinEffect::Active(max),
         });
-        if *told == now {
+        if *logged == now {
             return;
         }
         match now {
@@ -150,6 +150,6 @@ impl NodeCore {
             ),
             None => tracing::info!("this node no longer pins the feature level"),
         }
-        *told = now;
+        *logged = now;
     }
 }

@@ -36,8 +36,8 @@ impl NodeCore {
             if !replies.contains_key(&id) {
                 return VersionMatch::Unknown;
             }
-            let asked = self.call_member((id, member), RpcKind::Version, &VersionRequest, REQUEST_TIMEOUT).await;
-            match asked.map(|version: Box<str>| version == self.options.raft.program.version) {
+            let response = self.call_member((id, member), RpcKind::Version, &VersionRequest, REQUEST_TIMEOUT).await;
+            match response.map(|version: Box<str>| version == self.options.raft.program.version) {
                 Ok(true) => VersionMatch::Same,
                 // An older version rejects the request.
                 Ok(false) | Err(CallError::Rejected { .. }) => VersionMatch::Different,

@@ -247,7 +247,7 @@ fn is_known_host(host: &str, names: &[String]) -> bool {
 /// Returns whether the node's certificate covers the host. A third party could not obtain a certificate for that name.
 fn is_covered_by_certificate(http: &HttpState, host: &str) -> bool {
     let (terms, host) = (http.tls.api.config(), without_port(host));
-    let names = terms.credentials.as_ref().map_or(&[][..], |own| &own.own.names);
+    let names = terms.credentials.as_ref().map_or(&[][..], |own| &own.certificate.names);
     names.iter().any(|name| match name.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
         None => name.eq_ignore_ascii_case(host),

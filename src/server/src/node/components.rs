@@ -110,7 +110,7 @@ impl NodeComponents {
             if config.members.iter().any(|member| member.id == config.id) {
                 bootstrap_token::check().map_err(ServerError::BootstrapToken)?;
             }
-            output_gc::move_aside(&node).await;
+            output_gc::quarantine(&node).await;
             http::forget_history(&config.data_dir);
         }
         let tls = changeable.tls;

@@ -51,8 +51,8 @@ impl ThrottledWarning {
 }
 
 /// Moves the output of a previous cluster aside, because a new cluster reuses its job IDs.
-pub async fn move_aside(node: &Node) {
-    match store(node).run_blocking(IoClass::Background, OutputStore::move_aside).await {
+pub async fn quarantine(node: &Node) {
+    match store(node).run_blocking(IoClass::Background, OutputStore::quarantine).await {
         Ok(None) => {}
         Ok(Some(place)) => tracing::warn!(
             place = %place.display(),

@@ -55,7 +55,7 @@ fn cluster_grows_to_five_and_shrinks_again() {
 
 #[test]
 fn node_moves_to_another_machine() {
-    let [_certificate, tell] = commands("Move a node");
+    let [_certificate, announce] = commands("Move a node");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -69,7 +69,7 @@ fn node_moves_to_another_machine() {
     let node = site.cluster.node(3);
     fs::write(&path, file.replace(&api, &node.api).replace(&peer, &node.peer)).expect("written");
     site.start(33);
-    site.types(1, &tell);
+    site.types(1, &announce);
     site.waits_for(33, "raftq cluster status");
     traffic.goes_on();
     traffic.ends(&site.cluster).fits(&[], once);

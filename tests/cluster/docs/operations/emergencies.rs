@@ -21,7 +21,7 @@ fn is_sent_to(site: &Site, command: &str, heading: &str) {
     let words: Vec<&str> = command.split(' ').skip(1).collect();
     let pointer = format!("docs/operations/runbooks.md, `{heading}`");
     eventually(&format!("`{command}` names `{heading}`"), SETTLE, || {
-        Process::said(&site.cluster, &words).1.contains(&pointer).then_some(())
+        Process::stderr(&site.cluster, &words).1.contains(&pointer).then_some(())
     });
 }
 
@@ -249,11 +249,11 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     });
     cluster.kill_all();
 
-    let told = |log: &str| {
+    let log_message = |log: &str| {
         let line = log.lines().find(|line| line.contains("cannot skip it"))?;
         Some(line.split_once("entry=")?.1.split(' ').next()?.to_owned())
     };
-    let entry = cluster.nodes.iter().find_map(|node| told(&node.log())).expect("a node says on what it fails");
+    let entry = cluster.nodes.iter().find_map(|node| log_message(&node.log())).expect("a node says on what it fails");
     for node in &cluster.nodes {
         runs(node.id, 2);
         let config = node.config_path().display().to_string();
@@ -270,12 +270,12 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     }
     // With identical versions, the nodes skip such entries automatically.
     assert!(world.claim().is_none());
-    for (command, told) in [
+    for (command, log_message) in [
         (status, format!("Postponed after an internal error: job {stuck}.")),
         (format!("{why} {stuck}"), "raftq itself fails on it, and tries again later".to_owned()),
     ] {
-        let said = String::from_utf8(run(&cluster, &command).stdout).expect("text");
-        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(said.contains(&told), "{said}");
+        let stdout = String::from_utf8(run(&cluster, &command).stdout).expect("text");
+        let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(stdout.contains(&log_message), "{stdout}");
     }
 }

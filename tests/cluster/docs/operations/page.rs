@@ -53,10 +53,10 @@ fn typed_below(heading: &str) -> Vec<String> {
     let mut blocks = blocks(path, &line).into_iter();
     let mut found = Vec::new();
     // Every second piece is a code block.
-    for (place, piece) in part.split("```").enumerate() {
+    for (place, block) in part.split("```").enumerate() {
         if place % 2 == 0 {
-            found.extend(in_text(piece));
-        } else if piece.starts_with("console\n") {
+            found.extend(in_text(block));
+        } else if block.starts_with("console\n") {
             found.extend(blocks.next().into_iter().flatten().map(|example| example.command));
         }
     }

@@ -36,7 +36,7 @@ fn add_node_and_recover_work_with_tls_and_tokens() {
     let [certificate, add_node, _promote] = commands("Add a node");
     let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
     let [remove] = commands("Remove a node");
-    let [moved, _tell] = commands("Move a node");
+    let [moved, _announce] = commands("Move a node");
     let mut site = site();
     assert_eq!(site.types(1, &moved).trim(), "node3/api.pem");
     (0..5).for_each(|_| drop(site.types(1, "raftq submit -q kept -- true")));

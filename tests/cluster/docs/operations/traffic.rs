@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use crate::harness::{Answer, Call, Client, Cluster, Load, SETTLE, eventually};
 
 /// No worker serves this queue, so its jobs must still be queued at the end.
-const KEPT: &str = "kept";
+const UNCLAIMED_QUEUE: &str = "kept";
 /// Most jobs stay queued. The worker and the leader's pool run the rest.
-const MIXED: &[&str] = &[KEPT, KEPT, "remote", KEPT, KEPT, "default"];
+const MIXED: &[&str] = &[UNCLAIMED_QUEUE, UNCLAIMED_QUEUE, "remote", UNCLAIMED_QUEUE, UNCLAIMED_QUEUE, "default"];
 const LIVES: &[&str] = &["remote", "default"];
 /// The number of jobs that are acknowledged before a procedure starts, so that even a quick procedure has jobs to lose.
 const MIN_ACKNOWLEDGED: usize = 20;
@@ -164,7 +164,7 @@ impl Account {
         for (id, job) in &self.jobs {
             let queue = self.answers.acknowledged.get(id).unwrap_or_else(|| panic!("nobody was told of {job}"));
             let runs = self.runs.get(id).map_or(&[][..], Vec::as_slice);
-            if *queue == KEPT {
+            if *queue == UNCLAIMED_QUEUE {
                 assert!(job["status"] == "queued" && runs.is_empty(), "{job} ran: {runs:?}");
                 continue;
             }

@@ -156,9 +156,9 @@ fn failure_examples_have_documented_outcomes() {
     assert!(examples.len() > 15, "{} are left", examples.len());
     for example in examples {
         let printed = String::from_utf8(run(&cluster, &example.command).stdout).expect("text");
-        let (_, told) = example.command.split_once("echo '").unwrap_or_default();
-        let told = told.split('\'').next().filter(|_| example.command.contains("raftq wait")).unwrap_or_default();
-        assert!(printed.contains(told), "{}: {printed}", example.command);
+        let (_, echoed) = example.command.split_once("echo '").unwrap_or_default();
+        let echoed = echoed.split('\'').next().filter(|_| example.command.contains("raftq wait")).unwrap_or_default();
+        assert!(printed.contains(echoed), "{}: {printed}", example.command);
     }
     let ended = run(&cluster, "raftq list 1-5 -o status; cat slow").stdout;
     assert_eq!(String::from_utf8_lossy(&ended), "success\nsuccess\nsuccess\nsuccess\ncanceled\ndone\n");

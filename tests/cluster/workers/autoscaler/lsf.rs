@@ -150,7 +150,7 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
     world.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 300"}); 20]);
     for round in 0..5 {
         let runners = lsf.runners(&cluster, &format!("runners-{round}"), &["--max", "4"]);
-        eventually("it acts", SOON, || runners_said(&cluster, round).then_some(()));
+        eventually("it acts", SOON, || runners_logged(&cluster, round).then_some(()));
         std::thread::sleep(Duration::from_millis(40 * round));
         drop(runners);
         free_duty(&cluster, &world);
@@ -160,7 +160,7 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
     stays("and no more", Duration::from_secs(12), || lsf.entries().len() == 4);
 }
 
-fn runners_said(cluster: &Cluster, round: u64) -> bool {
+fn runners_logged(cluster: &Cluster, round: u64) -> bool {
     let log = cluster.directory().join(format!("runners-{round}.log"));
     fs::read_to_string(log).unwrap_or_default().contains("starting workers on demand")
 }

@@ -39,10 +39,10 @@ fn local(cluster: &Cluster, name: &str) -> Process {
     Process::start(cluster, name, &["runners", "--via", "local", "-q", "etl", "--max", "2", "--every", "1s"])
 }
 
-fn said(cluster: &Cluster, name: &str, text: &str) {
+fn wait_for_log(cluster: &Cluster, name: &str, text: &str) {
     let log = cluster.directory().join(format!("{name}.log"));
-    let has_said = || fs::read_to_string(&log).unwrap_or_default().contains(text).then_some(());
-    eventually(&format!("{name} says `{text}`"), SOON, has_said);
+    let has_logged = || fs::read_to_string(&log).unwrap_or_default().contains(text).then_some(());
+    eventually(&format!("{name} says `{text}`"), SOON, has_logged);
 }
 
 fn jobs(shell: &str, count: usize) -> Vec<Value> {
@@ -54,7 +54,7 @@ fn autoscale_locally_starts_workers_and_survives_failover() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "etl");
     let runners = local(&cluster, "runners");
-    said(&cluster, "runners", "starting workers on demand");
+    wait_for_log(&cluster, "runners", "starting workers on demand");
     assert_eq!(started(&world), BTreeSet::new());
     for id in world.submit_each(&jobs("sleep 0.1", 5)) {
         world.wait_status(id, "success");
@@ -73,9 +73,9 @@ fn standby_autoscaler_takes_over_after_crash() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "etl");
     let first = local(&cluster, "first");
-    said(&cluster, "first", "starting workers on demand");
+    wait_for_log(&cluster, "first", "starting workers on demand");
     let second = local(&cluster, "second");
-    said(&cluster, "second", "standing by");
+    wait_for_log(&cluster, "second", "standing by");
     let ids = world.submit_each(&jobs("sleep 300", 4));
     eventually("a job runs", SOON, || ids.iter().any(|id| world.status(*id) == "running").then_some(()));
     let before = started(&world);
@@ -83,7 +83,7 @@ fn standby_autoscaler_takes_over_after_crash() {
     // Kill the first autoscaler. Its workers keep running and count toward the second autoscaler's limit.
     drop(first);
     free_duty(&cluster, &world);
-    said(&cluster, "second", "starting workers on demand");
+    wait_for_log(&cluster, "second", "starting workers on demand");
     assert!(started(&world).is_superset(&before));
     eventually("two in all, if the machine has room for them", SOON, || {
         let machine = std::thread::available_parallelism().map_or(1, usize::from).min(2);

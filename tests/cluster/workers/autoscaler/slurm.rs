@@ -167,9 +167,9 @@ fn autoscale_on_slurm_runs_all_sizes_and_cancels_surplus_workers() {
     for id in small.into_iter().chain([wide, long]) {
         world.wait_status(id, "success");
     }
-    let said =
+    let printed =
         eventually("why names the limit", SOON, || Some(why(&world, too_wide)).filter(|why| why.contains("cores")));
-    assert!(said.contains("it needs 9 cores; the largest worker has 8"), "{said}");
+    assert!(printed.contains("it needs 9 cores; the largest worker has 8"), "{printed}");
     assert!(slurm.states().len() <= 12);
 
     // These jobs exceed the nodes' capacity, so some workers stay pending. They are canceled when the demand

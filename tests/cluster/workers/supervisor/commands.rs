@@ -100,9 +100,9 @@ async fn long_output_of_failure_retains_head_and_tail() {
     );
     let success = bench.shell(line).await;
     assert_eq!(success.stdout.text.len(), 4096);
-    let mut kept = bench.task("exec", json!({ "shell": line }));
-    kept.keep_output = true;
-    assert_eq!(report_of(&bench.runner.run(kept)).await.stdout.text, report.stdout.text);
+    let mut running = bench.task("exec", json!({ "shell": line }));
+    running.keep_output = true;
+    assert_eq!(report_of(&bench.runner.run(running)).await.stdout.text, report.stdout.text);
     bench.end().await;
 }
 
@@ -211,7 +211,7 @@ async fn directives_and_output_are_available_while_running() {
     let mut log = Vec::new();
     let (mut progress, mut checkpoint) = (None, None);
     while checkpoint.is_none() || progress.is_none() {
-        tokio::time::timeout(PATIENCE, handle.wait_for_updates()).await.expect("there are updates");
+        tokio::time::timeout(DEADLINE, handle.wait_for_updates()).await.expect("there are updates");
         let updates = handle.take_updates();
         log.extend(updates.log);
         progress = updates.progress.or(progress);

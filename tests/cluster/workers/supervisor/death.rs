@@ -125,7 +125,7 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
         assert!(report.started);
     }
     none_lives(&token, "");
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + DEADLINE;
     while bench.shell("true").await.outcome != AttemptOutcome::Success {
         assert!(Instant::now() < give_up, "no new supervisor");
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -27,7 +27,7 @@ use raftq_worker::{
 };
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A runner whose run permit outlasts any test.
 struct Bench {
@@ -71,7 +71,7 @@ impl Bench {
 
     /// Stops the runner and checks that the scratch directory is empty.
     async fn end(self) {
-        tokio::time::timeout(PATIENCE, self.runner.stop()).await.expect("the runner stops");
+        tokio::time::timeout(DEADLINE, self.runner.stop()).await.expect("the runner stops");
         let left: Vec<_> = fs::read_dir(self.directory.path().join("scratch")).unwrap().collect();
         assert!(left.is_empty(), "{left:?}");
     }
@@ -105,7 +105,7 @@ fn task(lease: u64, kind: &str, args: Value) -> Task {
 }
 
 async fn report_of(handle: &TaskHandle) -> Arc<AttemptReport> {
-    tokio::time::timeout(PATIENCE, handle.wait()).await.expect("the task ends")
+    tokio::time::timeout(DEADLINE, handle.wait()).await.expect("the task ends")
 }
 
 fn failed(report: &Arc<AttemptReport>, reason: FailureReason) {
@@ -137,7 +137,7 @@ fn none_lives(token: &str, what: &str) {
 }
 
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + DEADLINE;
     while !is_so() {
         assert!(Instant::now() < give_up, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(5));
@@ -145,7 +145,7 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + DEADLINE;
     while !is_so() {
         assert!(Instant::now() < give_up, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -154,7 +154,7 @@ async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
 
 /// Waits until the supervisor has measured at least `ram_mb` for the command.
 async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + DEADLINE;
     while handle.tail().await.is_none_or(|tail| tail.ram_mb < ram_mb) {
         assert!(Instant::now() < give_up, "{ram_mb} MB were not measured in time");
         if let Ok(report) = tokio::time::timeout(Duration::from_millis(5), handle.wait()).await {

@@ -319,7 +319,7 @@ async fn lease_expiry_interrupts_only_its_command() {
 }
 
 async fn until_output(handle: &TaskHandle, text: &str) {
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + DEADLINE;
     while !handle.tail().await.is_some_and(|tail| tail.stdout.text.contains(text)) {
         assert!(Instant::now() < give_up, "no {text} in time");
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -42,7 +42,7 @@ async fn commands_start_with_default_signal_handling() {
 async fn programs_run_as_a_shell_would_run_them() {
     let bench = Bench::new();
     let directory = bench.directory.path();
-    for (text, code, reason, said) in [
+    for (text, code, reason, expected) in [
         (&b"echo ran $1 in ${0##*/}\n"[..], 0, None, "ran a b in work\n"),
         (b"", 0, None, ""),
         (
@@ -60,10 +60,10 @@ async fn programs_run_as_a_shell_would_run_them() {
             let report = bench.run(json!({"argv": [program, "a b"], "cwd": directory})).await;
             assert_eq!(report.exit_code, Some(code), "{report:?}");
             match reason {
-                None => assert_eq!(report.stdout.text, said),
+                None => assert_eq!(report.stdout.text, expected),
                 Some(reason) => {
                     failed(&report, reason);
-                    assert!(report.error.as_deref().unwrap().contains(said), "{report:?}");
+                    assert!(report.error.as_deref().unwrap().contains(expected), "{report:?}");
                 }
             }
         }
@@ -155,7 +155,7 @@ async fn memory_limit_after_slow_measurement_is_enforced() {
     let stall = tokio::task::spawn_blocking(move || {
         let pipe = fs::OpenOptions::new().write(true).open(&meminfo).unwrap();
         fs::write(&plain, "").and_then(|()| fs::rename(&plain, &meminfo)).unwrap();
-        std::thread::sleep(PATIENCE / 10);
+        std::thread::sleep(DEADLINE / 10);
         drop(pipe);
     });
     stall.await.unwrap();
@@ -193,9 +193,9 @@ async fn command_runs_in_submit_directory_if_it_exists() {
 async fn oversized_checkpoint_is_logged_and_ignored() {
     let bench = Bench::new();
     let line = |bytes| format!("head -c {bytes} /dev/urandom > $RAFTQ_CHECKPOINT_FILE");
-    let kept = bench.start(json!({"shell": line(MB / 5)}));
-    succeeded(&report_of(&kept).await);
-    assert_eq!(kept.take_updates().checkpoint.unwrap().len(), MB / 5);
+    let within_limit = bench.start(json!({"shell": line(MB / 5)}));
+    succeeded(&report_of(&within_limit).await);
+    assert_eq!(within_limit.take_updates().checkpoint.unwrap().len(), MB / 5);
     let large = bench.start(json!({"shell": line(MB)}));
     succeeded(&report_of(&large).await);
     let updates = large.take_updates();

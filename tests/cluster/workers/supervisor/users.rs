@@ -47,11 +47,11 @@ async fn command_as_other_user_has_only_that_users_permissions() {
     let (node, supervisor) = (std::process::id(), bench.supervisor);
     let report = bench.shell("id -un; id -Gn; echo $HOME $USER $LOGNAME; umask; grep -E 'CapEff|NoNewPrivs' /proc/self/status; ls /proc/self/fd | wc -l").await;
     succeeded(&report);
-    let said: Vec<&str> = report.stdout.text.split_whitespace().collect();
-    assert_eq!(said[..5], ["daemon", "daemon", "/usr/sbin", "daemon", "daemon"], "{said:?}");
-    assert_eq!(said[6..10], ["CapEff:", "0000000000000000", "NoNewPrivs:", "1"], "{said:?}");
+    let words: Vec<&str> = report.stdout.text.split_whitespace().collect();
+    assert_eq!(words[..5], ["daemon", "daemon", "/usr/sbin", "daemon", "daemon"], "{words:?}");
+    assert_eq!(words[6..10], ["CapEff:", "0000000000000000", "NoNewPrivs:", "1"], "{words:?}");
     // The four descriptors are the standard streams and the directory that `ls` reads.
-    assert_eq!(said[10], "4", "{said:?}");
+    assert_eq!(words[10], "4", "{words:?}");
     for path in [&key, &format!("/proc/{node}/environ"), &format!("/proc/{supervisor}/environ")] {
         let report = bench.shell(&format!("cat {path}")).await;
         failed(&report, FailureReason::ExitNonzero);

@@ -363,9 +363,9 @@ impl WritePosition {
 
     /// Removes free files beyond the limits of [`FREE_FILES_MAX`] and [`FREE_SPACE_DIVISOR`].
     fn remove_surplus(&mut self, path: &Path) -> io::Result<()> {
-        let room = usable_disk_space(path)?.free / FREE_SPACE_DIVISOR / SEGMENT_BYTES;
+        let affordable_segments = usable_disk_space(path)?.free / FREE_SPACE_DIVISOR / SEGMENT_BYTES;
         let mut free = self.take_free();
-        for surplus in free.split_off(free.len().min(FREE_FILES_MAX.min(room) as usize)) {
+        for surplus in free.split_off(free.len().min(FREE_FILES_MAX.min(affordable_segments) as usize)) {
             fs::remove_file(surplus.path())?;
         }
         self.files.extend(free.into_iter().map(Arc::new));

@@ -35,11 +35,11 @@ impl NemesisCluster {
         const DAY_MS: u64 = 24 * 3_600_000;
         let (archive_after_ms, delete_after_ms) = (Some(Some(DAY_MS)), Some(Some(2 * DAY_MS)));
         let rules = PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() };
-        let mut patience = TimeBudget::new();
+        let mut budget = TimeBudget::new();
         loop {
             match self.write(Command::Policy(rules.clone())).await? {
                 Some(CommandResponse::Done) => return Ok(()),
-                _ if patience.pause().await => {}
+                _ if budget.pause().await => {}
                 answer => return Err(format!("the rules for ended jobs are not set: {answer:?}")),
             }
         }
@@ -99,13 +99,13 @@ impl NemesisCluster {
     async fn write(&mut self, command: Command) -> Result<Option<CommandResponse>, String> {
         self.shut_down_stopped_nodes().await?;
         let Some(through) = self.majority() else { return Ok(None) };
-        let mut patience = TimeBudget::of(COMMIT_TIMEOUT);
+        let mut budget = TimeBudget::of(COMMIT_TIMEOUT);
         for id in through.iter().cycle() {
             let Some(node) = self.node(*id) else { continue };
-            let asked = node.propose_or_forward(request(command.clone()), Instant::now() + ATTEMPT_TIMEOUT);
-            match within(HANG_TIMEOUT, asked).await {
+            let attempt = node.propose_or_forward(request(command.clone()), Instant::now() + ATTEMPT_TIMEOUT);
+            match within(HANG_TIMEOUT, attempt).await {
                 (Some(Ok(committed)), _) => return Ok(Some(committed.answer)),
-                (_, took) if patience.pause_after(took).await => {}
+                (_, took) if budget.pause_after(took).await => {}
                 (outcome, _) => {
                     let known = self.shared.progress();
                     return Err(format!(
@@ -132,16 +132,17 @@ impl NemesisCluster {
 
     /// Waits until no member has a job that is leased to a dead worker.
     async fn wait_for_dead_worker_leases(&mut self) -> Result<(), String> {
-        let mortal = self.shared.history.observations().mortal.clone();
-        let (mut patience, held) = (TimeBudget::new(), Some(Status::Running));
-        let is_held = |node: &Node| node.with_state(|reading| mortal.iter().any(|id| status(reading, *id) == held));
+        let abandoned_jobs = self.shared.history.observations().abandoned_jobs.clone();
+        let (mut budget, held) = (TimeBudget::new(), Some(Status::Running));
+        let is_held =
+            |node: &Node| node.with_state(|reading| abandoned_jobs.iter().any(|id| status(reading, *id) == held));
         loop {
             self.check_invariants().await?;
             // A node that has not learned of its removal keeps its stale state.
             let holding = self.members().into_iter().find(|id| self.node(*id).is_some_and(is_held));
             match holding {
                 None => return Ok(()),
-                Some(_) if patience.pause().await => {}
+                Some(_) if budget.pause().await => {}
                 Some(id) => {
                     return Err(format!("a dead worker still holds a job at node {id}: {}", self.shared.progress()));
                 }
@@ -156,10 +157,10 @@ impl NemesisCluster {
     pub async fn record_final_state(&mut self) -> Result<(), String> {
         self.wait_for_dead_worker_leases().await?;
         let history = Arc::clone(&self.shared.history);
-        let mut patience = TimeBudget::new();
+        let mut budget = TimeBudget::new();
         // The leader may still finish a change that an operator abandoned, which can remove a voter.
         while self.voters().len() > 1 {
-            if !patience.pause().await {
+            if !budget.pause().await {
                 return Err(format!(
                     "a change of the voters is not finished, though all are up: {}",
                     self.shared.progress()
@@ -176,7 +177,7 @@ impl NemesisCluster {
                     .await
                 {
                     (Some(Ok(view)), _) => break (begun, view),
-                    (_, took) if patience.pause_after(took).await => {}
+                    (_, took) if budget.pause_after(took).await => {}
                     (Some(Err(error)), _) => {
                         return Err(format!(
                             "all nodes are up, and node {id} does not read: {error}; {}",
@@ -192,16 +193,16 @@ impl NemesisCluster {
                 jobs.map(|job| (job, status(reading, job))).collect()
             });
             let span = (begun, history.now());
-            let mut told = history.observations();
+            let mut observations = history.observations();
             for (job, status) in statuses {
-                told.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
+                observations.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
             }
         }
         loop {
             let nodes = members.iter().filter_map(|id| Some((*id, self.node(*id)?)));
             let held: BTreeMap<u64, u64> = nodes.map(|(id, node)| (id, hash(&node.local_rows()))).collect();
             let agree = held.values().collect::<BTreeSet<_>>().len() <= 1;
-            if agree || !patience.pause().await {
+            if agree || !budget.pause().await {
                 history.observations().members = held;
                 return Ok(());
             }

@@ -73,8 +73,8 @@ impl SharedState {
     }
 
     /// Runs a request and records its duration. Returns `None` if the node never responds.
-    async fn timed<T>(&self, ask: impl Future<Output = T>) -> Option<T> {
-        let (answer, took) = within(HANG_TIMEOUT, ask).await;
+    async fn timed<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let (answer, took) = within(HANG_TIMEOUT, request).await;
         self.history.observations().waits.push(ResponseTime { allowed: RESPONSE_TIMEOUT, took });
         answer
     }
@@ -164,22 +164,22 @@ impl RandomClient {
     }
 
     async fn answer(&mut self, request: &CommandRequest) -> Option<CommandResponse> {
-        let mut patience = TimeBudget::new();
+        let mut budget = TimeBudget::new();
         loop {
-            let asked = match self.shared.random_node(&mut self.rng) {
+            let attempt = match self.shared.random_node(&mut self.rng) {
                 Some(node) => {
                     self.shared.timed(node.propose_or_forward(request.clone(), Instant::now() + RESPONSE_TIMEOUT)).await
                 }
                 None => None,
             };
-            match asked.unwrap_or(Err(ProposeError::OutcomeUnknown)) {
+            match attempt.unwrap_or(Err(ProposeError::OutcomeUnknown)) {
                 Ok(committed) if !is_too_early(&committed.answer) => return Some(committed.answer),
                 Err(ProposeError::TooLarge) => return None,
                 // Nodes are not required to respond while faults are being injected.
-                _ if !self.shared.is_over.load(Ordering::SeqCst) => patience = TimeBudget::new(),
+                _ if !self.shared.is_over.load(Ordering::SeqCst) => budget = TimeBudget::new(),
                 _ => {}
             }
-            if !patience.pause().await {
+            if !budget.pause().await {
                 self.fault(format!("all nodes are up, and none answers {:?}", request.command));
                 return None;
             }
@@ -203,27 +203,27 @@ impl RandomClient {
         let Some((answer, span)) = self.send_with_retries(Command::Submit { jobs, atomic: false }).await else {
             return;
         };
-        let mut told = self.shared.history.observations();
+        let mut observations = self.shared.history.observations();
         match answer {
             CommandResponse::Submitted(jobs) => {
-                told.record_drain_call(span, DrainOperation::Submit { accepted: true });
+                observations.record_drain_call(span, DrainOperation::Submit { accepted: true });
                 for job in jobs {
                     match job {
                         Ok(job) => {
-                            told.record_job_call(job.id, span, Operation::Submit, Some(CallOutcome::Done));
-                            told.due.extend(wait_ms.map(|ms| (job.id, span.0 + (ms - CLOCK_MS) * 1_000)));
-                            told.mortal.extend(is_mortal.then_some(job.id));
+                            observations.record_job_call(job.id, span, Operation::Submit, Some(CallOutcome::Done));
+                            observations.due.extend(wait_ms.map(|ms| (job.id, span.0 + (ms - CLOCK_MS) * 1_000)));
+                            observations.abandoned_jobs.extend(is_mortal.then_some(job.id));
                         }
                         // A member's version is too old for this job.
                         Err(Refusal::Busy { .. }) => {}
-                        Err(refusal) => told.faults.push(format!("a job was refused: {refusal}")),
+                        Err(refusal) => observations.faults.push(format!("a job was refused: {refusal}")),
                     }
                 }
             }
             CommandResponse::Refused(Refusal::Drained { .. }) => {
-                told.record_drain_call(span, DrainOperation::Submit { accepted: false });
+                observations.record_drain_call(span, DrainOperation::Submit { accepted: false });
             }
-            other => told.faults.push(format!("a submission was answered with {other:?}")),
+            other => observations.faults.push(format!("a submission was answered with {other:?}")),
         }
     }
 
@@ -253,22 +253,23 @@ impl RandomClient {
         let wanted = ClaimTarget::Queues(vec![Arc::from(queue)]);
         let claim = Claim { start: true, max, lease_ms: Some(lease_ms), ..Claim::of(&self.name, wanted) };
         let Some((answer, span)) = self.send_with_retries(Command::Claim(claim)).await else { return };
-        let mut told = self.shared.history.observations();
+        let mut observations = self.shared.history.observations();
         let CommandResponse::Claimed(claimed) = answer else {
-            return told.faults.push(format!("a claim was answered with {answer:?}"));
+            return observations.faults.push(format!("a claim was answered with {answer:?}"));
         };
         for granted in claimed.into_iter().flatten() {
-            told.record_job_call(granted.job, span, Operation::Grant(granted.lease), Some(CallOutcome::Done));
-            told.lent.extend(dies.then_some((granted.lease, (lease_ms - CLOCK_MS) * 1_000)));
+            observations.record_job_call(granted.job, span, Operation::Grant(granted.lease), Some(CallOutcome::Done));
+            observations.abandoned_leases.extend(dies.then_some((granted.lease, (lease_ms - CLOCK_MS) * 1_000)));
         }
     }
 
     /// Picks one of the newest jobs and one of its leases, which may no longer be active.
     fn random_job(&mut self) -> Option<(JobId, Option<LeaseId>)> {
-        let told = self.shared.history.observations();
-        let jobs = told.jobs.iter().rev().filter(|(id, _)| told.is_mutable(**id)).take(TARGET_JOB_COUNT);
+        let observations = self.shared.history.observations();
+        let jobs =
+            observations.jobs.iter().rev().filter(|(id, _)| observations.is_mutable(**id)).take(TARGET_JOB_COUNT);
         let (id, calls) = jobs.choose(&mut self.rng)?;
-        let leases = calls.iter().filter_map(|timed| match timed.call.ask {
+        let leases = calls.iter().filter_map(|timed| match timed.call.operation {
             Operation::Grant(lease) => Some(lease),
             _ => None,
         });
@@ -277,7 +278,7 @@ impl RandomClient {
 
     async fn call_with_lease(&mut self) {
         let Some((job, Some(lease))) = self.random_job() else { return };
-        let (ask, action) = match self.rng.random_range(0..4) {
+        let (operation, action) = match self.rng.random_range(0..4) {
             0 => {
                 let action = LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: None };
                 (Operation::Touch(lease), action)
@@ -291,25 +292,25 @@ impl RandomClient {
             }
         };
         let items = vec![LeaseItem { job, lease, action }];
-        let asked = self.send_or_give_up(Command::Leases { items, claim: None }).await;
-        let Some((answer, span)) = asked else { return };
+        let attempt = self.send_or_give_up(Command::Leases { items, claim: None }).await;
+        let Some((answer, span)) = attempt else { return };
         let outcome = answer.map(|answer| match answer {
             CommandResponse::Leases { results, .. } if results[0].is_ok() => CallOutcome::Done,
             _ => CallOutcome::Refused,
         });
-        self.shared.history.observations().record_job_call(job, span, ask, outcome);
+        self.shared.history.observations().record_job_call(job, span, operation, outcome);
     }
 
     async fn change(&mut self) {
         let Some((job, _)) = self.random_job() else { return };
         let ids = vec![job];
-        let (ask, command) = match self.rng.random_range(0..10) {
+        let (operation, command) = match self.rng.random_range(0..10) {
             0..3 => (Operation::Cancel, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }),
             3..6 => (Operation::Kick, Command::Kick { ids }),
             6 => (Operation::Delete, Command::Delete { ids }),
             _ => (Operation::Bury(self.shared.level()), Command::Bury { ids, reason: None }),
         };
-        self.send_and_record(job, ask, command).await;
+        self.send_and_record(job, operation, command).await;
     }
 
     /// Reads a job's spec from a random node and writes it back with a marker.
@@ -325,7 +326,7 @@ impl RandomClient {
         self.send_and_record(job, Operation::Edit(mark), Command::Edit { id: job, edit }).await;
     }
 
-    async fn send_and_record(&mut self, job: JobId, ask: Operation, command: Command) {
+    async fn send_and_record(&mut self, job: JobId, operation: Operation, command: Command) {
         let Some((answer, span)) = self.send_or_give_up(command).await else { return };
         if matches!(&answer, Some(CommandResponse::Jobs(results)) if matches!(results[0], Err(Refusal::Busy { .. }))) {
             // The node has not yet learned that all members support this spec.
@@ -336,7 +337,7 @@ impl RandomClient {
             CommandResponse::Jobs(results) if results[0].is_ok() => CallOutcome::Same,
             _ => CallOutcome::Refused,
         });
-        self.shared.history.observations().record_job_call(job, span, ask, outcome);
+        self.shared.history.observations().record_job_call(job, span, operation, outcome);
     }
 
     async fn read(&mut self) {
@@ -347,11 +348,11 @@ impl RandomClient {
         let Some(Ok(view)) = view else { return };
         let (status, spec) = view.with_state(|reading| (status(reading, job), live_spec(reading, job)));
         let span = (begun, self.shared.history.now());
-        let mut told = self.shared.history.observations();
-        told.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
+        let mut observations = self.shared.history.observations();
+        observations.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
         if let Some(spec) = spec {
             let mark = spec.comment.as_ref().and_then(|comment| comment.parse().ok());
-            told.record_job_call(job, span, Operation::FindMark(mark.unwrap_or(0)), Some(CallOutcome::Done));
+            observations.record_job_call(job, span, Operation::FindMark(mark.unwrap_or(0)), Some(CallOutcome::Done));
         }
     }
 
@@ -377,8 +378,8 @@ impl RandomClient {
     /// Briefly drains the cluster, so that it rejects submissions.
     async fn drain(&mut self) {
         for drained in [true, false] {
-            let asked = self.send_with_retries(Command::Drain { drained, reason: None }).await;
-            let Some((_, span)) = asked else { return };
+            let attempt = self.send_with_retries(Command::Drain { drained, reason: None }).await;
+            let Some((_, span)) = attempt else { return };
             self.shared.history.observations().record_drain_call(span, DrainOperation::Drain(drained));
         }
     }

@@ -135,8 +135,8 @@ async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String
         note("all nodes are read");
         world.record_final_state().await?;
         world.check_outputs().await?;
-        let told = world.shared.history.observations();
-        checker::check_guarantees(&told).map(|()| told.waits.len())
+        let observations = world.shared.history.observations();
+        checker::check_guarantees(&observations).map(|()| observations.waits.len())
     };
     // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
     let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());

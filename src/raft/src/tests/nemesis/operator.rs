@@ -159,8 +159,8 @@ impl NemesisCluster {
             NemesisAction::Large(mib) => {
                 let value = Json(format!("\"{}\"", "x".repeat(mib * MIB)).into());
                 let large = request(Command::Environment { digest: 1, value });
-                let asked = self.node(id).expect("it runs").propose_or_forward(large, Instant::now() + HANG_TIMEOUT);
-                drop(within(LARGE_REQUEST_TIMEOUT, asked).await);
+                let attempt = self.node(id).expect("it runs").propose_or_forward(large, Instant::now() + HANG_TIMEOUT);
+                drop(within(LARGE_REQUEST_TIMEOUT, attempt).await);
             }
             NemesisAction::Rest(ms) => drop(within(Duration::from_millis(ms), pending::<()>()).await),
         }
@@ -208,20 +208,23 @@ impl NemesisCluster {
     }
 
     /// Sends a request to the current leader, as the CLI does.
-    async fn at_leader(&self, ask: impl AsyncFn(&Node) -> Result<(), MembershipError>) -> Result<(), MembershipError> {
-        let (deadline, mut patience) = (soon(), TimeBudget::new());
+    async fn at_leader(
+        &self,
+        change: impl AsyncFn(&Node) -> Result<(), MembershipError>,
+    ) -> Result<(), MembershipError> {
+        let (deadline, mut budget) = (soon(), TimeBudget::new());
         loop {
             let leader =
                 self.running().find(|(_, node)| node.status().role == RaftRole::Leader && !node.has_lost_quorum());
-            let asked = match leader {
-                Some((_, leader)) => ask(leader).await,
+            let attempt = match leader {
+                Some((_, leader)) => change(leader).await,
                 None => Err(MembershipError::NotLeader { leader: None }),
             };
-            match asked {
+            match attempt {
                 Err(MembershipError::NotLeader { .. }) if Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                Err(error) if self.insists && !is_final(&error) && patience.pause().await => {}
+                Err(error) if self.insists && !is_final(&error) && budget.pause().await => {}
                 outcome => return outcome,
             }
         }
@@ -277,11 +280,11 @@ impl NemesisCluster {
 
 /// Retries a request on the only node of a restored cluster until it commits.
 async fn committed(node: &Node, request: CommandRequest) -> Result<CommittedResponse, String> {
-    let mut patience = TimeBudget::new();
+    let mut budget = TimeBudget::new();
     loop {
         match within(HANG_TIMEOUT, node.propose(request.clone(), soon())).await {
             (Some(Ok(committed)), _) => return Ok(committed),
-            (_, took) if patience.pause_after(took).await => {}
+            (_, took) if budget.pause_after(took).await => {}
             (outcome, _) => return Err(format!("a restored cluster takes no write: {outcome:?}")),
         }
     }

@@ -35,7 +35,7 @@ impl WrittenOutput {
                 break;
             };
             match outputs.read(holder, self.run, Stream::Stdout, from, CHUNK_BYTES_MAX as u32).await {
-                Some(piece) if piece.begins == from && !piece.bytes.is_empty() => read.extend(piece.bytes),
+                Some(chunk) if chunk.begins == from && !chunk.bytes.is_empty() => read.extend(chunk.bytes),
                 _ => break,
             }
         }
@@ -62,7 +62,7 @@ impl NemesisCluster {
         let (members, voters) = (self.members(), self.voters().into_iter().flatten().collect::<BTreeSet<u64>>());
         for (id, node) in self.running().filter(|(id, _)| voters.contains(id)) {
             for output in &self.outputs {
-                let (expected, mut patience) = (output.content(), TimeBudget::new());
+                let (expected, mut budget) = (output.content(), TimeBudget::new());
                 let must_be_complete = members.contains(&output.writer) && self.node(output.writer).is_some();
                 loop {
                     let read = output.read(node, expected.len()).await;
@@ -72,7 +72,7 @@ impl NemesisCluster {
                     if read.len() == expected.len() || !must_be_complete {
                         break;
                     }
-                    if !patience.pause().await {
+                    if !budget.pause().await {
                         return Err(format!("node {id} serves only {} bytes of {:?}", read.len(), output.run));
                     }
                 }

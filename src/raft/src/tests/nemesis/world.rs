@@ -85,14 +85,14 @@ impl NemesisCluster {
             world.start(id).await.expect("a new node starts");
         }
         let first = world.node(1).expect("it was started").clone();
-        let mut patience = TimeBudget::new();
+        let mut budget = TimeBudget::new();
         // On a busy machine, a member may respond too late.
         while let Err(error) = first.bootstrap(InsecurePolicy::Reject).await {
-            assert!(patience.pause().await, "no cluster is formed: {error}");
+            assert!(budget.pause().await, "no cluster is formed: {error}");
         }
         // A member that crashes before it learns of the cluster would restart as a new node.
         while !world.running().all(|(_, node)| node.core().is_bootstrapped()) {
-            assert!(patience.pause().await, "a founder does not hear of its cluster");
+            assert!(budget.pause().await, "a founder does not hear of its cluster");
         }
         world
     }
@@ -158,11 +158,11 @@ impl NemesisCluster {
         }
         let host = self.hosts.get_mut(&id).expect("it is there");
         host.options.clock = Clock::with_skew(host.clock_minutes * 60_000);
-        let (options, mut patience) = (host.options.clone(), TimeBudget::new());
+        let (options, mut budget) = (host.options.clone(), TimeBudget::new());
         // A real process has closed its store before the next one starts. RocksDB rotates its log files before it takes
         // its lock, so an overlapping open can fail on a file that the other instance has just deleted.
         while host.last_store.as_ref().is_some_and(|store| Arc::strong_count(store) > 1) {
-            if !patience.pause().await {
+            if !budget.pause().await {
                 return Err(format!("node {id} does not start: its state store is still in use"));
             }
         }
@@ -180,7 +180,7 @@ impl NemesisCluster {
                 (_, Err(OpenError::Storage(StorageError::Locked { .. }))) => {}
                 (_, Err(error)) => return Err(format!("node {id} does not start: {error}")),
             }
-            if !patience.pause().await {
+            if !budget.pause().await {
                 return Err(format!("node {id} does not start: its data or its port is in use"));
             }
         };

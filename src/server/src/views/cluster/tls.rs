@@ -24,8 +24,8 @@ pub fn tls_status(ports: &TlsPorts) -> Option<TlsView> {
     Some(TlsView {
         api: port_view(&ports.api, CLIENT_PLAINTEXT_WINDOW),
         peer: port_view(&ports.peer, PEER_PLAINTEXT_WINDOW),
-        certificates_end_at: certificates.iter().map(|each| (each.of.to_owned(), each.ends * 1_000)).collect(),
-        certificates_end_soon: Some(expiring.map(|each| each.of.to_owned()).collect()),
+        certificates_end_at: certificates.iter().map(|each| (each.purpose.to_owned(), each.ends * 1_000)).collect(),
+        certificates_end_soon: Some(expiring.map(|each| each.purpose.to_owned()).collect()),
         host_without_certificate: ports.host_without_certificate(),
         reload_failed: ports.has_reload_failed(),
     })
