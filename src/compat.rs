@@ -54,7 +54,7 @@ pub mod config {
     };
 
     pub mod home {
-        pub use raftq_server::config::home::expand;
+        pub use raftq_common::home::expand;
     }
 }
 
@@ -453,10 +453,8 @@ pub mod worker {
     }
 
     pub mod signals {
-        pub use raftq_worker::sys::inherited_signals::{
-            exit_with_signal as end_by, ignored, reset_inherited as settle_inherited,
-            set_default_action as take_default,
-        };
+        pub use raftq_common::os::signals::{exit_with_signal as end_by, reset_inherited as settle_inherited};
+        pub use raftq_worker::sys::inherited_signals::{ignored, set_default_action as take_default};
     }
 
     pub mod supervisor {

@@ -3,21 +3,22 @@
 
 use std::process::ExitCode;
 
+#[cfg(feature = "server")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Whether scripts/build-rocksdb compiled RocksDB with instructions that require SSE4.2 and PCLMULQDQ.
-#[cfg(target_arch = "x86_64")]
+#[cfg(all(feature = "server", target_arch = "x86_64"))]
 const NEEDS_SSE: bool = option_env!("RAFTQ_ROCKSDB_NEEDS_SSE").is_some();
 
 /// RocksDB's static constructors run before `main` and might already execute unsupported instructions. Functions in
 /// `.preinit_array` run before those constructors.
-#[cfg(target_arch = "x86_64")]
+#[cfg(all(feature = "server", target_arch = "x86_64"))]
 #[used]
 #[unsafe(link_section = ".preinit_array")]
 static EARLY_CPU_CHECK: extern "C" fn() = check_processor;
 
-#[cfg(target_arch = "x86_64")]
+#[cfg(all(feature = "server", target_arch = "x86_64"))]
 extern "C" fn check_processor() {
     const MESSAGE: &str = "raftq: this program was compiled for processors with SSE4.2 and PCLMULQDQ, and this one lacks them. Give \
                            a virtual machine the type of the host's processor, or compile raftq on this machine: scripts/install\n";
@@ -31,7 +32,8 @@ extern "C" fn check_processor() {
 }
 
 fn main() -> ExitCode {
-    raftq_worker::sys::inherited_signals::reset_inherited();
+    raftq_common::os::signals::reset_inherited();
+    #[cfg(feature = "server")]
     raftq_worker::supervisor::run_if_supervisor();
     raftq_cli::run()
 }

@@ -4,7 +4,9 @@ use std::{io, process::ExitCode};
 
 use raftq_api::ErrorBody;
 use raftq_client::ClientError;
+#[cfg(feature = "server")]
 use raftq_server::node::ServerError;
+#[cfg(feature = "server")]
 use raftq_worker::remote::WorkerError;
 
 use crate::loadgen::LoadError;
@@ -66,6 +68,7 @@ pub enum CliError {
     #[error("{done}; then the command failed: {failure}")]
     Partial { done: String, failure: Box<CliError> },
     /// A node could not start, or had to stop.
+    #[cfg(feature = "server")]
     #[error("{0}")]
     Server(ServerError),
     #[error("{0}")]
@@ -92,6 +95,7 @@ impl From<LoadError> for CliError {
     }
 }
 
+#[cfg(feature = "server")]
 impl From<WorkerError> for CliError {
     fn from(error: WorkerError) -> Self {
         match error {
@@ -128,6 +132,7 @@ impl CliError {
             CliError::Usage(_) => ExitKind::Usage,
             CliError::Rejected(error) => exit_for_code(&error.code),
             CliError::Partial { failure, .. } => failure.exit(),
+            #[cfg(feature = "server")]
             CliError::Server(error) => ExitKind::Command(error.exit_code()),
             CliError::TimedOut(_) => ExitKind::TimedOut,
             CliError::Other(_) => ExitKind::Failed,
@@ -148,7 +153,9 @@ impl CliError {
             CliError::Partial { done, failure } => ErrorBody { message, ..failure.body() }.with("done", done.as_str()),
             CliError::Usage(_) => ErrorBody::new(USAGE, message),
             CliError::TimedOut(_) => ErrorBody::new("timeout", message),
-            CliError::Server(_) | CliError::Other(_) => ErrorBody::new("failed", message),
+            #[cfg(feature = "server")]
+            CliError::Server(_) => ErrorBody::new("failed", message),
+            CliError::Other(_) => ErrorBody::new("failed", message),
         }
     }
 

@@ -1,12 +1,14 @@
 //! Building blocks that nodes, workers and clients share: networking, TLS, clocks and OS helpers.
 //!
-//! Without the `node` feature, the crate has only what a client needs, and uses no Linux-specific API.
+//! Without features, the crate has only what a client library needs. The `unix` feature adds what the CLI needs, and
+//! the `node` feature adds what requires Linux.
 
-#[cfg(feature = "node")]
+#[cfg(feature = "unix")]
 pub mod clock;
 pub mod encoding;
+pub mod home;
 pub mod net;
-#[cfg(feature = "node")]
+#[cfg(feature = "unix")]
 pub mod os;
 pub mod small_file;
 pub mod tls;

@@ -24,6 +24,7 @@ mod order;
 pub mod rate;
 pub mod refusal;
 pub mod resources;
+pub mod runner;
 pub mod schedule;
 pub mod settings;
 pub mod spec;

@@ -44,9 +44,10 @@ pub mod supervisor;
 pub mod sys;
 
 pub use protocol::CapturedOutput;
-pub use protocol::capture::{LOG_PREFIX, source_byte_count};
+pub use protocol::capture::source_byte_count;
 pub use protocol::failure_reason::FailureReason;
 pub use raftq_common::clock::boottime::Boottime;
+pub use raftq_types::runner::LOG_PREFIX;
 pub use runner::environment::parse_variable_name;
 pub use runner::exec_args::{KINDS, Shell, claimable_kinds};
 pub use runner::missing_paths::missing_paths;

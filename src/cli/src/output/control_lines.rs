@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use raftq_worker::LOG_PREFIX;
+use raftq_types::runner::LOG_PREFIX;
 use regex::Regex;
 
 const PROGRESS_PREFIX: &str = "::raftq progress ";

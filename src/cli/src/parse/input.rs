@@ -11,8 +11,7 @@ use std::{
 };
 
 use raftq_api::JOB_BYTES_MAX;
-use raftq_common::{encoding, small_file};
-use raftq_server::config::home;
+use raftq_common::{encoding, home, small_file};
 
 use crate::error::CliError;
 

@@ -12,8 +12,7 @@ use clap::builder::{PathBufValueParser, StringValueParser, TypedValueParser};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
 use raftq_calendar::{Direction, ReferenceTime};
-use raftq_common::clock::Clock;
-use raftq_server::config::{ConfigError, home};
+use raftq_common::{clock::Clock, home};
 
 /// Parses `90`, `90s`, `1500ms`, `5m`, `6h` or `2d`. A bare number means seconds. Also accepts `1h30m`, which raftq
 /// prints, and Slurm's `1:00:00` and `2-12:00:00`.
@@ -60,7 +59,7 @@ pub fn parse_path() -> impl TypedValueParser<Value = PathBuf> {
 pub fn parse_path_string() -> impl TypedValueParser<Value = String> {
     StringValueParser::new().try_map(|path| {
         let path = home::expand(Path::new(&path))?;
-        Ok::<_, ConfigError>(path.to_string_lossy().into_owned())
+        Ok::<_, home::ExpansionError>(path.to_string_lossy().into_owned())
     })
 }
 

@@ -9,6 +9,7 @@
 //! `RAFTQ_TEST_WALL_OFFSET_MS=OFFSET[@AFTER]` shifts this process's wall clock by OFFSET ms, beginning AFTER ms after
 //! startup. Tests use this variable to make one node's clock jump.
 
+#[cfg(feature = "node")]
 pub mod boottime;
 
 use std::sync::{
@@ -159,7 +160,11 @@ fn signed(ms: u64) -> i64 {
 }
 
 fn boot_time_ms() -> u64 {
-    read(libc::CLOCK_BOOTTIME)
+    #[cfg(target_os = "linux")]
+    return read(libc::CLOCK_BOOTTIME);
+    // This clock includes suspend on macOS.
+    #[cfg(not(target_os = "linux"))]
+    return read(libc::CLOCK_MONOTONIC);
 }
 
 fn read(clock: libc::clockid_t) -> u64 {

@@ -6,8 +6,8 @@
 /// The path does not exist or cannot be examined.
 pub fn disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
     let stat = nix::sys::statvfs::statvfs(path)?;
-    let unit = stat.fragment_size();
-    Ok(DiskSpace { free: stat.blocks_available() * unit, total: stat.blocks() * unit, files_left: None })
+    let unit = widen(stat.fragment_size());
+    Ok(DiskSpace { free: widen(stat.blocks_available()) * unit, total: widen(stat.blocks()) * unit, files_left: None })
 }
 
 /// The usable space at `path`. A disk can run out of inodes while it has free bytes, so the result is limited to
@@ -17,7 +17,12 @@ pub fn disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
 /// As [`disk_space`].
 pub fn usable_disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
     let (bytes, stat) = (disk_space(path)?, nix::sys::statvfs::statvfs(path)?);
-    Ok(bytes.limit_by_inodes(stat.files_available(), stat.files()))
+    Ok(bytes.limit_by_inodes(widen(stat.files_available()), widen(stat.files())))
+}
+
+/// The counts have 32 bits on macOS.
+fn widen(count: impl Into<u64>) -> u64 {
+    count.into()
 }
 
 /// With this value, a disk is low on space at about 1,000 free inodes, and full at 256.

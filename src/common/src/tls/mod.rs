@@ -15,9 +15,9 @@
 //! The [`PortTlsMode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it
 //! uses TLS, so a cluster can migrate from `off` to `require` one node at a time.
 
-#[cfg(feature = "node")]
+#[cfg(feature = "unix")]
 mod ca;
-#[cfg(feature = "node")]
+#[cfg(feature = "unix")]
 pub mod cert_dir;
 mod certificate;
 mod connector;
@@ -39,7 +39,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "node")]
+#[cfg(feature = "unix")]
 pub use ca::{ClusterCas, NodeCertificates};
 pub use certificate::CertificateInfo;
 pub use connector::Connector;

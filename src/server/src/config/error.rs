@@ -10,8 +10,8 @@ pub enum ConfigError {
     Unreadable { path: PathBuf, error: String },
     #[error("{}, line {line}: {message}; correct the file", path.display())]
     Malformed { path: PathBuf, line: usize, message: String },
-    #[error("invalid path '{}': {why}; use an absolute path", path.display())]
-    NoHome { path: PathBuf, why: &'static str },
+    #[error(transparent)]
+    NoHome(#[from] raftq_common::home::ExpansionError),
     #[error("the configuration has no `{key}`; add it to the file, or pass it as a flag")]
     Missing { key: &'static str },
     #[error("invalid {name} '{text}': expected {wanted}; correct or unset the variable")]

@@ -12,7 +12,6 @@ mod commands;
 mod drop_ins;
 mod embedded;
 mod error;
-pub mod home;
 mod local;
 mod macros;
 mod pool_resources;
@@ -29,7 +28,7 @@ use std::{
     str::FromStr,
 };
 
-use raftq_common::{net::local_users::LocalUsers, tls::TlsSettings};
+use raftq_common::{home, net::local_users::LocalUsers, tls::TlsSettings};
 use raftq_output::OutputLimits;
 use raftq_raft::{FeatureLevel, Timers};
 use raftq_types::limits::{POOL_SIZE_MAX, check_queue};

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use raftq_common::home;
 use raftq_common::tls::{PeerNamePattern, PortFiles, PortSettings, PortTlsMode, TlsSettings};
 use serde::Deserialize;
 
-use super::{ConfigError, home, macros::settings};
+use super::{ConfigError, macros::settings};
 
 settings! {
     /// The raw settings for the TLS mode and files of each port.
@@ -87,7 +88,7 @@ fn port_files(
     let usual = dir.map(|dir| PortFiles::in_directory(dir, port));
     let Some(files) = files else { return usual.ok_or(ConfigError::TlsFile { port, file: "certificate" }) };
     let chosen = |file: &'static str, own: Option<PathBuf>, usual: Option<PathBuf>| match own {
-        Some(path) => home::expand(&path),
+        Some(path) => Ok(home::expand(&path)?),
         None => usual.ok_or(ConfigError::TlsFile { port, file }),
     };
     let usual = usual.as_ref();

@@ -16,14 +16,7 @@ pub const TAIL_BYTES: usize = 32 * 1024;
 const LINE_BYTES: usize = LOG_LINE_BYTES_MAX + 64;
 
 /// The prefix of lines that are addressed to raftq (docs/reference/job-environment.md, Progress and log lines).
-macro_rules! prefix {
-    () => {
-        "::raftq "
-    };
-}
-const PREFIX: &[u8] = prefix!().as_bytes();
-/// The prefix of lines for the job's log.
-pub const LOG_PREFIX: &str = concat!(prefix!(), "log ");
+const PREFIX: &[u8] = b"::raftq ";
 
 /// The first and the last bytes of a stream, and its length.
 #[derive(Default)]

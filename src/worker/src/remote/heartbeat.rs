@@ -17,7 +17,7 @@ use crate::{
 
 /// The web UI marks a worker as silent when a heartbeat is 5 s late. The entry expires about a minute later.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-pub const TTL_MS: u64 = 70_000;
+pub const TTL_MS: u64 = raftq_types::runner::REGISTRATION_TTL_MS;
 /// How often the worker refreshes the member list, because an operator can replace all nodes in quick succession.
 const MEMBER_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a heartbeat. The next heartbeat supersedes a late one.

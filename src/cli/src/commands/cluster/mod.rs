@@ -1,6 +1,8 @@
 //! `raftq cluster`: initializes the cluster, shows its state, changes its membership, and creates and restores backups.
 
+#[cfg(feature = "server")]
 mod backup;
+#[cfg(feature = "server")]
 mod backup_dir;
 mod level_pin;
 mod recover;
@@ -19,6 +21,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
+#[cfg(not(feature = "server"))]
+use super::client_only::backup;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
-use raftq_worker::sys::inherited_signals;
+use raftq_common::os::signals;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{context::CliContext, parse::units::IdRange};
@@ -28,7 +28,7 @@ impl PendingJobs {
     /// Awaits `waiting`. On SIGINT, reports that the jobs keep running and terminates the process with that signal, so
     /// that a shell reports 130 and stops the script. If the parent process ignores SIGINT, the signal stays ignored.
     pub async fn unless_interrupted<T>(&self, context: &CliContext, waiting: impl Future<Output = T>) -> T {
-        let ignored = inherited_signals::ignored().contains(&(Signal::SIGINT as i32));
+        let ignored = signals::is_ignored(Signal::SIGINT);
         let Some(mut interrupt) = (!ignored).then(|| signal(SignalKind::interrupt()).ok()).flatten() else {
             return waiting.await;
         };
@@ -42,7 +42,7 @@ impl PendingJobs {
                 if let Some(sentence) = interrupt_message(&self.0.borrow()) {
                     context.output.note(&sentence);
                 }
-                inherited_signals::exit_with_signal(Signal::SIGINT)
+                signals::exit_with_signal(Signal::SIGINT)
             }
         }
     }

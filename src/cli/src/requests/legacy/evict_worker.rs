@@ -11,11 +11,10 @@ use raftq_api::{
 };
 use raftq_client::{Method, path_segment};
 use raftq_common::clock::Clock;
-use raftq_worker::FailureReason;
+use raftq_types::{fail_reason, runner::REGISTRATION_TTL_MS};
 use serde_json::{Value, json};
 
 use crate::{context::CliContext, error::CliError, output::format::pluralize, parse::units};
-use raftq_worker::remote::TTL_MS;
 
 /// Limits the size of a single log entry.
 const JOBS_PER_CALL: usize = 500;
@@ -60,7 +59,8 @@ struct WorkerLeases {
 /// Returns how much longer the worker is presumed alive, or `None` if the worker is presumed dead.
 fn remaining_liveness_ms(entry: Option<&WorkerView>, heard_at: Option<u64>, now: u64) -> Option<u64> {
     let by_entry = entry.map(|entry| entry.expires_in_ms.unwrap_or(0));
-    let by_lease = heard_at.map(|at| TTL_MS.saturating_sub(now.saturating_sub(at))).filter(|wait| *wait > 0);
+    let by_lease =
+        heard_at.map(|at| REGISTRATION_TTL_MS.saturating_sub(now.saturating_sub(at))).filter(|wait| *wait > 0);
     by_entry.max(by_lease)
 }
 
@@ -91,7 +91,7 @@ fn lost_lease_item(worker: &str, job: &JobView) -> Option<LeaseItem> {
             lease,
             verb: "finish".into(),
             outcome: Some("failure".into()),
-            fail_reason: Some(FailureReason::LostContact.as_str().into()),
+            fail_reason: Some(fail_reason::LOST_CONTACT.into()),
             error: Some(error.into()),
             ..LeaseItem::default()
         },
@@ -131,14 +131,14 @@ mod tests {
         let silent_for = |ms: u64| Some(now - ms);
         for (entry, heard_at, wait_ms) in [
             (None, None, None),
-            (None, silent_for(0), Some(TTL_MS)),
-            (None, silent_for(TTL_MS - 1), Some(1)),
-            (None, silent_for(TTL_MS), None),
+            (None, silent_for(0), Some(REGISTRATION_TTL_MS)),
+            (None, silent_for(REGISTRATION_TTL_MS - 1), Some(1)),
+            (None, silent_for(REGISTRATION_TTL_MS), None),
             (Some(entry(5_000)), None, Some(5_000)),
-            (Some(entry(5_000)), silent_for(TTL_MS), Some(5_000)),
-            (Some(entry(5_000)), silent_for(TTL_MS - 9_000), Some(9_000)),
+            (Some(entry(5_000)), silent_for(REGISTRATION_TTL_MS), Some(5_000)),
+            (Some(entry(5_000)), silent_for(REGISTRATION_TTL_MS - 9_000), Some(9_000)),
             // The node's clock is ahead of the local clock.
-            (None, Some(now + 5_000), Some(TTL_MS)),
+            (None, Some(now + 5_000), Some(REGISTRATION_TTL_MS)),
         ] {
             assert_eq!(remaining_liveness_ms(entry.as_ref(), heard_at, now), wait_ms, "{entry:?}, {heard_at:?}");
         }

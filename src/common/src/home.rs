@@ -5,20 +5,26 @@
 
 use std::path::{Path, PathBuf};
 
-use super::ConfigError;
-
 const NAMES: [&str; 3] = ["~", "$HOME", "${HOME}"];
+
+/// A path that only a shell could expand.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid path '{}': {why}; use an absolute path", path.display())]
+pub struct ExpansionError {
+    path: PathBuf,
+    why: &'static str,
+}
 
 /// Replaces `~` with the current user's home directory. `./~` refers to a directory with that literal name. A path that
 /// exists is also left unchanged, because a node might have created it earlier and stored its data there.
-pub fn expand(path: &Path) -> Result<PathBuf, ConfigError> {
+pub fn expand(path: &Path) -> Result<PathBuf, ExpansionError> {
     if path.exists() { Ok(path.to_owned()) } else { expand_with_home(path, std::env::home_dir()) }
 }
 
-fn expand_with_home(path: &Path, home: Option<PathBuf>) -> Result<PathBuf, ConfigError> {
+fn expand_with_home(path: &Path, home: Option<PathBuf>) -> Result<PathBuf, ExpansionError> {
     let mut parts = path.components();
     let Some(first) = parts.next().and_then(|part| part.as_os_str().to_str()) else { return Ok(path.to_owned()) };
-    let unknown = |why| Err(ConfigError::NoHome { path: path.to_owned(), why });
+    let unknown = |why| Err(ExpansionError { path: path.to_owned(), why });
     match home.filter(|home| home.is_absolute()) {
         Some(home) if NAMES.contains(&first) => Ok(home.join(parts.as_path())),
         None if NAMES.contains(&first) => unknown("this process has no home directory"),
