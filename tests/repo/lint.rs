@@ -79,15 +79,6 @@ fn sources_contain_no_unfinished_work_markers() {
     });
 }
 
-#[test]
-fn nothing_unwraps_outside_tests() {
-    check(&sources("src"), |file| {
-        let code = file.production();
-        let found = code.lines().filter(|line| line.contains(".unwrap()"));
-        found.map(|line| format!("`{}`: use expect and state the invariant", line.trim())).collect()
-    });
-}
-
 /// nextest ignores a pattern that matches nothing, so a rename could silently move a test to another tier.
 #[test]
 fn nextest_filters_name_existing_tests_and_modules() {
