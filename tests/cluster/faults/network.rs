@@ -1,4 +1,4 @@
-//! Scenarios 46 to 50: failures of nodes, disks and majorities.
+//! Failures of nodes, disks and majorities.
 
 use std::{
     fs,
@@ -16,7 +16,7 @@ use crate::harness::{Call, Client, Cluster, Node, Oracle, Process, World, eventu
 const SOON: Duration = Duration::from_secs(20);
 
 #[test]
-fn scenario_46_restart_after_crash_of_all_nodes_preserves_state() {
+fn restart_after_crash_of_all_nodes_preserves_state() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let success = world.submit(&world.task(2));
@@ -60,7 +60,7 @@ fn scenario_46_restart_after_crash_of_all_nodes_preserves_state() {
 }
 
 #[test]
-fn scenario_46_restart_after_graceful_shutdown_preserves_jobs() {
+fn restart_after_graceful_shutdown_preserves_jobs() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); 50]);
@@ -95,7 +95,7 @@ fn transfer_leadership_waits_for_jobs_unless_now_is_set() {
 }
 
 #[test]
-fn scenario_47_follower_catches_up_by_snapshot_and_hashes_agree() {
+fn restart_of_lagging_follower_installs_snapshot_with_equal_hash() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let behind = cluster.followers()[0];
@@ -119,7 +119,7 @@ fn scenario_47_follower_catches_up_by_snapshot_and_hashes_agree() {
 }
 
 #[test]
-fn scenario_48_wiped_node_never_votes_and_is_replaced_under_a_new_id() {
+fn restart_of_wiped_node_never_votes_and_needs_new_id() {
     // The initial member with the lowest ID would bootstrap a new cluster if it mistook an empty disk for a first
     // start.
     const WIPED: u64 = 1;
@@ -189,7 +189,7 @@ fn promote_lagging_learner_waits_for_catch_up() {
 }
 
 #[test]
-fn scenario_48_start_with_one_store_missing_fails() {
+fn start_with_one_store_missing_fails() {
     for store in ["log", "state"] {
         let cluster = Cluster::start();
         let wipe = |data_dir: &Path| fs::remove_dir_all(data_dir.join(store)).expect("the store is there");
@@ -199,7 +199,7 @@ fn scenario_48_start_with_one_store_missing_fails() {
 }
 
 #[test]
-fn scenario_49_minority_rejects_requests_but_serves_local_reads() {
+fn request_to_minority_is_rejected_unless_local_read() {
     alone_refuses(|cluster| cluster.leader().id);
     alone_refuses(|cluster| cluster.followers()[0].id);
 }
@@ -236,7 +236,7 @@ fn alone_refuses(survivor: impl Fn(&Cluster) -> u64) {
 }
 
 #[test]
-fn scenario_50_rolling_restart_under_load_fails_nothing() {
+fn rolling_restart_under_load_fails_no_request() {
     let cluster = Cluster::start();
     let oracle = Oracle::new("q");
     let stop = AtomicBool::new(false);

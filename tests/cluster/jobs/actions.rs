@@ -1,4 +1,4 @@
-//! Scenarios 29 to 33, 38 and 39: cancel, priority, archive.
+//! Cancel, priority, archive.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -10,18 +10,18 @@ use crate::{
 };
 
 #[test]
-fn scenarios_29_to_33_and_38_cancel_priority_and_archive() {
+fn job_actions_with_and_without_failover_take_effect() {
     scenarios(&[
-        ("scenario-29", scenario_29_queued_job_is_canceled_for_good),
-        ("scenario-30", scenario_30_reserved_op_is_canceled_at_once_and_never_starts),
-        ("scenario-31", scenario_31_running_op_is_canceled_only_on_request),
-        ("scenario-32", scenario_32_cancel_of_what_is_over_or_unknown),
-        ("scenario-33", scenario_33_priority_changes_every_queued_op),
-        ("scenario-38", scenario_38_only_final_jobs_are_archived_and_once),
+        ("cancel-queued", cancel_of_queued_job_is_permanent),
+        ("cancel-reserved", cancel_of_reserved_op_prevents_start),
+        ("cancel-running", cancel_of_running_op_requires_kill),
+        ("cancel-finished", cancel_of_finished_or_unknown_job_is_rejected),
+        ("priority", priority_change_applies_to_every_queued_op),
+        ("archive", archive_requires_finished_job_and_is_idempotent),
     ]);
 }
 
-fn scenario_29_queued_job_is_canceled_for_good(world: &World) {
+fn cancel_of_queued_job_is_permanent(world: &World) {
     let id = world.submit(&world.task(5));
     world.verb(id, "cancel", json!({}));
     let job = world.job(id);
@@ -31,7 +31,7 @@ fn scenario_29_queued_job_is_canceled_for_good(world: &World) {
     assert_eq!(world.job(id)["version"], job["version"]);
 }
 
-fn scenario_30_reserved_op_is_canceled_at_once_and_never_starts(world: &World) {
+fn cancel_of_reserved_op_prevents_start(world: &World) {
     let id = world.submit(&world.task(1));
     let held = world.claim().expect("the job");
     world.verb(id, "cancel", json!({}));
@@ -40,7 +40,7 @@ fn scenario_30_reserved_op_is_canceled_at_once_and_never_starts(world: &World) {
     assert_eq!(world.status(id), "canceled");
 }
 
-fn scenario_31_running_op_is_canceled_only_on_request(world: &World) {
+fn cancel_of_running_op_requires_kill(world: &World) {
     let id = world.submit(&world.task(3));
     let held = world.take();
     world.try_verb(id, "cancel", json!({})).refused(409, "not_cancelable");
@@ -60,7 +60,7 @@ fn scenario_31_running_op_is_canceled_only_on_request(world: &World) {
 }
 
 #[test]
-fn scenario_31_kill_terminates_entire_process_tree() {
+fn cancel_with_kill_terminates_entire_process_tree() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let pids = cluster.directory().join("pids");
@@ -78,7 +78,7 @@ fn scenario_31_kill_terminates_entire_process_tree() {
     assert!(alive.is_empty(), "{alive:?} outlived the cancel");
 }
 
-fn scenario_32_cancel_of_what_is_over_or_unknown(world: &World) {
+fn cancel_of_finished_or_unknown_job_is_rejected(world: &World) {
     let id = world.submit(&world.task(1));
     world.succeed(&world.take(), json!(null));
     world.try_verb(id, "cancel", json!({})).refused(409, "finished");
@@ -87,7 +87,7 @@ fn scenario_32_cancel_of_what_is_over_or_unknown(world: &World) {
     world.try_verb(987_654_321, "cancel", json!({})).refused(404, "not_found");
 }
 
-fn scenario_33_priority_changes_every_queued_op(world: &World) {
+fn priority_change_applies_to_every_queued_op(world: &World) {
     let id = world.submit(&world.task(4));
     world.verb(id, "priority", json!({"priority": -10}));
     let job = world.job(id);
@@ -96,7 +96,7 @@ fn scenario_33_priority_changes_every_queued_op(world: &World) {
     assert_eq!(job["priority"], -10);
 }
 
-fn scenario_38_only_final_jobs_are_archived_and_once(world: &World) {
+fn archive_requires_finished_job_and_is_idempotent(world: &World) {
     let success = world.submit(&world.task(1));
     world.succeed(&world.take(), json!(null));
     let error = world.submit(&world.task_with(1, json!({"on_failure": "error"})));
@@ -129,7 +129,7 @@ fn scenario_38_only_final_jobs_are_archived_and_once(world: &World) {
 
 /// The core tests check the exact boundary. This test uses real clocks and ages the jobs with a clock jump.
 #[test]
-fn scenario_39_archive_after_clock_jump_selects_only_older_jobs() {
+fn archive_after_clock_jump_selects_only_older_jobs() {
     const APART_MS: u64 = 8000;
     let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
@@ -162,7 +162,7 @@ fn scenario_39_archive_after_clock_jump_selects_only_older_jobs() {
 }
 
 #[test]
-fn scenario_39_archive_by_age_selects_only_older_jobs() {
+fn archive_by_age_selects_only_older_jobs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let old = world.submit(&world.task(1));

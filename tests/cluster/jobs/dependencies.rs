@@ -1,20 +1,20 @@
-//! Scenarios 34 to 37: dependencies between jobs.
+//! Dependencies between jobs.
 
 use serde_json::{Value, json};
 
 use crate::harness::{World, scenarios};
 
 #[test]
-fn scenarios_34_to_37_dependencies() {
+fn dependencies_with_and_without_failover_are_enforced() {
     scenarios(&[
-        ("scenario-34", scenario_34_blocked_job_names_what_it_waits_for),
-        ("scenario-35", scenario_35_relative_dependencies_are_stored_absolute),
-        ("scenario-36", scenario_36_outcomes_of_dependencies),
-        ("scenario-37", scenario_37_members_name_each_other_but_not_in_a_circle),
+        ("blocked", get_of_blocked_job_lists_pending_dependencies),
+        ("relative", submit_with_relative_dependencies_stores_job_ids),
+        ("outcomes", finish_of_dependency_decides_dependent_status),
+        ("named", submit_with_named_dependencies_rejects_only_cycles),
     ]);
 }
 
-fn scenario_34_blocked_job_names_what_it_waits_for(world: &World) {
+fn get_of_blocked_job_lists_pending_dependencies(world: &World) {
     let (x, y) = (world.submit(&world.task(1)), world.submit(&world.task(1)));
     let id = world.submit(&depending(world, json!([[x, []], [y, []]])));
     let job = world.job(id);
@@ -29,7 +29,7 @@ fn scenario_34_blocked_job_names_what_it_waits_for(world: &World) {
     assert_eq!(world.take().job, id);
 }
 
-fn scenario_35_relative_dependencies_are_stored_absolute(world: &World) {
+fn submit_with_relative_dependencies_stores_job_ids(world: &World) {
     world.submit_all(&[depending(world, json!([[-1, []]]))])[0]["error"]["code"]
         .as_str()
         .filter(|code| *code == "invalid")
@@ -45,7 +45,7 @@ fn scenario_35_relative_dependencies_are_stored_absolute(world: &World) {
     assert_eq!(waits, [vec![], vec![ids[0]], vec![ids[0]], vec![], vec![ids[2]]]);
 }
 
-fn scenario_36_outcomes_of_dependencies(world: &World) {
+fn finish_of_dependency_decides_dependent_status(world: &World) {
     // If a dependency is canceled and that status is not accepted, the dependent job is canceled.
     let x = world.submit(&world.task(1));
     let id = world.submit(&depending(world, json!([[x, ["success"]]])));
@@ -69,7 +69,7 @@ fn scenario_36_outcomes_of_dependencies(world: &World) {
     assert_eq!(world.take().job, id);
 }
 
-fn scenario_37_members_name_each_other_but_not_in_a_circle(world: &World) {
+fn submit_with_named_dependencies_rejects_only_cycles(world: &World) {
     let member = |name: &str, on: &str| {
         world.task_with(1, json!({"as": name, "ops": [{"kind": "task", "depends": [[format!("@{on}"), []]]}]}))
     };

@@ -1,4 +1,4 @@
-//! Scenarios 21 to 28: failure, retry, bury.
+//! Failure, retry, bury.
 
 use std::{
     fs::{self, Permissions},
@@ -17,7 +17,7 @@ use crate::{
 const KILL_THE_WORKER: &str = "kill -9 $(sed -n 's/^PPid:[[:space:]]*//p' /proc/$PPID/status)";
 
 #[test]
-fn scenario_21_retries_then_buried_and_scenario_26_kicked() {
+fn failure_after_last_retry_buries_job_until_kicked() {
     scenario(|world| {
         let backoff = json!({"base_ms": 100, "cap_ms": 200});
         let id = world.submit(&world.task_with(1, json!({"retries": 2, "backoff": backoff})));
@@ -44,7 +44,7 @@ fn scenario_21_retries_then_buried_and_scenario_26_kicked() {
 }
 
 #[test]
-fn scenario_22_release_uses_no_retry() {
+fn release_of_running_job_uses_no_retry() {
     scenario(|world| {
         let id = world.submit(&world.task_with(1, json!({"retries": 2})));
         for _ in 0..10 {
@@ -56,7 +56,7 @@ fn scenario_22_release_uses_no_retry() {
 }
 
 #[test]
-fn scenario_23_permanent_exit_codes_bury_without_retry() {
+fn failure_with_permanent_exit_code_buries_without_retry() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     for (command, code, reason) in [
@@ -79,7 +79,7 @@ fn scenario_23_permanent_exit_codes_bury_without_retry() {
 }
 
 #[test]
-fn scenario_24_missing_directory_buries_without_an_attempt() {
+fn start_in_missing_directory_buries_without_an_attempt() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let missing = cluster.directory().join("missing");
@@ -118,7 +118,7 @@ fn job_with_missing_program_runs_on_another_worker() {
 }
 
 #[test]
-fn scenario_25_job_that_loses_its_workers_is_buried_after_the_limit() {
+fn worker_loss_beyond_limit_buries_job() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let deadly = world.submit(&world.task_with(1, json!({"lost_limit": 3, "retries": 7})));
@@ -138,7 +138,7 @@ fn scenario_25_job_that_loses_its_workers_is_buried_after_the_limit() {
 }
 
 #[test]
-fn scenario_25_command_that_kills_leader_is_buried_and_others_finish() {
+fn command_that_kills_leader_is_buried_and_others_finish() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let runs = cluster.directory().join("runs");
@@ -161,7 +161,7 @@ fn scenario_25_command_that_kills_leader_is_buried_and_others_finish() {
 }
 
 #[test]
-fn scenario_25_command_that_kills_its_remote_worker_each_time_is_buried() {
+fn command_that_kills_its_remote_worker_each_time_is_buried() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "remote");
     let deadly =
@@ -182,7 +182,7 @@ fn scenario_25_command_that_kills_its_remote_worker_each_time_is_buried() {
 }
 
 #[test]
-fn scenario_27_long_output_keeps_head_and_tail() {
+fn finish_with_long_output_keeps_head_and_tail() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let script = "for n in $(seq 60); do for i in $(seq 130); do printf %s $n; done; echo p; done; exit 1";
@@ -195,7 +195,7 @@ fn scenario_27_long_output_keeps_head_and_tail() {
 }
 
 #[test]
-fn scenario_28_job_without_rerun_starts_once_despite_leader_crash() {
+fn job_without_rerun_starts_once_despite_leader_crash() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let starts = cluster.directory().join("starts");

@@ -1,4 +1,4 @@
-//! Scenarios 16 to 20: leases, lease expiry and worker failures.
+//! Leases, lease expiry and worker failures.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::harness::{Cluster, Fault, Process, World, eventually, scenario, stays
 const EVERY_VERB: [&str; 5] = ["start", "touch", "finish", "release", "bury"];
 
 #[test]
-fn scenario_16_unknown_lease_is_rejected_and_changes_nothing() {
+fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
     scenario(|world| {
         let id = world.submit(&world.task(1));
         for verb in EVERY_VERB {
@@ -91,7 +91,7 @@ fn attempt_of_worker_without_host_has_no_location() {
 }
 
 #[test]
-fn scenario_17_expired_lease_passes_job_to_next_worker() {
+fn lease_expiry_passes_job_to_next_worker() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     for second in ["other", "tester"] {
@@ -112,7 +112,7 @@ fn scenario_17_expired_lease_passes_job_to_next_worker() {
 }
 
 #[test]
-fn scenario_18_leases_survive_failover() {
+fn failover_with_active_leases_preserves_them() {
     const LEASES: usize = 1000;
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
@@ -132,7 +132,7 @@ fn scenario_18_leases_survive_failover() {
 }
 
 #[test]
-fn scenario_18_leader_clock_jump_expires_no_lease() {
+fn leader_clock_jump_expires_no_lease() {
     const LEASES: usize = 1000;
     const YEAR_S: u64 = 365 * 24 * 3600;
     let cluster = Cluster::failing();
@@ -160,7 +160,7 @@ fn scenario_18_leader_clock_jump_expires_no_lease() {
 }
 
 #[test]
-fn scenario_19_worker_that_was_stopped_past_its_lease_kills_its_command() {
+fn worker_stopped_past_its_lease_kills_its_command() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "remote");
     let pids = cluster.directory().join("pids");
@@ -182,7 +182,7 @@ fn scenario_19_worker_that_was_stopped_past_its_lease_kills_its_command() {
 }
 
 #[test]
-fn scenario_20_commands_of_frozen_leader_are_killed_before_rerun() {
+fn commands_of_frozen_leader_are_killed_before_rerun() {
     let cluster = Cluster::builder().pool_size(2).start();
     let world = World::new(&cluster, "q");
     let directory = cluster.directory().display();

@@ -1,4 +1,4 @@
-//! Scenarios 41, 42 and 45: limits and learned resource requests.
+//! Limits and learned resource requests.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn scenario_41_live_job_limit() {
+fn submit_beyond_live_job_limit_is_rejected() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     world.put("/v1/policy", &json!({"live_jobs_max": 5})).ok();
@@ -21,7 +21,7 @@ fn scenario_41_live_job_limit() {
 }
 
 #[test]
-fn scenario_42_limit_groups_are_enforced_across_failover() {
+fn claim_across_failover_respects_limit_groups() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task_with(1, json!({"limits": ["a:3", "b:2"]})); 5]);
@@ -40,7 +40,7 @@ fn scenario_42_limit_groups_are_enforced_across_failover() {
 }
 
 #[test]
-fn scenario_45_resource_requests_are_learned_per_group() {
+fn finish_in_resource_group_updates_learned_requests() {
     scenario(|world| {
         await_newest_level(world.cluster);
         let (one, ten) = (format!("{}-g1", world.queue), format!("{}-g10", world.queue));

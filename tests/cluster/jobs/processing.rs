@@ -1,4 +1,4 @@
-//! Scenarios 9 to 15: running the ops of a job.
+//! Running the ops of a job.
 
 use std::{fs, time::Duration};
 
@@ -10,16 +10,16 @@ use crate::{
 };
 
 #[test]
-fn scenarios_9_and_11_to_13_ops() {
+fn ops_with_and_without_failover_run_in_order() {
     scenarios(&[
-        ("scenario-9", scenario_09_status_follows_from_the_ops),
-        ("scenario-11", scenario_11_failed_op_ends_the_later_ones_unstarted),
-        ("scenario-12", scenario_12_log_serials_count_over_the_job),
-        ("scenario-13", scenario_13_priority_changed_between_ops),
+        ("status", op_transitions_determine_job_status),
+        ("failed-op", failure_of_op_fails_later_ops_without_starting_them),
+        ("log-serials", log_across_ops_has_consecutive_serials),
+        ("op-priority", priority_change_between_ops_applies_to_next_claim),
     ]);
 }
 
-fn scenario_09_status_follows_from_the_ops(world: &World) {
+fn op_transitions_determine_job_status(world: &World) {
     let job = || world.submit(&world.task(10));
 
     let id = job();
@@ -79,7 +79,7 @@ fn attempt_records_pid_of_command() {
 }
 
 #[test]
-fn scenario_10_ops_run_in_order_once_each() {
+fn job_with_several_ops_runs_each_once_in_order() {
     scenario(|world| {
         for ops in [1, 3, 10, 100] {
             let id = world.submit(&world.task(ops));
@@ -102,7 +102,7 @@ fn scenario_10_ops_run_in_order_once_each() {
     });
 }
 
-fn scenario_11_failed_op_ends_the_later_ones_unstarted(world: &World) {
+fn failure_of_op_fails_later_ops_without_starting_them(world: &World) {
     for (ops, failing) in [(1, 0), (5, 2), (10, 9)] {
         let id = world.submit(&world.task_with(ops, json!({"on_failure": "error"})));
         (0..failing).for_each(|op| world.succeed(&world.take(), json!(op)));
@@ -123,7 +123,7 @@ fn scenario_11_failed_op_ends_the_later_ones_unstarted(world: &World) {
     }
 }
 
-fn scenario_12_log_serials_count_over_the_job(world: &World) {
+fn log_across_ops_has_consecutive_serials(world: &World) {
     let id = world.submit(&world.task(5));
     for op in 0..5 {
         let held = world.take();
@@ -141,7 +141,7 @@ fn scenario_12_log_serials_count_over_the_job(world: &World) {
     assert_eq!(log_serials(world, id, 5), [0; 0]);
 }
 
-fn scenario_13_priority_changed_between_ops(world: &World) {
+fn priority_change_between_ops_applies_to_next_claim(world: &World) {
     let id = world.submit(&world.task(3));
     let mut ran_at = Vec::new();
     for change in [Some(-10), Some(5), None] {
@@ -157,7 +157,7 @@ fn scenario_13_priority_changed_between_ops(world: &World) {
 }
 
 #[test]
-fn scenario_14_remaining_ops_run_after_a_leader_change() {
+fn leader_change_between_ops_runs_remaining_ops() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     for done in [1, 4, 9] {
@@ -198,7 +198,7 @@ fn command_receives_results_of_previous_ops() {
 }
 
 #[test]
-fn scenario_15_command_submits_jobs_with_its_finish() {
+fn finish_with_child_jobs_submits_them() {
     let cluster = Cluster::of_one();
     // At older feature levels, an invalid line does not reject the other lines.
     await_newest_level(&cluster);

@@ -1,4 +1,4 @@
-//! Scenarios 40, 43 and 44: drain, the pool, waiting.
+//! Drain, the pool, waiting.
 
 use std::{
     thread,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[test]
-fn scenario_40_drain_rejects_submissions_and_lets_jobs_finish() {
+fn drain_rejects_submissions_and_lets_jobs_finish() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); 4]);
@@ -87,7 +87,7 @@ fn quiesce_and_drain_report_unserved_jobs() {
 }
 
 #[test]
-fn scenario_43_pool_respects_size_and_active_flag() {
+fn pool_respects_size_and_active_flag() {
     let cluster = Cluster::builder().nodes(1).pool_size(3).start();
     let world = World::new(&cluster, "q");
     let sleeps = |count: usize| vec![json!({"sleep": 0.01}); count];
@@ -115,7 +115,7 @@ fn scenario_43_pool_respects_size_and_active_flag() {
 }
 
 #[test]
-fn scenario_44_wait_returns_when_job_changes() {
+fn wait_returns_when_job_changes() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
@@ -149,7 +149,7 @@ fn scenario_44_wait_returns_when_job_changes() {
 }
 
 #[test]
-fn scenario_44_many_waits_survive_failover_and_see_the_change() {
+fn many_waits_during_failover_see_the_change() {
     const WAITS: usize = 400;
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
@@ -181,7 +181,7 @@ fn scenario_44_many_waits_survive_failover_and_see_the_change() {
 }
 
 #[test]
-fn scenario_44_leader_change_during_the_wait_loses_no_log_line() {
+fn leader_change_during_wait_loses_no_log_line() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));

@@ -1,4 +1,4 @@
-//! Scenarios 1 to 8: submission, job IDs and ordering.
+//! Submission, job IDs and ordering.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[test]
-fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
+fn submit_without_ops_is_invalid_and_uses_no_id() {
     scenario(|world| {
         let before = world.submit(&world.task(1));
         let refused = world.submit_all(&[json!({"queue": world.queue, "ops": []})]);
@@ -25,21 +25,21 @@ fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
 }
 
 #[test]
-fn scenarios_2_and_5_to_7_keys_and_order() {
+fn submit_with_and_without_failover_preserves_keys_and_order() {
     scenarios(&[
-        ("scenario-2", scenario_02_empty_batch_gives_empty_results),
-        ("scenario-5", scenario_05_unique_keys_exist_once),
-        ("scenario-6", scenario_06_claim_order_is_priority_then_submission),
-        ("scenario-7", scenario_07_equal_priorities_go_by_submission_and_keep_their_place),
+        ("empty-batch", submit_empty_batch_returns_empty_results),
+        ("unique", submit_with_taken_unique_key_returns_existing_job),
+        ("order", claim_orders_by_priority_then_submission),
+        ("release-order", claim_after_release_preserves_submission_order),
     ]);
 }
 
-fn scenario_02_empty_batch_gives_empty_results(world: &World) {
+fn submit_empty_batch_returns_empty_results(world: &World) {
     assert_eq!(world.submit_all(&[]), Vec::<Value>::new());
 }
 
 #[test]
-fn scenario_03_invalid_job_rejects_batch_only_if_atomic() {
+fn submit_with_invalid_job_rejects_batch_only_if_atomic() {
     scenario(|world| {
         let batch = [world.task(1), world.task_with(1, json!({"lease_ms": 1})), world.task(1)];
         let results = world.submit_all(&batch);
@@ -56,7 +56,7 @@ fn scenario_03_invalid_job_rejects_batch_only_if_atomic() {
 }
 
 #[test]
-fn scenario_04_submit_during_failover_loses_and_duplicates_nothing() {
+fn submit_during_failover_loses_and_duplicates_nothing() {
     const CLIENTS: usize = 10;
     const JOBS: usize = 20;
     let cluster = Cluster::start();
@@ -91,7 +91,7 @@ fn scenario_04_submit_during_failover_loses_and_duplicates_nothing() {
     assert_eq!(acknowledged, listed.into_iter().collect());
 }
 
-fn scenario_05_unique_keys_exist_once(world: &World) {
+fn submit_with_taken_unique_key_returns_existing_job(world: &World) {
     let key = |n: usize| world.task_with(1, json!({"unique": format!("{}-{n}", world.queue)}));
     let specs: Vec<Value> = (0..10).map(key).collect();
     let ids = world.submit_each(&specs);
@@ -103,7 +103,7 @@ fn scenario_05_unique_keys_exist_once(world: &World) {
 }
 
 #[test]
-fn scenario_05_concurrent_unique_keys_create_each_job_once() {
+fn submit_concurrently_with_unique_keys_creates_each_job_once() {
     let cluster = Cluster::start();
     let specs: Vec<Value> =
         (0..500).map(|n| json!({"queue": "q", "unique": format!("key-{n}"), "ops": [{"kind": "task"}]})).collect();
@@ -120,7 +120,7 @@ fn scenario_05_concurrent_unique_keys_create_each_job_once() {
     assert_eq!(cluster.client().list("queue=q").len(), 500);
 }
 
-fn scenario_06_claim_order_is_priority_then_submission(world: &World) {
+fn claim_orders_by_priority_then_submission(world: &World) {
     let priority = |n: i64| match n {
         4 => -7,
         7 => -4,
@@ -134,7 +134,7 @@ fn scenario_06_claim_order_is_priority_then_submission(world: &World) {
     assert!(world.claim_with(json!({"wait_ms": 50})).is_empty());
 }
 
-fn scenario_07_equal_priorities_go_by_submission_and_keep_their_place(world: &World) {
+fn claim_after_release_preserves_submission_order(world: &World) {
     let ids = world.submit_each(&vec![world.task(1); 1000]);
     let mut claimed = Vec::new();
     while claimed.len() < ids.len() {
@@ -148,7 +148,7 @@ fn scenario_07_equal_priorities_go_by_submission_and_keep_their_place(world: &Wo
 }
 
 #[test]
-fn scenario_08_waiting_claim_wakes_on_submission() {
+fn submit_with_waiting_claim_wakes_it() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     let follower = cluster.followers()[0];

@@ -1,5 +1,5 @@
-//! Tests of how `raftq worker` claims jobs, reports results and shuts down. Scenario 19 (lost leases) is in
-//! `leases.rs`, and scenario 25 (commands that kill their worker) is in `failure.rs`.
+//! Tests of how `raftq worker` claims jobs, reports results and shuts down. Lost leases are tested in
+//! `leases.rs`, and commands that kill their worker in `failure.rs`.
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 

@@ -26,7 +26,7 @@ async fn exit_codes_map_to_failure_reasons() {
     bench.end().await;
 }
 
-/// Scenario 23. `pipefail` is available only with bash.
+/// `pipefail` is available only with bash.
 #[tokio::test]
 async fn failure_within_a_pipeline_is_a_failure() {
     let bench = Bench::new();
@@ -66,7 +66,6 @@ async fn start_unrunnable_program_reports_shell_exit_code() {
     bench.end().await;
 }
 
-/// Scenario 24.
 #[tokio::test]
 async fn setup_failure_is_not_an_attempt() {
     let bench = Bench::new();
@@ -87,7 +86,6 @@ async fn setup_failure_is_not_an_attempt() {
     bench.end().await;
 }
 
-/// Scenario 27.
 #[tokio::test]
 async fn long_output_of_failure_retains_head_and_tail() {
     let bench = Bench::new();
@@ -169,7 +167,6 @@ async fn stdin_file_is_passed_to_command() {
     bench.end().await;
 }
 
-/// Scenario 15, for the worker alone.
 #[tokio::test]
 async fn result_and_jobs_files_are_read_only_on_success() {
     let bench = Bench::new();

@@ -97,7 +97,7 @@ fn killed_node_leaves_no_process() {
     until("the supervisor has ended", || !living("__supervisor").contains(&supervisor));
 }
 
-/// Scenario 20, for the worker alone. The supervisor must act, because the stopped node cannot.
+/// The supervisor must act, because the stopped node cannot.
 #[test]
 fn stopped_node_leaves_no_process() {
     let token = unique();
@@ -110,7 +110,7 @@ fn stopped_node_leaves_no_process() {
     assert!(stand_in.line_with("ended").contains("Interrupted"));
 }
 
-/// Scenario 25, for the worker alone. Later commands still run, and a lost command is distinguished from a canceled
+/// Later commands still run, and a lost command is distinguished from a canceled
 /// command.
 #[tokio::test]
 async fn killed_supervisor_loses_its_commands_and_is_replaced() {

@@ -54,7 +54,6 @@ async fn orphans_of_one_job_do_not_delay_another() {
     bench.end().await;
 }
 
-/// Scenario 31, for the worker alone.
 #[tokio::test]
 async fn cancel_sends_sigterm_first() {
     let bench = Bench::with(|options| options.grace_ms = 600_000);
@@ -229,7 +228,7 @@ async fn kill_everything_returns_after_all_processes_exit() {
     bench.end().await;
 }
 
-/// Scenario 20, for the worker alone: the supervisor acts without the node.
+/// The supervisor acts without the node.
 #[tokio::test]
 async fn leadership_permit_expiry_interrupts_commands() {
     let directory = tempfile::tempdir().unwrap();
@@ -299,7 +298,6 @@ async fn permit_renewed_during_supervisor_stall_keeps_commands_running() {
     runner.stop().await;
 }
 
-/// Scenario 19, for the worker alone.
 #[tokio::test]
 async fn lease_expiry_interrupts_only_its_command() {
     let bench = Bench::new();

@@ -62,7 +62,7 @@ async fn wait_on_follower_observes_leader_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_49_minority_rejects_requests_but_serves_local_reads() {
+async fn request_to_minority_is_rejected_unless_local_read() {
     let mut stage = TestCluster::formed(3).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let last = stage.follower();

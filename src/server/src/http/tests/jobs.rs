@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
+async fn submit_without_ops_is_invalid_and_uses_no_id() {
     let stage = TestCluster::formed(1).await;
     let refused = stage.post(0, "/v1/jobs", "{}").await;
     assert_eq!((refused.status.as_u16(), refused.code().as_str()), (400, "invalid"));
@@ -13,7 +13,7 @@ async fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_02_and_03_batches_return_result_per_job() {
+async fn submit_batch_returns_result_per_job() {
     let stage = TestCluster::formed(1).await;
     assert_eq!(stage.post(0, "/v1/jobs", r#"{"jobs": []}"#).await.ok()["results"].as_array().map(Vec::len), Some(0));
     let jobs = r#"[{"sleep": 1}, {"sleep": 1, "priority": "urgent"}, {"sleep": 1}]"#;
@@ -150,7 +150,7 @@ fn encoded(text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_32_and_38_actions_reject_with_error_codes() {
+async fn job_action_in_wrong_state_returns_error_code() {
     let stage = TestCluster::formed(1).await;
     let (canceled, queued) = (stage.submit(r#"{"sleep": 1}"#).await, stage.submit(r#"{"sleep": 1}"#).await);
     let done = stage.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await.ok();

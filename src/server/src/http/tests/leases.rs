@@ -72,7 +72,7 @@ async fn claim_returns_checkpoint_from_earlier_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_16_forged_leases_change_nothing() {
+async fn call_with_forged_lease_changes_nothing() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let calls = async |lease: u64| {
@@ -108,7 +108,7 @@ async fn scenario_16_forged_leases_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_08_job_goes_to_oldest_waiting_claim_only() {
+async fn submit_with_several_waiting_claims_wakes_only_the_oldest() {
     let stage = TestCluster::formed(1).await;
     let wait =
         |worker: &str| json!({ "worker": { "id": worker }, "queues": ["default"], "wait_ms": 60_000 }).to_string();
@@ -217,7 +217,7 @@ async fn waiting_claim_with_key_gets_one_response() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scenario_44_wait_for_a_job() {
+async fn wait_for_job_returns_on_change_or_timeout() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let version = stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["version"].clone();
