@@ -5,21 +5,29 @@ mod wording;
 
 use std::borrow::Cow;
 
+#[cfg(test)]
+use crate::openapi::untyped;
 use raftq_types::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 /// A code for programs, a sentence for people, and details that depend on the code.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErrorBody {
+    /// For programs to branch on. Later versions may add codes.
+    #[cfg_attr(test, schemars(extend("x-extensible-enum" = CODES.map(|(code, _)| code))))]
     pub code: Cow<'static, str>,
+    /// A message for people.
     pub message: String,
     #[serde(default)]
+    #[cfg_attr(test, schemars(with = "untyped::ErrorDetails"))]
     pub details: Map<String, Value>,
 }
 
 /// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Error"))]
 pub struct ErrorEnvelope {
     pub error: ErrorBody,
 }

@@ -18,6 +18,7 @@
 //! - `spec` has the job spec as a submitter writes it, and its conversions.
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
+//! - `openapi`, which only tests compile, generates `openapi.json` from the table and the doc comments.
 //! - `inferred_facts` interprets the reports of older workers.
 
 #[doc(hidden)]
@@ -27,6 +28,8 @@ mod filter;
 mod inferred_facts;
 pub mod json;
 mod messages;
+#[cfg(test)]
+mod openapi;
 mod plain_text;
 pub mod spec;
 #[cfg(test)]
@@ -83,9 +86,8 @@ pub use messages::job_view::{
     AttemptView, BlockerView, EffectiveNeedsView, JobActionResponse, JobView, OpView, OutputView, RootCauseView,
     WhyResponse,
 };
-pub use messages::leases::{
-    DelayLimit, LeaseCalls, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail, decode_leases,
-};
+pub use messages::lease_calls::{LeaseCalls, decode_leases};
+pub use messages::leases::{DelayLimit, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail};
 pub use messages::limit_groups::{EditLimitRequest, LimitGroupView, LimitListResponse};
 pub use messages::log::LogDoc;
 pub use messages::op::result_value;

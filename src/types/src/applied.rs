@@ -74,6 +74,7 @@ pub struct Submitted {
 /// What a submission did. The first two variants have the bytes of the flag that feature levels before 11 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub enum SubmitOutcome {
     Created,
     /// Another job has the unique key.

@@ -27,9 +27,10 @@ pub enum Timing {
     Every { ms: u64 },
 }
 
-/// The policy for slots that passed while there was no leader.
+/// How to handle occurrences that passed without a leader: submit one job for all of them, or none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Missed {
     /// Submit one job for all missed slots.
     #[default]
@@ -37,9 +38,10 @@ pub enum Missed {
     Skip,
 }
 
-/// The policy for a slot that is due while an earlier slot's job is still waiting or running.
+/// Whether to submit a job while the previous job is waiting or running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Overlap {
     #[default]
     Allow,

@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::Status;
 
-/// The number of finished jobs per final status.
+/// The number of jobs that have finished since the cluster was initialized, per final status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Totals"))]
 pub struct Ends {
     pub success: u64,
+    /// Buried jobs have not finished. A failed job counts here once canceled.
     pub error: u64,
     pub canceled: u64,
 }

@@ -3,18 +3,27 @@
 use raftq_types::ids::{JobId, LeaseId, WallMs};
 use serde::{Deserialize, Deserializer, Serialize};
 
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{JobRecord, LogDoc, StatusName, TakenView};
 
 /// A body of bytes, of the type `application/octet-stream`.
 #[derive(Clone, Copy, Debug)]
 pub struct OctetStream;
 
+#[cfg(test)]
+schema::implement!(OctetStream, |_| serde_json::json!({ "type": "string", "format": "binary" }));
+
 /// A response that is not JSON, such as a command's output or a web page.
 #[derive(Clone, Copy, Debug)]
 pub struct TextBody;
 
+#[cfg(test)]
+schema::same_as!(TextBody, String);
+
 /// A page of jobs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "JobList"))]
 pub struct JobListResponse<J = JobRecord> {
     pub jobs: Vec<J>,
     /// The `after` parameter for the next page, or null on the last page.
@@ -24,6 +33,7 @@ pub struct JobListResponse<J = JobRecord> {
 /// The job, or a timeout.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WaitAnswer"))]
 pub enum WaitResponse<J = JobRecord> {
     Changed(ChangedJob<J>),
     Unchanged(UnchangedJob),
@@ -45,6 +55,7 @@ impl<'de, J: Deserialize<'de>> Deserialize<'de> for WaitResponse<J> {
 
 /// A job that has changed or finished.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "News"))]
 pub struct ChangedJob<J = JobRecord> {
     pub job: J,
     /// The lines after `log_serial`.
@@ -54,13 +65,16 @@ pub struct ChangedJob<J = JobRecord> {
 
 /// The job did not change before the timeout. Repeat the request to keep waiting.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Unchanged"))]
 pub struct UnchangedJob {
+    #[cfg_attr(test, schemars(extend("const" = true)))]
     pub unchanged: bool,
 }
 
 /// A part of a job's log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Log"))]
 pub struct LogResponse {
     pub log: Vec<LogDoc>,
     /// The number of the newest line.
@@ -72,6 +86,7 @@ pub struct LogResponse {
 /// A job's output.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Output"))]
 pub struct OutputResponse {
     /// The op that ran last.
     pub op: u32,
@@ -100,6 +115,7 @@ pub struct OutputResponse {
 
 /// The data of a job event or a schedule event.
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Event"))]
 pub struct EventDoc<'a> {
     /// The job ID.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,10 +139,12 @@ pub struct EventDoc<'a> {
 /// The options of a recovery.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Recover"))]
 pub struct RecoverRequest {
     /// Must be true. Otherwise, the node only checks whether it could recover, and responds with `invalid` if it could.
     pub accept_data_loss: bool,
     /// The highest job ID that the old cluster issued, if it is known.
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub after_job: Option<u64>,
 }
 

@@ -62,22 +62,6 @@ pub struct Route {
     pub has_query: bool,
 }
 
-/// Code that is generic over the operations. See [`visit_endpoints`].
-pub trait EndpointVisitor {
-    fn visit<E: Endpoint>(&mut self, docs: &EndpointDocs);
-}
-
-/// The parts of a table entry that only the documentation needs.
-#[derive(Clone, Copy, Debug)]
-pub struct EndpointDocs {
-    /// The name of the type, which is the capitalized operation ID.
-    pub name: &'static str,
-    pub tag: &'static str,
-    /// The doc comment. Each line that is not empty starts with a space.
-    pub comment: &'static str,
-    pub requires_body: bool,
-}
-
 /// The HTTP methods that the API uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -117,7 +101,7 @@ fn fill_path(pattern: &str, value: &dyn Display) -> String {
     format!("{start}{}{end}", utf8_percent_encode(&value.to_string(), ESCAPED_IN_PATH))
 }
 
-/// Defines a type for each operation, [`ROUTES`] and [`visit_endpoints`]. The entries are grouped by the prefix of
+/// Defines a type for each operation, and the list [`ROUTES`]. The entries are grouped by the prefix of
 /// their paths, and then by their OpenAPI tag:
 ///
 /// ```text
@@ -126,9 +110,13 @@ fn fill_path(pattern: &str, value: &dyn Display) -> String {
 ///
 /// The permission is `Public`, `AnyToken` or an [`AccessAction`]. The path parameter, the query and the body can be
 /// left out, and `optional_body` instead of `body` means that a request can have an empty body.
+///
+/// An entry can have `#[openapi(...)]` attributes, which describe unusual headers and statuses. They call the methods
+/// of `Operation` in `openapi/operation.rs`.
 macro_rules! endpoints {
     ($(under $prefix:literal: $($tag:literal {$(
         $(#[doc = $doc:literal])+
+        $(#[openapi($($detail:ident $arguments:tt),+)])*
         $name:ident $(($parameter:ty))? = $method:ident $path:literal, $permission:ident
             $(, query: $query:ty)? $(, body: $body:ty)? $(, optional_body: $optional_body:ty)? => $response:ty;
     )*})*)*) => {
@@ -158,14 +146,14 @@ macro_rules! endpoints {
         /// The routes of all operations.
         pub const ROUTES: &[super::Route] = &[$($($(<$name as super::Endpoint>::ROUTE,)*)*)*];
 
-        /// Calls the visitor for each operation, in the order of the table.
-        pub fn visit_endpoints(visitor: &mut impl super::EndpointVisitor) {
-            $($($(visitor.visit::<$name>(&super::EndpointDocs {
-                name: stringify!($name),
-                tag: $tag,
-                comment: concat!($($doc, "\n"),+),
-                requires_body: endpoints!(@is_present $($body)?),
-            });)*)*)*
+        /// Describes all operations for `openapi.json`.
+        #[cfg(test)]
+        pub(crate) fn operations(components: &mut Components) -> Vec<Operation> {
+            vec![$($($(
+                Operation::new::<$name>(components, $tag, stringify!($name), concat!($($doc, "\n"),+))
+                    .requires_body(endpoints!(@is_present $($body)?))
+                    $($(.$detail $arguments)+)*,
+            )*)*)*]
         }
     };
     (@permission Public) => { super::Permission::Public };

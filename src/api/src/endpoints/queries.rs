@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The parameters of [`ListJobs`](super::ListJobs).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JobListQuery {
     /// Comma-separated job IDs. An unknown ID is returned with `missing`.
     pub ids: Option<String>,
@@ -25,28 +26,35 @@ pub struct JobListQuery {
     /// Selects jobs whose name, queue, groups or command contain all of these words.
     pub words: Option<String>,
     /// Jobs for which this expression is true, such as `priority < 0 and name =~ "night"`.
+    #[cfg_attr(test, schemars(length(max = 4_096)))]
     pub filter: Option<String>,
     /// Includes archived jobs.
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub archived: Option<bool>,
     /// Lists only queued jobs.
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub unclaimed: Option<bool>,
     /// Comma-separated fields to return. The default is a summary.
     pub fields: Option<String>,
     /// Oldest first, newest first, or in claim order.
+    #[cfg_attr(test, schemars(extend("enum" = ["id", "newest", "priority"], "default" = "id")))]
     pub order: Option<String>,
     /// Returns this many examples per status, exit code and reason, with counts.
     pub similar: Option<usize>,
     /// The maximum number of jobs per page.
+    #[cfg_attr(test, schemars(range(min = 1, max = 1_000), extend("default" = 100)))]
     pub limit: Option<usize>,
     /// The `next` cursor of the previous page.
     pub after: Option<String>,
     /// How long to wait for a matching job.
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
     pub wait_ms: Option<u64>,
 }
 
 /// The parameters of [`ShowJob`](super::ShowJob).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JobQuery {
     /// Comma-separated fields to return. The default is all fields.
     pub fields: Option<String>,
@@ -55,6 +63,7 @@ pub struct JobQuery {
 /// The parameters of [`ShowLog`](super::ShowLog).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LogQuery {
     /// Shows the lines after this number.
     #[serde(skip_serializing_if = "is_default")]
@@ -66,15 +75,18 @@ pub struct LogQuery {
 /// The parameters of [`ShowOutput`](super::ShowOutput).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OutputQuery {
     /// Returns all output of a finished command that the leader still has.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub all: bool,
 }
 
 /// The parameters of [`ReadStdout`](super::ReadStdout) and [`ReadStderr`](super::ReadStderr).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StreamQuery {
     /// The op index, starting at 0. The default is the op of the latest attempt.
     pub op: Option<u32>,
@@ -88,12 +100,14 @@ pub struct StreamQuery {
     /// Streams the output until the attempt finishes. If the node cannot continue, the connection is aborted, so
     /// truncated output never looks complete.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub follow: bool,
 }
 
 /// The parameters of [`KeepStdout`](super::KeepStdout) and [`KeepStderr`](super::KeepStderr).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UploadQuery {
     /// The lease under which the command runs or ran.
     #[serde(skip_serializing_if = "is_default")]
@@ -103,15 +117,18 @@ pub struct UploadQuery {
     pub from: u64,
     /// Whether the worker no longer has the preceding bytes.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub skip: bool,
     /// Whether this is the last chunk of both streams.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub last: bool,
 }
 
 /// The parameters of [`WaitJob`](super::WaitJob).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WaitQuery {
     /// The job version that the client has. Without this parameter, the request returns immediately.
     pub since: Option<u64>,
@@ -120,12 +137,14 @@ pub struct WaitQuery {
     /// Comma-separated fields to return. The default is all fields.
     pub fields: Option<String>,
     /// How long to wait.
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 30_000)))]
     pub timeout_ms: Option<u64>,
 }
 
 /// The parameters of [`ListFailures`](super::ListFailures).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FailuresQuery {
     /// Selects failures since this time: `yesterday`, `06:10`, `2h`, `2026-12-24`, or milliseconds since 1970.
     pub since: Option<String>,
@@ -136,6 +155,7 @@ pub struct FailuresQuery {
 /// The parameters of [`ListGroups`](super::ListGroups).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GroupListQuery {
     /// Lists only groups whose names start with this text.
     #[serde(skip_serializing_if = "is_default")]
@@ -144,24 +164,29 @@ pub struct GroupListQuery {
     #[serde(skip_serializing_if = "is_default")]
     pub after: String,
     /// The maximum number of groups.
+    #[cfg_attr(test, schemars(range(min = 1, max = 1_000), extend("default" = 100)))]
     pub limit: Option<usize>,
     /// Lists only groups that have live jobs.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub active: bool,
 }
 
 /// The parameters of [`ShowGroup`](super::ShowGroup).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GroupQuery {
     /// How long to wait for the group to settle.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
     pub wait_ms: u64,
 }
 
 /// The parameters of [`ShowDemand`](super::ShowDemand).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DemandQuery {
     /// Comma-separated queues. The default is all queues.
     pub queues: Option<String>,
@@ -170,43 +195,53 @@ pub struct DemandQuery {
     /// A prefix of worker names. `busy_workers` lists the matching workers that hold jobs.
     pub workers: Option<String>,
     /// How long to wait for a runnable job.
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
     pub wait_ms: Option<u64>,
 }
 
 /// The parameters of [`ShowSchedule`](super::ShowSchedule).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ScheduleQuery {
     /// Includes the spec's reason and environment, so that the definition can be resubmitted unchanged.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub whole: bool,
 }
 
 /// The parameters of [`ShowHistory`](super::ShowHistory).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HistoryQuery {
     /// The time range.
+    #[cfg_attr(test, schemars(extend("enum" = ["hour", "day", "week", "year"], "default" = "hour")))]
     pub range: Option<String>,
 }
 
 /// The parameters of [`FollowEvents`](super::FollowEvents).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EventsQuery {
     /// The ID of the last event that the client received. 0.0 is the beginning. By default, the stream starts now.
+    #[cfg_attr(test, schemars(pattern(r"^[0-9]+(\.[0-9]+)?$")))]
     pub from: Option<String>,
 }
 
 /// The parameters of [`Restore`](super::Restore).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoreQuery {
     /// The highest job ID that the old cluster issued, if known.
     pub after_job: Option<u64>,
     /// Pauses all queues in the new cluster.
+    #[cfg_attr(test, schemars(extend("default" = true)))]
     pub paused: Option<bool>,
     /// Whether the backup's tokens are valid in the new cluster.
+    #[cfg_attr(test, schemars(extend("default" = true)))]
     pub tokens: Option<bool>,
 }
 

@@ -2,6 +2,8 @@
 //! and description. The `endpoints!` macro in `mod.rs` explains the syntax.
 
 use super::{bodies, endpoints, queries};
+#[cfg(test)]
+use crate::openapi::operation::{Components, Operation};
 use crate::{self as api, JobId};
 
 endpoints! {
@@ -11,6 +13,7 @@ endpoints! {
         /// Submits a job or a batch.
         ///
         /// A batch returns 200 with one result per job. A single rejected job returns the status of the error.
+        #[openapi(error("SubmitRefusal", "An error, or the rejection of a single job."))]
         SubmitJobs = Post "/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer;
 
         /// Lists jobs.
@@ -47,12 +50,14 @@ endpoints! {
         ShowLog(JobId) = Get "/jobs/{id}/log", ReadJobs, query: queries::LogQuery => bodies::LogResponse;
 
         /// Returns a job's output, updated live while the job runs.
+        #[openapi(reads_on_leader())]
         ShowOutput(JobId) = Get "/jobs/{id}/output", ReadJobs, query: queries::OutputQuery => bodies::OutputResponse;
 
         /// Downloads a job's full standard output, byte for byte.
         ///
         /// The `range` header selects a part: `bytes=0-999`, `bytes=1000-` or `bytes=-500`. Offsets refer to the
         /// original stream, even if some bytes are no longer stored.
+        #[openapi(output_stream())]
         ReadStdout(JobId) = Get "/jobs/{id}/output/stdout", ReadJobs,
             query: queries::StreamQuery => bodies::TextBody;
 
@@ -60,6 +65,7 @@ endpoints! {
         ///
         /// The `range` header selects a part: `bytes=0-999`, `bytes=1000-` or `bytes=-500`. Offsets refer to the
         /// original stream, even if some bytes are no longer stored.
+        #[openapi(output_stream())]
         ReadStderr(JobId) = Get "/jobs/{id}/output/stderr", ReadJobs,
             query: queries::StreamQuery => bodies::TextBody;
 
@@ -108,12 +114,14 @@ endpoints! {
         /// Uploads standard output that is too large for the finish report.
         ///
         /// The receiving node stores the chunk, even if the node is not the leader. A chunk can be resent to any node.
+        #[openapi(shared_headers(&["timeout"]))]
         KeepStdout(JobId) = Put "/jobs/{id}/output/stdout", Work,
             query: queries::UploadQuery, optional_body: bodies::OctetStream => api::UploadResponse;
 
         /// Uploads standard error that is too large for the finish report.
         ///
         /// The receiving node stores the chunk, even if the node is not the leader. A chunk can be resent to any node.
+        #[openapi(shared_headers(&["timeout"]))]
         KeepStderr(JobId) = Put "/jobs/{id}/output/stderr", Work,
             query: queries::UploadQuery, optional_body: bodies::OctetStream => api::UploadResponse;
 
@@ -125,6 +133,10 @@ endpoints! {
         /// Starts, touches, finishes, releases or buries jobs that a worker holds.
         ///
         /// The same request can also claim the next jobs.
+        #[openapi(request_header(
+            "raftq-output-bytes",
+            "The total bytes that each command has written, as comma-separated LEASE:STDOUT:STDERR."
+        ))]
         UpdateLeases = Post "/leases", Work, body: api::LeasesRequest => api::LeasesAnswer;
 
         /// Lists the registered workers.
@@ -219,6 +231,8 @@ endpoints! {
         ///
         /// The response uses server-sent events. Each `data` is an `Event`, and each `id` is valid on every node. An
         /// `id` without `data` only updates the position from which to resume.
+        #[openapi(shared_headers(&[]), media_types(&["text/event-stream"]), status(200, "An endless stream."))]
+        #[openapi(query_as_header("last-event-id", "The same as `from`, in the form that browsers send."))]
         FollowEvents = Get "/events", ReadCluster, query: queries::EventsQuery => bodies::TextBody;
 
         /// Reports the cluster's health and problems.
@@ -288,9 +302,11 @@ endpoints! {
             optional_body: api::RevokeRequest => api::TokenIdResponse;
 
         /// Stores a token in a browser cookie.
+        #[openapi(never_redirects(), response_header("set-cookie", "The token, for a browser."))]
         LogIn = Post "/session", Public, body: api::LoginRequest => api::LoginResponse;
 
         /// Removes the cookie.
+        #[openapi(never_redirects(), response_header("set-cookie", "Expires the cookie."))]
         LogOut = Delete "/session", Public, optional_body: api::Nothing => api::LogoutResponse;
     }
 
@@ -327,18 +343,21 @@ endpoints! {
         ///
         /// The backup contains every write that was acknowledged before the request. `raftq cluster verify` checks the
         /// file.
+        #[openapi(status(200, "The file."))]
         Backup = Get "/cluster/backup", BackUp => bodies::OctetStream;
 
         /// Records that a backup was stored successfully.
         ///
         /// The responding node reports the time as the metric `raftq_last_backup_seconds`. `raftq cluster backup` sends
         /// this request after verifying the file.
+        #[openapi(never_redirects())]
         ConfirmBackup = Post "/cluster/backup/confirm", BackUp => api::ConfirmBackupResponse;
 
         /// Forms a new cluster from a backup.
         ///
         /// All founding members must respond and be pristine, or the node must be the only member of a cluster that has
         /// no schedules and has never had a job.
+        #[openapi(shared_headers(&[]))]
         Restore = Post "/cluster/restore", AdministerAll,
             query: queries::RestoreQuery, body: bodies::OctetStream => api::RestoreResponse;
 
@@ -347,6 +366,7 @@ endpoints! {
         /// Acknowledged writes that did not reach this node are lost. All queues are paused. Fails with `conflict` if
         /// the cluster has a leader or a running majority, or if another node has newer data; `newer_node` is then that
         /// node's address.
+        #[openapi(never_redirects())]
         Recover = Post "/cluster/recover", AdministerAll,
             optional_body: bodies::RecoverRequest => api::RecoverResponse;
     }
@@ -363,15 +383,19 @@ endpoints! {
         IsAlive = Get "/healthz", Public => api::LivenessResponse;
 
         /// Reports whether the node can serve requests.
+        #[openapi(status(200, "The node is ready."), status(503, "The node is not ready."))]
         IsReady = Get "/readyz", Public => api::ReadinessResponse;
 
         /// Returns metrics for Prometheus.
         ShowMetrics = Get "/metrics", ReadCluster => bodies::TextBody;
 
         /// Serves the web UI.
+        #[openapi(media_types(&["text/html"]))]
         ShowPage = Get "/", Public => bodies::TextBody;
 
         /// Serves a file of the web UI.
+        #[openapi(media_types(&["text/javascript", "text/css", "image/svg+xml"]))]
+        #[openapi(empty_status(304, "The copy with the given etag is current."))]
         ShowPageFile(String) = Get "/ui/{file}", Public => bodies::TextBody;
     }
 }

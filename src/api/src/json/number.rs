@@ -2,12 +2,29 @@
 
 use std::fmt;
 
+#[cfg(test)]
+use crate::openapi::schema;
 use raftq_types::ids;
+#[cfg(test)]
+use raftq_types::limits;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// A priority as a number or one of five names (docs/guides/submitting-jobs.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Priority(pub i64);
+
+#[cfg(test)]
+schema::implement!(Priority as "Priority", |_| serde_json::json!({
+    "description": "Lower values run first.",
+    "oneOf": [
+        { "type": "integer", "format": "int64", "minimum": -limits::PRIORITY_MAX, "maximum": limits::PRIORITY_MAX },
+        {
+            "type": "string",
+            "description": "A name in any case, with - or _.",
+            "examples": PRIORITY_NAMES.map(|(name, _)| name),
+        },
+    ],
+}));
 
 const PRIORITY_NAMES: [(&str, i64); 5] =
     [("very-high", -20), ("high", -10), ("normal", 0), ("low", 10), ("very-low", 20)];
@@ -87,6 +104,9 @@ pub(crate) fn float_to_integer(number: f64) -> Option<i64> {
 pub struct Cores {
     pub milli: u64,
 }
+
+#[cfg(test)]
+schema::implement!(Cores, |_| serde_json::json!({ "type": "number", "minimum": 0 }));
 
 /// More than any machine has, and small enough that a double represents thousandths exactly.
 const CORES_MAX: f64 = 4_000_000.0;

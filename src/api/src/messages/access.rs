@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+#[cfg(test)]
+use raftq_types::limits;
 use raftq_types::{
     access::{AuthMode, Role, Roles, Token},
     command::{NewToken, TokenChange, TokenEdit},
@@ -12,101 +14,137 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 
 use super::settings::given;
+#[cfg(test)]
+use crate::openapi::schema;
 
-/// The body of POST /v1/tokens. The client generates the token and sends only the digest of its secret.
+/// A token that the client generated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NewToken"))]
 pub struct TokenRequest {
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: Arc<str>,
+    #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX)))]
     pub name: Box<str>,
-    /// `None`: the same as `name`.
+    /// The token's user. The default is the token's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX), transform = schema::nullable))]
     pub user: Option<Arc<str>>,
+    #[cfg_attr(test, schemars(with = "Vec<schema::Role>", length(min = 1)))]
     pub roles: Vec<Box<str>>,
     /// Queue names, or prefixes that end in `*`. An empty list allows all queues.
     #[serde(default)]
+    #[cfg_attr(test, schemars(length(max = limits::TOKEN_QUEUES_MAX), inner(length(max = 201))))]
     pub queues: Vec<Arc<str>>,
+    /// Allows requests to act as any user.
     #[serde(default)]
     pub speaks_for_others: bool,
-    /// The user that the token's commands run as.
+    /// The user that runs the commands of the token's jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1), transform = schema::nullable))]
     pub run_as: Option<Box<str>>,
     /// SHA-256 of the secret, in hexadecimal.
+    #[cfg_attr(test, schemars(pattern("^[0-9a-fA-F]{64}$")))]
     pub sha256: Box<str>,
-    /// `None`: never.
+    /// When the token expires. Null means never.
     #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub expires_at: Option<WallMs>,
 }
 
-/// The body of PATCH /v1/tokens/{id}. Omitted fields are unchanged.
+/// Changes to a token. Absent fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[allow(clippy::option_option, reason = "absent leaves a setting, null ends it")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "EditToken"))]
 pub struct EditTokenRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX)))]
     pub name: Option<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<Vec<schema::Role>>", length(min = 1)))]
     pub roles: Option<Vec<Box<str>>>,
+    /// Queue names, or prefixes that end with `*`. Empty means all queues.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = limits::TOKEN_QUEUES_MAX), inner(length(max = 201))))]
     pub queues: Option<Vec<Arc<str>>>,
+    /// The user that runs the commands of the token's jobs. Null uses the node's configuration.
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1), transform = schema::nullable))]
     pub run_as: Option<Option<Box<str>>>,
 }
 
-/// POST /v1/tokens/{id}/revoke
+/// The options of a revocation.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RevokeToken"))]
+#[cfg_attr(test, schemars(extend("required" = [])))]
 pub struct RevokeRequest {
     /// Revokes the token at this time instead of now. Renewal uses this to give the old token a grace period.
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub at: Option<WallMs>,
-    /// Requeues the jobs held by workers of the token's user.
+    /// Requeues the jobs that the workers of the token's user hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub release: bool,
 }
 
-/// PUT /v1/auth
+/// The authentication mode to set.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetAuth"))]
 pub struct AuthRequest {
+    #[cfg_attr(test, schemars(with = "schema::AuthMode"))]
     pub mode: Box<str>,
-    /// Lets the pool run commands as the node's own user, even though they can then read everything the node can.
+    /// Allows the pool to run commands as the nodes' own user, which can read the nodes' files.
     #[serde(default)]
     pub same_user: bool,
 }
 
-/// POST /v1/session
+/// The token to store.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LogIn"))]
 pub struct LoginRequest {
     pub token: Box<str>,
 }
 
+/// A token without its secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Token", deny_unknown_fields))]
 pub struct TokenView {
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: Arc<str>,
     pub name: Box<str>,
     pub user: Arc<str>,
+    #[cfg_attr(test, schemars(with = "Vec<schema::Role>"))]
     pub roles: Vec<Box<str>>,
+    /// Queue names, or prefixes that end with `*`. Empty means all queues.
+    #[cfg_attr(test, schemars(length(max = limits::TOKEN_QUEUES_MAX), inner(length(max = 201))))]
     pub queues: Vec<Arc<str>>,
     pub speaks_for_others: bool,
+    /// The user that runs the commands of the token's jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_as: Option<Box<str>>,
     pub created_at: WallMs,
     pub created_by: Arc<str>,
     pub expires_at: Option<WallMs>,
     pub revoked_at: Option<WallMs>,
-    /// When the responding node last saw the token.
+    /// When a reachable node last saw the token.
     pub last_used_at: Option<WallMs>,
 }
 
 /// The identity behind a request's token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TokenUser", deny_unknown_fields))]
 pub struct UserView {
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub token: Arc<str>,
     pub user: Arc<str>,
+    #[cfg_attr(test, schemars(with = "Vec<schema::Role>"))]
     pub roles: Vec<Box<str>>,
     /// Queue names, or prefixes that end in `*`. An empty list allows all queues.
     #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub queues: Vec<Arc<str>>,
     pub expires_at: Option<WallMs>,
 }

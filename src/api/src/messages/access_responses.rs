@@ -6,24 +6,31 @@ use raftq_types::ids::WallMs;
 use serde::{Deserialize, Serialize};
 
 use super::access::{TokenView, UserView};
+#[cfg(test)]
+use crate::openapi::schema;
 
-/// The response of GET /v1/auth.
+/// The authentication mode and recent denials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Auth", deny_unknown_fields))]
 pub struct AuthResponse {
     /// `off`, `observe` or `require`.
+    #[cfg_attr(test, schemars(with = "schema::AuthMode"))]
     pub mode: String,
     /// The user whose token authenticated the request.
     pub you: Option<UserView>,
-    /// The requests that this node denied, or would deny if tokens were required. Only administrators get this field.
+    /// The requests that this node denied or would have denied. Null for users other than administrators.
     pub refused: Option<Vec<DenialView>>,
-    /// A cluster address that other machines can reach. Only administrators get this field.
+    /// An externally reachable cluster address. Null for users other than administrators.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub reachable: Option<String>,
 }
 
-/// A kind of denied request and how often it occurred.
+/// Requests of one kind that were denied or would have been denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RefusedRequests"))]
+#[cfg_attr(test, schemars(deny_unknown_fields))]
 pub struct DenialView {
     pub request: DeniedRequestView,
     pub times: DenialCountView,
@@ -32,11 +39,13 @@ pub struct DenialView {
 /// Identifies a kind of denied request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, deny_unknown_fields))]
 pub struct DeniedRequestView {
     /// The token's user, or else the name that the client reports.
     pub user: String,
     /// The ID of the presented token, if the token belongs to this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::TokenId>"))]
     pub token: Option<Arc<str>>,
     pub method: String,
     /// The path without IDs, names and parameters.
@@ -47,49 +56,63 @@ pub struct DeniedRequestView {
 /// How often a kind of request was denied, and when it was last denied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, deny_unknown_fields))]
 pub struct DenialCountView {
+    #[cfg_attr(test, schemars(range(min = 1)))]
     pub count: u64,
     pub last_at: WallMs,
 }
 
-/// The response of PUT /v1/auth.
+/// The new authentication mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangedAuth", deny_unknown_fields))]
 pub struct AuthModeResponse {
     /// `off`, `observe` or `require`.
+    #[cfg_attr(test, schemars(with = "schema::AuthMode"))]
     pub mode: String,
 }
 
-/// The response of GET /v1/tokens.
+/// All tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TokenList", deny_unknown_fields))]
 pub struct TokenListResponse {
     pub tokens: Vec<TokenView>,
 }
 
-/// The response to creating, editing or revoking a token.
+/// The token that was created or changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TokenRef", deny_unknown_fields))]
 pub struct TokenIdResponse {
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: String,
 }
 
-/// The response of DELETE /v1/tokens/{id}.
+/// The deleted token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ForgottenToken"))]
+#[cfg_attr(test, schemars(deny_unknown_fields))]
 pub struct DeleteTokenResponse {
+    #[cfg_attr(test, schemars(extend("const" = true)))]
     pub forgotten: bool,
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: String,
 }
 
-/// The response of POST /v1/session.
+/// Who is logged in.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Session", deny_unknown_fields))]
 pub struct LoginResponse {
     /// The user that the token belongs to.
+    #[cfg_attr(test, schemars(with = "UserView"))]
     pub you: Option<UserView>,
 }
 
-/// The response of DELETE /v1/session, an empty object.
+/// An empty object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, deny_unknown_fields))]
 pub struct LogoutResponse {}

@@ -5,23 +5,33 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest};
+#[cfg(test)]
+use crate::openapi::{schema, untyped};
 use crate::{error::ErrorBody, json::decode::decode};
 
+/// An action on many jobs. The action's fields can be at the top level or inside `do`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Bulk"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<untyped::ActionFields>))]
 pub struct BulkRequest {
     #[serde(rename = "do")]
+    #[cfg_attr(test, schemars(with = "untyped::BulkAction"))]
     pub act: BulkDo,
     /// Accepts the same keys as the query string of a list request. Without a status or IDs, it selects the jobs that
     /// the action applies to: finished jobs for archive, all jobs for delete, and live jobs otherwise. The field is
     /// required even if it is `{}`, so that a client cannot delete all jobs by forgetting it.
+    #[cfg_attr(test, schemars(with = "untyped::Selection"))]
     pub select: Map<String, Value>,
+    /// The maximum number of jobs to change, oldest first. Without it, a delete starts with the newest jobs and changes
+    /// more where older jobs depend on newer ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = 1_000), extend("default" = 1_000)))]
     pub limit: Option<usize>,
-    /// The `next` cursor from the previous response.
+    /// `next` of the previous response, or a job ID to select only newer jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Only count the jobs.
+    /// Only counts the jobs.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -134,19 +144,23 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
 
 /// The results of one chunk, counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct BulkAnswer {
+    /// The number of selected jobs.
     pub matched: u64,
     pub changed: u64,
-    /// Jobs that needed no change.
+    /// The number of jobs that needed no change.
     pub unchanged: u64,
     pub refused: u64,
+    /// The first 100 rejections.
     pub refusals: Vec<BulkRefusal>,
     /// For `retry`: the number of selected jobs that were skipped because they are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_on_hold: Option<u64>,
-    /// For `cancel` and its dry run: the other jobs that the cancel also ends, because they depend on these jobs.
+    /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<JobId>,
+    /// The `after` field for the next request, or null at the end.
     pub next: Option<String>,
 }
 
@@ -157,9 +171,12 @@ impl BulkAnswer {
     }
 }
 
+/// Why one job was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Refusal"))]
 pub struct BulkRefusal {
     pub id: JobId,
+    /// An error code.
     pub code: String,
     pub message: String,
 }
@@ -189,12 +206,16 @@ impl BulkResult {
     }
 }
 
-/// The response to a request that lists job IDs. It includes a result for each job.
+/// The results of a bulk action.
+///
+/// This is the response to a request that lists job IDs. It includes a result for each job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BulkAnswer"))]
 pub struct NamedAnswer {
     #[serde(flatten)]
     pub counts: BulkAnswer,
-    /// Older nodes omit this field.
+    /// Present only if the request lists job IDs: each job's `id`, `ok`, `changed`, `job` and `error`.
     #[serde(default)]
+    #[cfg_attr(test, schemars(with = "Vec<schema::Object>", transform = schema::optional))]
     pub results: Vec<BulkResult>,
 }

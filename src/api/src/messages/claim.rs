@@ -11,6 +11,8 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
     json::{
@@ -27,66 +29,98 @@ use crate::{
 /// Proxies and clients drop connections that are idle for longer.
 pub const WAIT_MS_MAX: u64 = 60_000;
 
+/// A request for jobs. Requires `queues` or `ids`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Claim"))]
 pub struct ClaimRequest {
     #[serde(deserialize_with = "object::object")]
     pub worker: WorkerRef,
+    /// Claims the highest-priority jobs in these queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<Vec<schema::QueueName>>", length(min = 1, max = 1_000)))]
     pub queues: Option<Vec<Arc<str>>>,
     /// Claims exactly these jobs. Excludes `queues`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = 1_000)))]
     pub ids: Option<Vec<JobId>>,
     /// With `ids`: takes delayed and buried jobs as well, and those of paused queues.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     pub any_state: bool,
+    /// Claims only jobs whose next op has one of these kinds. By default, commands are granted too, so list your kinds
+    /// unless the worker runs commands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = 1_000)))]
     pub kinds: Option<Vec<Arc<str>>>,
+    /// Claims only jobs in these resource groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = 1_000)))]
     pub resource_groups: Option<Vec<Arc<str>>>,
+    /// The maximum number of jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = limits::CLAIM_MAX), extend("default" = 1)))]
     pub max: Option<u32>,
+    /// How long to wait for work, in addition to raftq-timeout-ms.
     #[serde(default, deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX)))]
     pub wait_ms: u64,
+    /// How long a lease lasts without a renewal. The default is each job's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 100, max = 86_400_000)))]
     pub lease_ms: Option<u64>,
+    /// Starts the jobs immediately.
     #[serde(default, deserialize_with = "object::or_absent")]
     pub start: bool,
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub free: Option<FreeSpec>,
-    /// The named resources that are available now. Older nodes reject this field and `largest_first`.
+    /// The named resources that are available now.
+    ///
+    /// Older nodes reject this field and `largest_first`.
     #[serde(default, skip_serializing_if = "NamedResources::is_empty")]
     pub named_resources: NamedResources,
     /// Prefers jobs that use a large part of `free` over jobs that are earlier in the queue.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
     pub largest_first: bool,
-    /// How many of the `max` jobs would have to wait for a slot. Older nodes reject this field.
+    /// How many of the `max` jobs would have to wait for a slot. Requires `queues` and `start`, and no `wait_ms`.
     #[serde(default, skip_serializing_if = "is_zero", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = 0)))]
     pub prefetch: u32,
 }
 
 /// The worker that claims.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Claimer"))]
 pub struct WorkerRef {
+    /// The worker's name. `pool-N` is reserved.
+    #[cfg_attr(test, schemars(with = "schema::Name"))]
     pub id: Box<str>,
     #[serde(default, deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX)))]
     pub host: Box<str>,
     #[serde(default, deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub pid: u32,
 }
 
-/// The free resources on the worker's machine. An absent field means unlimited.
+/// The free resources on a worker's machine. Absent or null means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Free"))]
 pub struct FreeSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = 4_000_000), transform = schema::nullable))]
     pub cores: Option<Cores>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub ram_mb: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub disk_mb: Option<u64>,
+    /// Jobs that need more time are not granted.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub time_s: Option<u64>,
 }
 
@@ -177,23 +211,30 @@ impl From<command::Free> for FreeSpec {
     }
 }
 
+/// The granted jobs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClaimAnswer {
     pub jobs: Vec<ClaimedJob>,
 }
 
-/// One granted lease. If the claim named `ids`, it may also be the reason why one was not granted (`ok` is false).
+/// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Grant"))]
 pub struct ClaimedJob {
+    /// False if the job was not granted, and otherwise absent.
     #[serde(default = "yes", skip_serializing_if = "is_true")]
     pub ok: bool,
     pub job: ClaimedSummary,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub op: Option<ClaimedOp>,
+    /// The lease ID, which each call about this job requires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
+    /// The lease duration, counted from when the claim was sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
+    /// Why the job was not granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }
@@ -207,8 +248,11 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// The job as its worker receives it. The fields documented in docs/reference/worker-protocol.md are always present.
+/// A job as the worker receives it.
+///
+/// The fields documented in docs/reference/worker-protocol.md are always present.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GrantedJob"))]
 pub struct ClaimedSummary {
     pub id: JobId,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -216,24 +260,31 @@ pub struct ClaimedSummary {
     #[serde(default)]
     pub name: Option<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<i64>"))]
     pub priority: Option<Priority>,
     #[serde(default)]
     pub groups: Vec<Arc<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs: Option<NeedsSpec>,
+    /// Null if the job has no metadata.
     #[serde(default)]
     pub meta: Option<Box<RawValue>>,
+    /// The state that an earlier attempt saved, or null.
     #[serde(default)]
     pub checkpoint: Option<Box<RawValue>>,
     /// The results of the ops before this one, in order.
     #[serde(default)]
     pub results: Vec<Option<Box<RawValue>>>,
+    /// Absent if false.
     #[serde(default, skip_serializing_if = "is_false")]
     pub keep_output: bool,
     /// The variables that the command inherits. Its own `env` overrides them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Variables>"))]
     pub environment: Option<Box<RawValue>>,
+    /// Omitted if empty.
     #[serde(default, skip_serializing_if = "ResourceAmounts::is_empty")]
+    #[cfg_attr(test, schemars(with = "schema::Resources"))]
     pub resources: ResourceAmounts,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Arc<str>>,
@@ -258,13 +309,18 @@ fn is_zero(value: &u32) -> bool {
     *value == 0
 }
 
+/// The op to run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GrantedOp"))]
 pub struct ClaimedOp {
+    /// The op's position, starting at 0.
     pub index: u32,
     pub kind: Arc<str>,
+    /// As submitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<Body>,
+    /// The attempt number, starting at 1.
     pub attempts: u32,
 }

@@ -5,26 +5,30 @@ use std::time::Duration;
 use raftq_types::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// POST /v1/cluster/init
+/// The options for initializing a cluster.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Init"))]
 pub struct InitCluster {
-    /// Initializes the cluster even if it is unsecured and reachable from other machines.
+    /// Initializes the cluster even if it is externally reachable and unprotected. Otherwise, such a request is
+    /// `forbidden`.
     pub insecure: bool,
 }
 
-/// POST /v1/cluster/members. The node at `peer` reports its own id and API address.
+/// A node that joins or has a new address.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NewMember"))]
 pub struct AddMember {
+    /// The peer address, as HOST:PORT.
     pub peer: String,
-    /// The expected id. A node with another id is not added.
+    /// The expected node ID. If another node responds, the request is rejected with `conflict`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     /// The client address that the caller expects. The address that the node reports takes precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
-    /// Promotes the node to voter once it has caught up.
+    /// Promotes the node to a voter once it has caught up.
     #[serde(default)]
     pub promote: bool,
     /// The member that the new node replaces.
@@ -44,14 +48,15 @@ impl AddMember {
     }
 }
 
-/// POST /v1/cluster/transfer
+/// The options of a leadership transfer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Transfer {
-    /// If absent, the member with the smallest lag.
+    /// The ID of the new leader. The default is the member with the least lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
-    /// Do not wait for running jobs.
+    /// Interrupts running jobs immediately.
     pub now: bool,
 }
 

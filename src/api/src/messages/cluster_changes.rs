@@ -3,85 +3,95 @@
 use raftq_types::ids::{JobId, LeaseId, WallMs};
 use serde::{Deserialize, Serialize};
 
-/// The response of POST /v1/cluster/init.
+/// The initialized cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Formed"))]
 pub struct InitClusterResponse {
     /// The ID of the new cluster.
     pub cluster: String,
 }
 
-/// The response of POST /v1/cluster/members.
+/// The node that joined.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MemberAnswer"))]
 pub struct AddMemberResponse {
     pub id: u64,
-    /// Explains which output only the replaced member stored.
+    /// Why the member's output was not copied to another node, and how to preserve the output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_left: Option<String>,
 }
 
-/// The response of POST /v1/cluster/members/{id}/promote.
+/// The promoted node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PromotedMember"))]
 pub struct PromoteMemberResponse {
     pub id: u64,
     /// The member's new role, `voter`.
     pub role: String,
 }
 
-/// The response of DELETE /v1/cluster/members/{id}.
+/// A node that was removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RemovedMember"))]
 pub struct RemoveMemberResponse {
     pub id: u64,
-    /// Explains which output only the removed member stored.
+    /// Why the member's output was not copied to another node, and how to preserve the output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_left: Option<String>,
     pub removed: bool,
 }
 
-/// The response of POST /v1/cluster/transfer.
+/// The new leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Transferred"))]
 pub struct TransferResponse {
-    /// The jobs that did not finish in time. The new leader runs them again.
+    /// The jobs that were interrupted and will run again.
     pub interrupted: Vec<JobId>,
     /// The node ID of the new leader.
     pub leader: u64,
 }
 
-/// The response of POST /v1/cluster/snapshot.
+/// The index up to which the state is on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SnapshotAnswer"))]
 pub struct SnapshotResponse {
     /// The last log index that the snapshot includes.
     pub index: u64,
 }
 
-/// The response of POST /v1/cluster/backup/confirm.
+/// When the node recorded the backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConfirmedBackup"))]
 pub struct ConfirmBackupResponse {
     pub confirmed_at: WallMs,
 }
 
-/// The response of POST /v1/cluster/restore.
+/// The cluster that was formed from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Restored"))]
 pub struct RestoreResponse {
     /// The ID of the new cluster.
     pub cluster: String,
+    /// The first index of the log.
     pub index: u64,
-    /// New job IDs start after this ID.
+    /// The next job gets the ID after this ID.
     pub last_job: JobId,
     /// New lease IDs start after this ID.
     pub last_lease: LeaseId,
-    /// How many leases in the backup were revoked.
+    /// The number of leases that the restore expired.
     pub leases_ended: u64,
     /// Whether all queues are paused.
     pub paused: bool,
     /// Whether the new cluster already has a leader.
+    #[cfg_attr(test, schemars(with = "bool"))]
     pub led: Option<bool>,
     pub backup: BackupView,
 }
@@ -89,10 +99,12 @@ pub struct RestoreResponse {
 /// A summary of a backup's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backup"))]
 pub struct BackupView {
     /// The ID of the cluster that created the backup.
     pub cluster: String,
     pub index: u64,
+    /// Milliseconds since 1970.
     pub taken_at: WallMs,
     pub live_jobs: u64,
     pub ended_jobs: u64,
@@ -103,26 +115,29 @@ pub struct BackupView {
     pub bytes: u64,
 }
 
-/// The response of POST /v1/cluster/recover.
+/// The cluster that was formed from a surviving node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Recovered"))]
 pub struct RecoverResponse {
     /// The ID of the new cluster.
     pub cluster: String,
     /// The surviving node, which is the only member of the new cluster.
     pub node: u64,
+    /// The first index of the log.
     pub index: u64,
-    /// New job IDs start after this ID.
+    /// The next job gets the ID after this one.
     pub last_job: JobId,
     /// New lease IDs start after this ID.
     pub last_lease: LeaseId,
-    /// How many leases of the old cluster were revoked.
+    /// Always 0, because a recovery keeps the leases.
     pub leases_ended: u64,
     /// Whether all queues are paused.
     pub paused: bool,
     /// Whether the node is already the leader.
+    #[cfg_attr(test, schemars(with = "bool"))]
     pub led: Option<bool>,
-    /// The time of the last write that reached the node.
+    /// When the last write that the node had was proposed, in milliseconds since 1970.
     pub last_write_at: WallMs,
     pub former_members: Vec<FormerMemberView>,
 }
@@ -130,6 +145,7 @@ pub struct RecoverResponse {
 /// A member of the old cluster that a recovery left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FormerMember"))]
 pub struct FormerMemberView {
     pub id: u64,
     /// The address for clients.

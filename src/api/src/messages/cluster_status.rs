@@ -7,57 +7,76 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{job_actions::PoolView, queue_admin::NoticeView};
+#[cfg(test)]
+use crate::openapi::{schema, untyped};
 
-/// One node's view of the cluster and of itself.
+/// A node's view of the cluster. A token without the role `read` gets only the leader and the members' addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Cluster"))]
 pub struct ClusterStatus {
-    /// The cluster ID. `None` if the node belongs to no cluster.
+    /// The cluster ID, or null if the node belongs to no cluster.
     pub cluster: Option<String>,
     /// The ID of the responding node.
     pub id: u64,
-    /// `leader`, `follower`, `candidate`, `learner`, `pristine` or `stopped`.
+    /// `pristine` means that the node belongs to no cluster yet.
+    #[cfg_attr(test, schemars(extend("enum" = ["leader", "follower", "candidate", "learner", "pristine", "stopped"])))]
     pub role: String,
+    /// Increases with each election.
     pub term: u64,
     pub leader: Option<LeaderView>,
-    /// Why there is no leader, or what the leader waits for.
+    /// Why the node is not serving, and what to do.
     pub problem: Option<String>,
-    /// Warnings about the node's configuration.
+    /// Configuration and disk space problems and their remedies, one sentence each. Only the leader reports all
+    /// members.
     pub remarks: Vec<String>,
-    /// An address that other machines can reach without TLS.
+    /// An externally reachable cluster address, if the node is unprotected.
     pub insecure: Option<String>,
-    /// `None` if both ports use plaintext.
+    /// Null if the node does not use TLS.
     pub tls: Option<TlsView>,
     /// The authentication mode: `off`, `observe` or `require`.
+    #[cfg_attr(test, schemars(with = "schema::AuthMode"))]
     pub auth: Option<String>,
-    /// An address that other machines can reach without a token.
+    /// An externally reachable cluster address that requires no token.
     pub open: Option<String>,
-    /// The local users that the node admits without a token: `owner`, `group:NAME` or `everyone`. `None` if the node
-    /// has no such setting, and therefore admits everyone.
+    /// The local users that this node admits without a token: `owner`, `group:NAME` or `everyone`. Null if not set,
+    /// which admits everyone.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub local_users: Option<String>,
     /// Warnings about who can control the cluster through this node.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub notes: Vec<NoticeView>,
+    /// The index of the last applied entry.
     pub applied: u64,
+    /// The highest index that the node knows to be committed.
     pub committed: u64,
     /// The state hash at the last applied entry.
+    #[cfg_attr(test, schemars(with = "StateHashView"))]
     pub hash: Option<StateHashView>,
-    /// The state hash at the last entry at which all members stored their hash.
+    /// The state hash at the last entry at which all members recorded their hashes.
     pub mark: Option<StateHashView>,
     /// The hash of the range of rows that all members hashed last.
+    #[cfg_attr(test, schemars(with = "Option<untyped::RowsHash>", transform = schema::optional))]
     pub rows: Option<StateHashView>,
-    /// The active feature level.
+    /// The active feature level, which rises once every member supports the next level.
+    #[cfg_attr(test, schemars(with = "u32"))]
     pub feature_level: Option<u32>,
     /// The highest feature level that the node supports.
+    #[cfg_attr(test, schemars(with = "u32"))]
     pub feature_level_known: Option<u32>,
+    /// The nodes that pin the feature level, or null. Only the leader reports other nodes.
     pub feature_level_hold: Option<LevelPinView>,
-    /// The free disk space of a majority: `plenty`, `low` or `full`.
+    /// The disk space of a majority of the voters. Submissions are rejected at `low`, and finishes at `full`.
+    #[cfg_attr(test, schemars(extend("enum" = ["plenty", "low", "full", null])))]
     pub space: Option<String>,
     pub members: Vec<MemberView>,
-    /// Describes which wall clocks are skewed.
+    /// The wall clocks that are off by more than 10 s. Schedules wait while the leader's clock is off.
     pub clock_problem: Option<String>,
+    /// A voter change that is in progress.
     pub change: Option<VoterChangeView>,
     pub pool: PoolView,
-    /// The node's raftq version.
+    /// The responding node's version.
+    #[cfg_attr(test, schemars(with = "String"))]
     pub version: Option<String>,
 }
 
@@ -76,41 +95,50 @@ impl ClusterStatus {
 /// The leader and its client address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Leader"))]
 pub struct LeaderView {
     pub id: u64,
+    /// The leader's client address.
     pub api: String,
 }
 
-/// A cluster member. An optional field is `None` if the responding node does not know the value or redacts it.
+/// A node of the cluster.
+///
+/// An optional field is `None` if the responding node does not know the value or redacts it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Member"))]
 pub struct MemberView {
     pub id: u64,
-    /// The address for clients.
+    /// The leader's client address.
     pub api: String,
     /// The address for other nodes. Empty if redacted.
     pub peer: String,
     /// `voter` or `learner`.
+    #[cfg_attr(test, schemars(extend("enum" = ["voter", "learner"])))]
     pub role: String,
     pub reachable: Option<bool>,
+    /// The index of the last applied entry.
     pub applied: Option<u64>,
     /// How many log entries the member is behind the leader.
     pub lag: Option<u64>,
     pub disk_free_mb: Option<u64>,
-    /// The threshold below which the member's disk space counts as low.
+    /// Submissions are rejected while a majority of the voters has less free space.
     pub disk_low_mb: Option<u64>,
-    /// The offset of the member's wall clock. Negative if the clock is behind.
+    /// How far the member's wall clock is ahead of the majority.
     pub clock_ahead_ms: Option<i64>,
 }
 
-/// A hash of the state, or of a range of rows, at a log index.
+/// A state hash, which is equal on all members at the same index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StateHash"))]
 pub struct StateHashView {
     /// Negative if the hash is redacted.
     pub index: i64,
     /// Identifies the range of rows, in hexadecimal. `None` for a hash of the whole state.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(skip))]
     pub slice: Option<String>,
     /// The hash, in hexadecimal.
     pub value: String,
@@ -129,49 +157,62 @@ impl StateHashView {
     }
 }
 
-/// The nodes whose `feature_level_max` pins the feature level.
+/// The nodes that pin the feature level, so that a downgrade remains possible.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LevelHold"))]
 pub struct LevelPinView {
+    /// The highest level that these nodes allow.
     pub max: u32,
     pub nodes: Vec<u64>,
-    /// The level that the cluster could use without the pin, if known.
+    /// The newest level that every member supports. Null if a member has not reported, or if the node is not the
+    /// leader.
     pub possible: Option<u32>,
 }
 
-/// An unfinished change of the set of voters.
+/// A voter change. Until the change completes, every entry needs a majority of both lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "VoterChange"))]
 pub struct VoterChangeView {
     pub from: Vec<u64>,
     pub to: Vec<u64>,
-    /// The nodes that block the change.
+    /// The unreachable voters that block the change.
     pub waits_for: Vec<u64>,
 }
 
 /// A node's TLS configuration and certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Tls"))]
 pub struct TlsView {
+    /// The client port. `plain_from` covers the last hour.
     pub api: TlsPortView,
+    /// The peer port. `plain_from` covers the last 20 seconds.
     pub peer: TlsPortView,
-    /// When each certificate expires, in milliseconds since the Unix epoch.
+    /// When each certificate expires, in milliseconds since 1970: api, api-ca, peer, peer-ca.
     pub certificates_end_at: BTreeMap<String, u64>,
-    /// The certificates that need renewal. `None` for older nodes, which leave this decision to the client.
+    /// The certificates that should be renewed now.
+    ///
+    /// `None` for older nodes, which leave this decision to the client.
+    #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
     pub certificates_end_soon: Option<Vec<String>>,
-    /// The node's advertised host, if its certificate is not valid for that host.
+    /// The host name that clients use for this node, if the certificate is not valid for that name.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub host_without_certificate: Option<String>,
-    /// Whether the last attempt to load new certificates failed.
+    /// Whether the files have changed and cannot be loaded.
     pub reload_failed: bool,
 }
 
 /// The TLS state of one port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TlsPort"))]
 pub struct TlsPortView {
     /// `off`, `optional` or `require`.
+    #[cfg_attr(test, schemars(extend("enum" = ["off", "optional", "require"])))]
     pub mode: String,
-    /// The IP addresses that recently connected without TLS.
+    /// Addresses that connected without TLS while the port accepted both.
     pub plain_from: Vec<String>,
 }
 

@@ -5,9 +5,13 @@ use std::sync::Arc;
 use raftq_types::demand::Demand;
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{NeedsSpec, ResourceAmounts, to_amounts};
 
+/// Runnable jobs, grouped by resource requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DemandList", deny_unknown_fields))]
 pub struct DemandAnswer {
     /// Sorted with the highest priority first.
     pub demand: Vec<DemandView>,
@@ -18,16 +22,19 @@ pub struct DemandAnswer {
 
 /// Jobs in one queue with the same limit groups and similar resource requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Demand"))]
+#[cfg_attr(test, schemars(transform = schema::optional_fields, deny_unknown_fields))]
 pub struct DemandView {
     pub queue: Arc<str>,
     pub limits: Vec<Arc<str>>,
     /// Rounded up to whole cores, to GB of memory and disk, and to half hours.
     pub needs: NeedsSpec,
-    /// The named resources that each job requests.
+    /// The named resources that each job requests. Omitted if empty.
     #[serde(default, skip_serializing_if = "ResourceAmounts::is_empty")]
+    #[cfg_attr(test, schemars(with = "schema::Resources"))]
     pub resources: ResourceAmounts,
     pub jobs: u64,
-    /// How long the jobs would take if run sequentially.
+    /// The total run time of the jobs. A job of unknown length counts as half an hour.
     pub work_s: u64,
 }
 

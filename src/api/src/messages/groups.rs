@@ -7,15 +7,18 @@ use crate::StatusName;
 /// One page of groups, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GroupList"))]
 pub struct GroupListResponse {
     pub groups: Vec<GroupView>,
     /// The `after` parameter for the next page, or null on the last page.
     pub next: Option<String>,
 }
 
-/// The progress of a group. Times are in milliseconds since the Unix epoch.
+/// The progress of a group. The counts restart when a job is submitted after the group has had no live job for six
+/// hours.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Group"))]
 pub struct GroupView {
     pub name: String,
     pub total: u64,
@@ -24,7 +27,9 @@ pub struct GroupView {
     pub progress: f64,
     /// The estimated time remaining.
     pub eta_ms: Option<u64>,
+    /// In milliseconds since 1970.
     pub started_at: Option<u64>,
+    /// In milliseconds since 1970.
     pub last_finished_at: Option<u64>,
     /// `success`, `error` or `canceled` once the group has an outcome.
     pub outcome: Option<StatusName>,
@@ -35,6 +40,7 @@ pub struct GroupView {
 /// The members of a group by status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GroupCounts"))]
 pub struct GroupCountsView {
     pub waiting: u64,
     pub running: u64,

@@ -4,19 +4,25 @@ use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
 use super::{cluster_status::MemberView, queue_admin::NoticeView};
+#[cfg(test)]
+use crate::openapi::schema;
 
-/// The response of GET /v1/health.
+/// The cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Health"))]
 pub struct HealthResponse {
-    /// The level of the worst problem.
+    /// `critical` means that jobs are rejected or do not run, or that one more failure would cause this.
+    #[cfg_attr(test, schemars(with = "String", extend("enum" = ["ok", "warning", "critical"])))]
     pub level: HealthLevel,
-    /// A complete sentence that describes the worst problem or reports that all is well.
+    /// The most severe problem, or a statement that the cluster is healthy.
     pub text: String,
     /// The problems, most severe first.
     pub problems: Vec<HealthProblemView>,
     /// Warnings about who can control the cluster. They do not affect `level` or `text`.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub notes: Vec<NoticeView>,
+    /// As the leader sees them.
     pub members: Vec<MemberView>,
 }
 
@@ -38,17 +44,23 @@ pub enum HealthLevel {
 /// A problem that affects the cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Problem"))]
 pub struct HealthProblemView {
+    #[cfg_attr(test, schemars(with = "String", extend("enum" = ["warning", "critical"])))]
     pub level: HealthLevel,
-    /// A stable identifier for the kind of problem.
+    /// For programs: no_leader, disks_low, disks_full, member_silent, member_behind, members_change, setup, cluster,
+    /// clocks, full, nearly_full, closed, all_paused, queue_paused, no_worker, job_too_large, pool_off, commands,
+    /// buried, tokens, fault, or unknown if a check could not be performed.
     pub code: String,
     /// A complete sentence.
     pub text: String,
     /// The affected member. `queue` and `job` likewise identify an affected queue or job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
+    /// The affected queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
+    /// The affected job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<JobId>,
 }
@@ -70,16 +82,18 @@ impl HealthProblemView {
     }
 }
 
-/// The response of GET /healthz.
+/// The process is alive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Alive"))]
 pub struct LivenessResponse {
     pub ok: bool,
 }
 
-/// The response of GET /readyz. If tokens are required, an unauthenticated client learns only `ready`.
+/// Whether the node can serve requests. If tokens are required, an unauthenticated client gets only `ready`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Ready"))]
 pub struct ReadinessResponse {
     /// The leader's node ID.
     pub leader: Option<u64>,

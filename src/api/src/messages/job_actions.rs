@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+#[cfg(test)]
+use raftq_types::limits;
 use raftq_types::{
     applied,
     command::{CancelHow, Command},
@@ -13,18 +15,24 @@ use raftq_types::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+#[cfg(test)]
+use crate::openapi::{schema, untyped};
 use crate::{
     json::number::{Priority, float_to_integer},
     spec::Depends,
 };
 
-/// A cancel request. `kill` also cancels a running op. `after_op` lets the running op finish and cancels the rest.
+/// The options of a cancel.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Cancel"))]
 pub struct CancelRequest {
+    /// Stops a running command.
     pub kill: bool,
+    /// Lets the running op finish first.
     pub after_op: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub reason: Option<Box<str>>,
 }
 
@@ -39,38 +47,48 @@ impl CancelRequest {
     }
 }
 
+/// A new priority.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetPriority"))]
 pub struct PriorityRequest {
     pub priority: Priority,
 }
 
+/// Why a job is put on hold.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Bury"))]
 pub struct BuryRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub reason: Option<Box<str>>,
 }
 
-/// Runs a job again as a new one.
+/// The dependencies of the copy. The body is optional.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Rerun"))]
 pub struct RerunRequest {
     /// What the new job waits for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(length(max = limits::DEPENDS_MAX)))]
     pub depends: Vec<Depends>,
 }
 
-/// A request without fields: kick, archive, delete of one job.
+/// No fields. The body is optional.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(extend("properties" = {})))]
 pub struct Nothing {}
 
 /// The response to an action on one job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<untyped::Dependents>))]
 pub struct JobAnswer {
     pub job: JobBrief,
-    /// False if nothing had to be changed: a second kick, a second archive.
+    /// False if there was nothing to do.
     pub changed: bool,
 }
 
@@ -84,7 +102,12 @@ pub struct CancelResponse {
     pub dependents: Vec<JobId>,
 }
 
+#[cfg(test)]
+schema::same_as!(CancelResponse, JobAnswer);
+
+/// A job's status after a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JobBrief {
     pub id: JobId,
     pub status: StatusName,
@@ -101,6 +124,13 @@ impl From<applied::JobBrief> for JobAnswer {
 /// A status, serialized as its public name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatusName(pub Status);
+
+#[cfg(test)]
+schema::implement!(StatusName as "Status", |_| serde_json::json!({
+    "description": "The status of a job. The last three are final.",
+    "type": "string",
+    "enum": Status::ALL.map(Status::name),
+}));
 
 /// The status with this name.
 pub fn parse_status(name: &str) -> Option<Status> {
@@ -138,14 +168,19 @@ impl<'de> Deserialize<'de> for StatusName {
     }
 }
 
-/// `{"age_s": n}` or `{"all": true}`; a bounded chunk for each call.
+/// The finished jobs to archive: by age, or all.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Archive"))]
 pub struct ArchiveRequest {
+    /// The minimum time since the job finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_s: Option<ArchiveAge>,
+    /// Archives all finished jobs, regardless of age.
     pub all: bool,
+    /// The maximum number of jobs to archive.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = limits::AUTOARCHIVE_CHUNK), extend("default" = 1_000)))]
     pub limit: Option<u32>,
     /// The `next` cursor from the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -158,6 +193,11 @@ pub enum ArchiveAge {
     Seconds(u64),
     All,
 }
+
+#[cfg(test)]
+schema::implement!(ArchiveAge, |_| serde_json::json!({
+    "oneOf": [{ "type": "integer", "format": "int64", "minimum": 0 }, { "const": "all" }],
+}));
 
 impl Serialize for ArchiveAge {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -228,11 +268,14 @@ fn parse_archive_cursor(text: &str) -> Result<(WallMs, JobId), Refusal> {
     Ok((WallMs(at), JobId(id)))
 }
 
+/// How many jobs were archived.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ArchiveAnswer {
     pub archived: u64,
-    /// Jobs that match and are not archived yet.
+    /// The number of jobs that remain to be archived.
     pub left: u64,
+    /// The `after` field for the next request, until `left` is 0.
     pub next: Option<Box<str>>,
 }
 
@@ -242,19 +285,26 @@ impl ArchiveAnswer {
     }
 }
 
+/// Closes or opens submissions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetDrain"))]
 pub struct DrainRequest {
     pub drained: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub reason: Option<Box<str>>,
 }
 
+/// Whether submissions are closed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Drain"))]
 pub struct DrainView {
     pub drained: bool,
     pub reason: Option<Box<str>>,
+    /// Who closed or opened them last.
     pub by: Option<Box<str>>,
+    /// Milliseconds since 1970.
     pub since: Option<WallMs>,
 }
 
@@ -269,22 +319,32 @@ impl From<&settings::Drain> for DrainView {
     }
 }
 
+/// Changes to the pool. An absent field leaves the setting unchanged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetPool"))]
 pub struct PoolRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active: Option<bool>,
+    /// The number of jobs that run concurrently.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::POOL_SIZE_MAX)))]
     pub size: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<Vec<schema::QueueName>>", length(max = 1_000)))]
     pub queues: Option<Vec<Arc<str>>>,
 }
 
+/// The built-in pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Pool"))]
 pub struct PoolView {
+    /// Whether the pool claims jobs.
     pub active: bool,
+    /// The number of jobs that the pool runs concurrently.
     pub size: u32,
     pub queues: Vec<Arc<str>>,
+    /// How long a leader can be unreachable before the next leader reruns the pool's jobs.
     pub timeout_ms: u64,
     /// How many jobs the pool runs now.
     #[serde(default)]
@@ -309,16 +369,23 @@ pub struct QueueRequest {
     pub paused: bool,
 }
 
-/// Extends [`QueueRequest`] with a timed pause and fairness. Nodes before feature level 4 accept only `QueueRequest`.
+/// Changes to a queue's settings. At least one field is required.
+///
+/// Nodes before feature level 4 accept only [`QueueRequest`].
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetQueue", extend("required" = [])))]
 pub struct PauseRequest {
     /// Optional if `for_ms` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
+    /// The pause expires after this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = limits::DELAY_MS_MAX)))]
     pub for_ms: Option<u64>,
-    /// Whether the queue's tenants take turns. `paused` is optional if this field is set. Requires feature level 11.
+    /// Whether the queue's tenants take turns within each priority. Cannot be set for `*`.
+    ///
+    /// Requires feature level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fair: Option<bool>,
 }
@@ -345,8 +412,9 @@ impl PauseRequest {
     }
 }
 
-/// GET /v1/queues
+/// All queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueueList {
     /// Whether the global pause is in effect.
     pub paused: bool,
@@ -354,27 +422,32 @@ pub struct QueueList {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMs>,
     pub queues: Vec<QueueView>,
-    /// The combined totals of evicted queues and of queues beyond the number that is tracked individually.
+    /// The combined totals of removed queues and of queues beyond the number that is tracked individually. Omitted if
+    /// there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_totals: Option<Ends>,
 }
 
 /// A queue that has live or finished jobs, or is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Queue"))]
 pub struct QueueView {
     pub name: Arc<str>,
     pub paused: bool,
     /// When the pause expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMs>,
-    /// Whether the queue's tenants take turns.
+    /// Whether the queue's tenants take turns within each priority.
     #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub fair: bool,
     /// Live jobs by status.
+    #[cfg_attr(test, schemars(with = "schema::Counts"))]
     pub counts: BTreeMap<Box<str>, u64>,
     /// The number of buried jobs that did not fail: a user put them on hold, or no worker has the resources they
     /// request.
     #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub aside: u64,
     /// Jobs that have finished since the cluster was initialized.
     #[serde(default)]

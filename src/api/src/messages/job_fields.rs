@@ -13,6 +13,8 @@ use super::{
     job_record::{BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson, null_as_default},
     job_status::{JobStatus, MaybeKnown},
 };
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{ResourceAmounts, WaitReasonView, json::suggest::near};
 
 /// The data that a field is made from, in addition to the job itself.
@@ -32,17 +34,23 @@ pub enum Source {
 
 /// Each entry is `name: DecodedType = Variant from Source`, followed by `summary` if listings show it by default.
 macro_rules! fields {
-    ($($(#[doc = $doc:literal])+ $name:ident: $type:ty = $variant:ident from $source:ident $(, $summary:ident)?;)*) => {
+    ($(
+        $(#[doc = $doc:literal])+
+        $(#[schemars $schema:tt])?
+        $name:ident: $type:ty = $variant:ident from $source:ident $(, $summary:ident)?;
+    )*) => {
         /// A job with the requested fields. Times are milliseconds since 1970.
         ///
         /// A field has its default value if the request did not select it, the caller cannot read it, or the node is
         /// too old to have it. Unknown fields are ignored.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default)]
+        #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Job", transform = schema::optional_fields))]
         pub struct JobRecord {
             $(
                 $(#[doc = $doc])+
                 #[serde(deserialize_with = "null_as_default")]
+                $(#[cfg_attr(test, schemars $schema)])?
                 pub $name: $type,
             )*
             /// The number of similar jobs. Present only with the `similar` parameter.
@@ -102,27 +110,33 @@ fields! {
     /// The resource requests as submitted.
     needs: Option<NeedsRecord> = Needs from Spec;
     /// The resource requests in effect: as submitted, learned, or raised after a failure.
+    #[schemars(with = "NeedsRecord")]
     effective_needs: Option<NeedsRecord> = EffectiveNeeds from Job;
     /// How the submitted requests combine with the learned usage.
+    #[schemars(with = "schema::NeedsOverride")]
     needs_override: u8 = NeedsOverride from Job;
     /// How long a lease lasts without a renewal.
     lease_ms: u64 = LeaseMs from Job;
     /// What happens to the job when an op fails permanently.
+    #[schemars(with = "MaybeKnown<OnFailure>")]
     on_failure: Option<MaybeKnown<OnFailure>> = OnFailure from Job;
     /// The command to run if the job fails permanently. Null means the cluster's command, and an empty string means
     /// none.
     on_failure_run: Option<String> = OnFailureRun from Job;
     /// Whether the job runs again if the worker is lost.
+    #[schemars(with = "bool")]
     rerun_on_loss: Option<bool> = RerunOnLoss from Job;
     /// The number of retries after failures.
     retries: u32 = Retries from Job;
     /// The maximum number of lost attempts.
     lost_limit: u32 = LostLimit from Job;
     /// The delay between retries.
+    #[schemars(with = "BackoffRecord")]
     backoff: Option<BackoffRecord> = Backoff from Job;
     /// A failed attempt that ran longer than this is not retried.
     no_retry_after_ms: Option<u64> = NoRetryAfterMs from Job;
     /// The submitter's metadata.
+    #[schemars(with = "Option<schema::Object>")]
     meta: UserJson = Meta from Spec;
     /// A comment for people.
     comment: Option<String> = Comment from Spec;
@@ -151,6 +165,7 @@ fields! {
     /// The worker that holds the job.
     worker: Option<String> = Worker from Job, summary;
     /// When the job was submitted.
+    #[schemars(with = "u64")]
     received_at: Option<u64> = ReceivedAt from Job, summary;
     /// When the job first started.
     started_at: Option<u64> = StartedAt from Job, summary;
@@ -163,6 +178,7 @@ fields! {
     /// Null until the job has finished.
     ended_at: Option<u64> = EndedAt from Job, summary;
     /// When the job last changed.
+    #[schemars(with = "u64")]
     changed_at: Option<u64> = ChangedAt from Job;
     /// Whether the job is hidden from the default list.
     archived: bool = Archived from Job, summary;
@@ -191,6 +207,7 @@ fields! {
     /// The party on whose behalf the job runs.
     tenant: Option<String> = Tenant from Job;
     /// The named resources that the job requests.
+    #[schemars(with = "schema::Resources")]
     resources: ResourceAmounts = Resources from Job;
     /// The number of failed jobs in one of the job's groups that puts this job on hold.
     max_fails: Option<u32> = MaxFails from Job;

@@ -8,11 +8,14 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{job_fields::JobRecord, job_status::JobStatus};
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{Body, Cores, Depends, inferred_facts};
 
 /// One step of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "JobOp"))]
 pub struct OpRecord {
     /// The op's position, starting at 0.
     pub index: u32,
@@ -25,6 +28,7 @@ pub struct OpRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<Body>,
     /// The jobs that must finish first.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub depends: Vec<Depends>,
     /// Lower numbers run first.
     pub priority: i64,
@@ -51,15 +55,19 @@ pub struct OpRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
     /// Null if the worker reported no host.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub host: Option<String>,
     /// The command's process ID once known, otherwise the worker's. Null if not reported.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub pid: Option<u32>,
     /// When the worker claimed the job or last renewed the lease. Absent if the leader's pool holds the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heard_at: Option<u64>,
     /// The signal that terminated the last attempt.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub signal: Option<i32>,
     /// Whether the last attempt started a process. Null if unknown.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub process_started: Option<bool>,
     /// The last 10 attempts, oldest first.
     pub history: Vec<AttemptRecord>,
@@ -68,6 +76,7 @@ pub struct OpRecord {
 /// One run of an op.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Attempt"))]
 pub struct AttemptRecord {
     /// The attempt number, starting at 1.
     pub attempt: u32,
@@ -102,14 +111,17 @@ pub struct AttemptRecord {
     /// The shell that ran the command.
     pub shell: Option<String>,
     /// The signal that terminated the attempt.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub signal: Option<i32>,
     /// Whether the attempt started a process. Null if unknown.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub process_started: Option<bool>,
 }
 
 /// A job that another job waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Blocker"))]
 pub struct BlockerRecord {
     /// The job ID.
     pub id: JobId,
@@ -117,15 +129,16 @@ pub struct BlockerRecord {
     pub status: Option<JobStatus>,
 }
 
-/// A reason given for submitting, holding or canceling a job.
+/// A reason that a user gave for an action on a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Reason"))]
 pub struct ReasonRecord {
-    /// Who gave the reason.
+    /// `submit`, or the user who gave the reason.
     pub source: String,
     /// The reason.
     pub text: String,
-    /// When the reason was given.
+    /// Milliseconds since 1970.
     pub at_ms: u64,
 }
 
@@ -143,6 +156,9 @@ pub struct NeedsRecord {
     pub time_s: u64,
 }
 
+#[cfg(test)]
+schema::same_as!(NeedsRecord, crate::NeedsSpec);
+
 /// The delay between a job's retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -153,10 +169,16 @@ pub struct BackoffRecord {
     pub cap_ms: u64,
 }
 
+#[cfg(test)]
+schema::same_as!(BackoffRecord, crate::Backoff);
+
 /// A user's JSON as unparsed text, which preserves large numbers and the order of keys. `None` means null or absent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UserJson(pub Option<Box<RawValue>>);
+
+#[cfg(test)]
+schema::same_as!(UserJson, Value);
 
 impl JobRecord {
     /// Returns the last attempt that actually ran. Requires the field `ops`.

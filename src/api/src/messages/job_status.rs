@@ -6,6 +6,8 @@ use raftq_types::job::Status;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::job_actions::{StatusName, parse_status};
+#[cfg(test)]
+use crate::openapi::schema;
 
 /// The status of a job or an op (docs/reference/jobs.md).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,12 +36,30 @@ pub enum JobStatus {
     Unknown(String),
 }
 
+#[cfg(test)]
+schema::same_as!(JobStatus, StatusName);
+
 /// A value of the enumeration `T`, or the name of a value that a later release added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum MaybeKnown<T> {
     Known(T),
     Unknown(String),
+}
+
+#[cfg(test)]
+impl<T: schemars::JsonSchema> schemars::JsonSchema for MaybeKnown<T> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn schema_id() -> std::borrow::Cow<'static, str> {
+        T::schema_id()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        T::json_schema(generator)
+    }
 }
 
 impl JobStatus {

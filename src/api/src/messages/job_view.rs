@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::job_record::null_as_default;
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{ResourceAmounts, WaitReasonView, inferred_facts};
 
 /// The commonly used fields of a job. Prefer [`JobRecord`](crate::JobRecord), which has all fields.
@@ -133,32 +135,47 @@ pub struct BlockerView {
     pub status: Option<String>,
 }
 
-/// The response of `GET /v1/jobs/{id}/why`.
+#[cfg(test)]
+schema::same_as!(BlockerView, super::job_record::BlockerRecord);
+
+/// Why a job is not running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Why"))]
 pub struct WhyResponse {
+    /// The jobs that this job waits for.
     pub blocked_by: Vec<BlockerView>,
     pub id: u64,
-    /// When a delayed job is due.
+    /// When a delayed job will be queued.
     pub ready_at: Option<u64>,
+    #[cfg_attr(test, schemars(with = "crate::StatusName"))]
     pub status: String,
     pub version: u64,
-    /// The reasons in the wording that released clients match, most important first.
+    /// The reasons in the wording of earlier releases. Prefer `wait_reasons` and `explanation`.
     pub why: Vec<String>,
-    /// The obstacles, the last failure and a hint, for people. Older nodes send only `why`.
+    /// The obstacles, the last failure and a hint, for people.
+    ///
+    /// Older nodes send only `why`.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub explanation: Vec<String>,
+    /// Why the job is not running.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub wait_reasons: Vec<WaitReasonView>,
     /// The jobs at the ends of the dependency chains that this job waits for.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub root_causes: Vec<RootCauseView>,
 }
 
 /// A job that another job waits for, directly or indirectly, and that does not itself wait for a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RootCause"))]
 pub struct RootCauseView {
     pub id: u64,
+    #[cfg_attr(test, schemars(with = "crate::StatusName"))]
     pub status: String,
     pub suspended: Option<Suspension>,
+    /// Why the job is not running.
     pub wait_reasons: Vec<WaitReasonView>,
 }
 

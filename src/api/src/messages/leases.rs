@@ -1,6 +1,6 @@
 //! Lease operations: start, touch, finish, release and bury. One request can carry many.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use raftq_types::{
     applied::LeaseState,
@@ -12,18 +12,19 @@ use raftq_types::{
     limits,
     refusal::Refusal,
 };
-use serde::{Deserialize, Serialize, de::IgnoredAny};
-use serde_json::value::{RawValue, to_raw_value};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::{
     claim::{ClaimRequest, ClaimedJob},
     submit::decode_spec,
 };
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
     inferred_facts,
     json::{
-        decode::decode,
         lossy_text,
         number::Priority,
         object,
@@ -31,91 +32,135 @@ use crate::{
     },
 };
 
+/// Calls about jobs that a worker holds, and an optional claim for the next jobs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Leases"))]
 pub struct LeasesRequest {
+    /// Each item is applied or rejected individually. If all items are invalid, the request is rejected.
     #[serde(default, deserialize_with = "object::short_list_of_objects")]
+    #[cfg_attr(test, schemars(length(max = limits::JOBS_PER_REQUEST_MAX)))]
     pub items: Vec<LeaseItem>,
     /// A claim that is applied in the same log entry, after the items: a worker finishes one job and gets the next.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub claim: Option<ClaimRequest>,
 }
 
-/// One call. The struct is flat because serde's tagged enums would copy every value first. [`LeaseItem::into_call`]
-/// checks which fields belong to the verb.
+/// One call. The accepted fields depend on `do`.
+///
+/// The struct is flat because serde's tagged enums would copy every value first. [`LeaseItem::into_call`] checks which
+/// fields belong to the verb.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LeaseItem {
     pub job: JobId,
+    /// The lease ID from the claim.
     pub lease: LeaseId,
-    /// `start`, `touch`, `finish`, `release`, `bury`.
+    /// The action: `start` when the work begins, `touch` while the work continues, and one of the others at the end.
     #[serde(rename = "do")]
+    #[cfg_attr(test, schemars(extend("enum" = ["start", "touch", "finish", "release", "bury"])))]
     pub verb: Box<str>,
+    /// For start. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
     pub host: Option<Box<str>>,
+    /// For start: the command's process ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub pid: Option<u32>,
+    /// For touch and finish: lines for the job's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::list_or_absent")]
     pub log: Vec<LogEntry>,
+    /// For touch and finish. An increasing number prevents duplicate lines when a call is retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_seq: Option<u64>,
+    /// For touch: any JSON value of at most 4 KiB, shown while the job runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Box<RawValue>>,
+    /// For touch: any JSON value for the next attempt, of at most 256 KiB before base64 encoding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<RawValue>>,
-    /// The tail of the command's output so far. The leader serves it while the command runs, but does not replicate it.
+    /// For touch: the latest output, which is shown while the job runs but is not stored.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     pub output: Option<OutputTail>,
-    /// `success` or `failure`.
+    /// For finish: `success` or `failure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("enum" = ["success", "failure"])))]
     pub outcome: Option<Box<str>>,
+    /// For a success: any JSON value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
+    /// For a success: jobs to submit in the same log entry. The result lists these jobs.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(with = "Vec<crate::Spec>", length(max = limits::JOBS_PER_REQUEST_MAX)))]
     pub jobs: Vec<Box<RawValue>>,
+    /// For a success: rejects the finish if any of `jobs` is rejected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub atomic_children: bool,
-    /// On success, deletes the job if this call finishes it.
+    /// For a success: deletes the job in the same step, unless another op remains.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub remove: bool,
+    /// For a failure: the cause, as a word. Optional with a nonzero `exit_code` or a `signal`. Longer text is
+    /// truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
     pub fail_reason: Option<Box<str>>,
+    /// For a failure: false if a retry cannot help.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
+    /// For a failure or a release: the delay before the next attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub delay_ms: Option<u64>,
     /// With a release or bury: the job's new priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<Priority>,
+    /// For finish: the error message. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
     pub error: Option<Box<str>>,
+    /// For finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// For finish: the end of standard output. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::OUTPUT_BYTES_MAX), transform = schema::truncated))]
     pub stdout: Option<Box<str>>,
+    /// For finish: the end of standard error. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::OUTPUT_BYTES_MAX), transform = schema::truncated))]
     pub stderr: Option<Box<str>>,
+    /// For finish: the run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = schema::NUMBER_MAX)))]
     pub wall_ms: Option<u64>,
+    /// For finish: the CPU time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = schema::NUMBER_MAX)))]
     pub cpu_ms: Option<u64>,
+    /// For finish: the peak memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = schema::NUMBER_MAX)))]
     pub peak_ram_mb: Option<u64>,
-    /// The shell that ran the command, if there was one.
+    /// For finish: the shell that ran the command. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
     pub shell: Option<Box<str>>,
+    /// For release and bury. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
     pub reason: Option<Box<str>>,
-    /// The signal that terminated the process.
+    /// For finish: the signal that terminated the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// `false` if the attempt failed before any of the work ran.
+    /// For finish: false if the attempt failed before any of the work ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process_started: Option<bool>,
-    /// Whether the attempt failed while the worker's scratch disk was full.
+    /// For finish: whether the attempt failed while the worker's scratch disk was full.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub disk_full: bool,
-    /// Whether the attempt was interrupted because the worker's lifetime ended.
+    /// For finish: whether the attempt was interrupted because the worker's lifetime ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub worker_expired: bool,
     /// With a release or a failure: also delays the other jobs of a limit group.
@@ -126,19 +171,27 @@ pub struct LeaseItem {
 /// Blocks a limit group, for example after an HTTP 429 response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DelayLimit {
-    /// One of the job's limit groups. `None` delays all of them.
+    /// One of the job's limit groups. The default is all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<Arc<str>>,
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub delay_ms: u64,
 }
 
+/// A line for a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LogEntry {
+    /// Longer text is truncated.
     #[serde(rename = "type", default = "message", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
     pub kind: Box<str>,
+    /// Longer text is truncated.
     #[serde(deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::LOG_LINE_BYTES_MAX), transform = schema::truncated))]
     pub text: Box<str>,
 }
 
@@ -221,6 +274,7 @@ fn entries(log: Vec<(Box<str>, Box<str>)>) -> Vec<LogEntry> {
 /// The tail of standard output, or of both streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, deny_unknown_fields))]
 pub enum OutputTail {
     Stdout(String),
     Both {
@@ -229,112 +283,6 @@ pub enum OutputTail {
         #[serde(default)]
         stderr: String,
     },
-}
-
-/// A decoded call.
-#[derive(Debug)]
-pub struct LeaseCalls {
-    /// An item that failed to decode is replaced by an empty placeholder.
-    pub items: Vec<LeaseItem>,
-    pub claim: Option<ClaimRequest>,
-    unread: BTreeMap<usize, Refusal>,
-}
-
-impl LeaseCalls {
-    /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
-    /// valid.
-    pub fn apart(self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
-        let (mut right, mut wrong) = (Vec::new(), self.unread);
-        for (at, item) in self.items.into_iter().enumerate() {
-            if wrong.contains_key(&at) {
-                continue;
-            }
-            match item.into_call() {
-                Ok(item) => right.push(item),
-                Err(refusal) => drop(wrong.insert(at, refusal)),
-            }
-        }
-        if right.is_empty()
-            && let Some((at, refusal)) = wrong.pop_first()
-        {
-            return Err(refusal.within(&format!("items[{at}]")));
-        }
-        Ok((right, wrong))
-    }
-}
-
-/// A request with unparsed items, so that each item can be rejected individually.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RawLeasesRequest<'a> {
-    #[serde(borrow, deserialize_with = "object::short_list")]
-    items: Vec<&'a RawValue>,
-    #[serde(default, deserialize_with = "object::optional")]
-    claim: Option<ClaimRequest>,
-}
-
-/// Decodes a lease request. If there are several items, a malformed item is rejected individually. Any other error
-/// applies to the entire request.
-pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
-    let mut calls = match decode::<LeasesRequest>(body) {
-        Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, unread: BTreeMap::new() },
-        Err(refusal) => match serde_json::from_slice::<RawLeasesRequest<'_>>(body) {
-            Ok(unread) if unread.items.len() > 1 => decode_items(unread),
-            _ => return Err(refusal),
-        },
-    };
-    mark_empty_job_lists(&mut calls.items, body);
-    Ok(calls)
-}
-
-fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> LeaseCalls {
-    let mut unread = BTreeMap::new();
-    let read = items.into_iter().enumerate().map(|(at, item)| {
-        decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
-            unread.insert(at, refusal);
-            LeaseItem::default()
-        })
-    });
-    let items = read.collect();
-    LeaseCalls { items, claim, unread }
-}
-
-/// Which items have a list of submitted jobs, even an empty one.
-#[derive(Deserialize)]
-struct JobListsProbe {
-    items: Vec<JobListProbe>,
-}
-
-#[derive(Deserialize)]
-struct JobListProbe {
-    #[serde(default)]
-    jobs: Option<Vec<IgnoredAny>>,
-}
-
-/// Adds an explicitly empty `jobs` list to the result of a successful op. Results list the submitted jobs, and readers
-/// rely on the field even if the list is empty.
-fn mark_empty_job_lists(items: &mut [LeaseItem], body: &[u8]) {
-    // Few requests submit jobs, so avoid parsing the rest twice.
-    if !std::str::from_utf8(body).is_ok_and(|text| text.contains("\"jobs\"")) {
-        return;
-    }
-    let Ok(JobListsProbe { items: brought }) = serde_json::from_slice(body) else { return };
-    for (item, brought) in items.iter_mut().zip(brought) {
-        if item.outcome.as_deref() == Some("success") && brought.jobs.is_some_and(|jobs| jobs.is_empty()) {
-            item.result = Some(with_empty_job_list(item.result.take()));
-        }
-    }
-}
-
-/// Adds an empty `jobs` list to the result. A result that is not an object is first wrapped in a `result` field.
-fn with_empty_job_list(result: Option<Box<RawValue>>) -> Box<RawValue> {
-    let none = to_raw_value(&[(); 0]).expect("an empty list is JSON");
-    let mut fields: BTreeMap<String, Box<RawValue>> = match &result {
-        None => BTreeMap::new(),
-        Some(text) => serde_json::from_str(text.get()).unwrap_or_else(|_| [("result".to_owned(), text.clone())].into()),
-    };
-    fields.insert("jobs".to_owned(), none);
-    to_raw_value(&fields).expect("JSON texts make an object")
 }
 
 impl LeasesRequest {
@@ -511,22 +459,31 @@ fn lines(log: Vec<LogEntry>) -> Vec<(Box<str>, Box<str>)> {
     log.into_iter().map(|line| (line.kind, line.text)).collect()
 }
 
+/// The results of lease calls.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LeasesAnswer {
+    /// One result per item, in order.
     pub results: Vec<LeaseResult>,
     /// The jobs that the claim was granted, if the request had a claim.
     #[serde(default)]
     pub jobs: Vec<ClaimedJob>,
 }
 
+/// The result of one call.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LeaseResult {
+    /// Whether the call was accepted. Otherwise, `error` has the cause.
     pub ok: bool,
-    /// `none`, `term`, `kill`.
+    /// Whether the job is being canceled, and whether the worker can stop the job gracefully.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("enum" = ["none", "term", "kill"])))]
     pub cancel: Option<Box<str>>,
+    /// The remaining lease duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
+    /// Why the job was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }

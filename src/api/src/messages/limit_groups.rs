@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+#[cfg(test)]
+use raftq_types::limits;
 use raftq_types::{
     command::{Command, LimitChange},
     ids::WallMs,
@@ -12,31 +14,44 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 
 use super::settings::given;
+#[cfg(test)]
+use crate::openapi::schema;
 
-/// The body of `PUT /v1/limits/{name}`. An absent field leaves its setting unchanged, and `null` removes the setting.
+/// Changes to a limit group. At least one field is required, and an absent field leaves its setting unchanged.
+///
 /// Nodes before feature level 11 accept only `max` ([`crate::LimitRequest`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[allow(clippy::option_option, reason = "absent leaves a setting unchanged, and null removes the setting")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetLimit", extend("required" = [])))]
 pub struct EditLimitRequest {
+    /// The concurrency limit. Null removes the limit.
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = u32::MAX), transform = schema::nullable))]
     pub max: Option<Option<u32>>,
-    /// For example, `100/m`.
+    /// COUNT/PERIOD, such as `5/s`, `100/m` or `20/10s`. Null removes the rate.
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub rate: Option<Option<String>>,
     /// Blocks the group for this long. 0 ends a delay.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub delay_ms: Option<u64>,
 }
 
-/// A limit group. Extends [`crate::LimitView`] with the group's rate.
+/// A limit group.
+///
+/// Extends [`crate::LimitView`] with the group's rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Limit"))]
 pub struct LimitGroupView {
     pub name: Arc<str>,
-    /// Null if any number of jobs can run concurrently.
+    /// The concurrency limit. Null means unlimited.
     pub max: Option<u32>,
+    /// The number of running jobs in the group.
     pub running: u32,
+    /// For example, `100/m`. Omitted if the group has no rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<String>,
     /// When the rate or a delay next allows a claim. Omitted unless the group is blocked.
@@ -44,9 +59,10 @@ pub struct LimitGroupView {
     pub blocked_until: Option<WallMs>,
 }
 
-/// The response of `GET /v1/limits`.
+/// All limit groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LimitList"))]
 pub struct LimitListResponse {
     pub limits: Vec<LimitGroupView>,
 }

@@ -3,11 +3,15 @@
 use raftq_types::{ids::WallMs, job::LogLine};
 use serde::{Deserialize, Serialize};
 
+/// A line of a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LogLine"))]
 pub struct LogDoc {
     /// The line's number within the whole job, from 1.
     pub serial: u64,
+    /// The op that was running.
     pub op: u32,
+    /// Milliseconds since 1970.
     pub at: WallMs,
     #[serde(rename = "type")]
     pub kind: Box<str>,

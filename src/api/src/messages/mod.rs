@@ -18,6 +18,7 @@ pub mod job_fields;
 pub mod job_record;
 pub mod job_status;
 pub mod job_view;
+pub mod lease_calls;
 pub mod leases;
 pub mod limit_groups;
 pub mod log;

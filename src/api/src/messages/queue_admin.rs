@@ -3,33 +3,42 @@
 use raftq_types::ids::WallMs;
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
+use crate::openapi::{schema, untyped};
 use crate::{PolicyView, ScheduleView};
 
-/// The response of `PUT /v1/queues/{name}`.
+/// A queue's settings after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(clippy::option_option, reason = "the response distinguishes an omitted end from null")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "QueuePause"))]
 pub struct PauseResponse {
     pub name: String,
     pub paused: bool,
-    /// When the pause ends. Omitted unless the request had a duration, and null if the pause has no end.
+    /// When the pause expires. Absent unless the request had a duration.
+    ///
+    /// The inner `None` means that the pause has no end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Option<WallMs>>,
-    /// Omitted unless the request set the field.
+    /// Present only if the request set this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fair: Option<bool>,
 }
 
-/// The response of resetting a queue's counters or a resource group's measurements.
+/// The name whose statistics were removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Forgotten"))]
 pub struct ResetResponse {
     pub forgotten: bool,
     pub name: String,
 }
 
-/// The response of `GET /v1/schedules`. Clients that need only the due times use [`ScheduleDueView`] for `S`.
+/// All schedules.
+///
+/// Clients that need only the due times use [`ScheduleDueView`] for `S`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScheduleList"))]
 pub struct ScheduleListResponse<S = ScheduleView> {
     pub schedules: Vec<S>,
 }
@@ -43,28 +52,39 @@ pub struct ScheduleDueView {
     pub next_at: Option<u64>,
 }
 
-/// The response of `DELETE /v1/schedules/{name}`.
+/// A schedule that was removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RemovedSchedule"))]
 pub struct ScheduleRemovedResponse {
     pub name: String,
     pub removed: bool,
 }
 
-/// The response of `PUT /v1/policy`.
+/// The cluster policy after a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangedPolicy", deny_unknown_fields))]
+#[cfg_attr(test, schemars(transform = schema::without_required))]
 pub struct PolicyResponse {
     #[serde(flatten)]
+    #[cfg_attr(test, schemars(with = "crate::PolicyRequest"))]
     pub policy: PolicyView,
+    /// Present if the change had an effect that the request did not ask for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<untyped::PolicyNotice>"))]
     pub notice: Option<NoticeView>,
 }
 
-/// A message that accompanies a response, such as an effect of a change that the client did not request.
+/// A warning about who can control the cluster.
+///
+/// A response also uses this type to report an effect of a change that the client did not request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SecurityNote"))]
 pub struct NoticeView {
+    /// `open_to_local_users` or `tokens_without_peer_tls`.
     pub code: String,
+    /// The risk and its remedy.
     pub message: String,
 }
 

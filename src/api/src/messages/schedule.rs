@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+#[cfg(test)]
+use raftq_types::limits;
 use raftq_types::{
     command,
     ids::{Index, JobId, WallMs},
@@ -12,32 +14,45 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 
 use super::submit::encode_environment;
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{error::ErrorBody, json::object, spec::Spec};
 
 /// The default time zone of a cron expression.
 const TIME_ZONE_DEFAULT: &str = "UTC";
 
-/// PUT /v1/schedules/{name}: the whole definition, with either `cron` or `every_ms`.
+/// The full definition of a schedule. Requires `cron` or `every_ms`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScheduleEntry"))]
+#[cfg_attr(test, schemars(extend("required" = ["spec"])))]
 pub struct ScheduleRequest {
+    /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
+    /// @monthly, @yearly.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = 200)))]
     pub cron: Option<Box<str>>,
+    /// The IANA time zone of `cron`. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Name>"))]
     pub time_zone: Option<Box<str>>,
+    /// The interval between occurrences, instead of `cron`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = limits::SCHEDULE_EVERY_MS_MIN, max = limits::DELAY_MS_MAX)))]
     pub every_ms: Option<u64>,
     #[serde(deserialize_with = "object::or_absent")]
     pub missed: Missed,
     #[serde(deserialize_with = "object::or_absent")]
     pub overlap: Overlap,
-    /// If absent, an existing schedule stays as it is, and a new one is not paused.
+    /// If absent, an existing schedule keeps the setting, and a new schedule is not paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
-    /// Rejects the definition if a schedule with this name exists.
+    /// Rejects the request with `conflict` if the schedule exists.
     #[serde(deserialize_with = "object::or_absent")]
     pub if_absent: bool,
+    /// The job to submit at each occurrence.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
+    #[cfg_attr(test, schemars(with = "Spec"))]
     pub spec: Option<Box<Spec>>,
 }
 
@@ -87,60 +102,79 @@ impl ScheduleRequest {
     }
 }
 
-/// One schedule.
+/// A schedule. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule"))]
 pub struct ScheduleView {
     pub name: Arc<str>,
+    /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
+    /// @monthly, @yearly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cron: Option<Box<str>>,
+    /// The IANA time zone of `cron`. The default is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<Box<str>>,
+    /// The interval between occurrences, instead of `cron`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = limits::SCHEDULE_EVERY_MS_MIN, max = limits::DELAY_MS_MAX)))]
     pub every_ms: Option<u64>,
     pub missed: Missed,
     pub overlap: Overlap,
     pub paused: bool,
-    /// The next scheduled run. It is `null` while the schedule is paused, and briefly after it is defined.
+    /// The next occurrence. Null while the schedule is paused, and briefly after a definition.
     pub next_at: Option<u64>,
-    /// The next few scheduled runs. Omitted from lists.
+    /// The next few occurrences. Omitted from lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<u64>>,
+    /// The outcome of the last occurrence.
     pub last: Option<TakenView>,
     pub last_job: Option<JobId>,
-    /// The schedule's recent jobs that the responding node has seen, newest last.
+    /// Up to 20 recent jobs that the responding node has seen, newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent_jobs: Vec<JobId>,
-    /// How many slots submitted a job, and how many did not.
+    /// The number of occurrences that submitted a job.
     pub submitted: u64,
+    /// The number of occurrences that submitted no job.
     pub skipped: u64,
+    /// The user that submits the schedule's jobs.
     pub created_by: Box<str>,
     pub created_at: u64,
     pub defined_at: u64,
     pub version: Index,
-    /// Notes for the schedule's owner: its expression is now read differently, or clocks differ. Not in listings.
+    /// Warnings for the owner, such as clock skew. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Box<str>>,
-    /// Not in listings.
+    /// The job to submit at each occurrence. Omitted from lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<Spec>>,
 }
 
-/// The outcome of the last slot: `submitted`, `existed` (unique key), `overlapped`, `missed` or `refused`.
+/// The outcome of a schedule's occurrence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Slot"))]
 pub struct TakenView {
+    /// When the occurrence was due.
     pub slot_at: u64,
+    /// When the occurrence was processed.
     pub taken_at: u64,
+    /// `existed`: a live job had the unique key. `overlapped`: the previous job was still waiting or running. `missed`:
+    /// there was no leader.
+    #[cfg_attr(test, schemars(extend("enum" = ["submitted", "existed", "overlapped", "missed", "refused"])))]
     pub outcome: Box<str>,
+    /// The submitted job, or the job that prevented the submission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobId>,
+    /// Why the job was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }
 
-/// POST /v1/schedules/{name}/run
+/// The job that was submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RunAnswer {
     pub id: JobId,
+    /// Whether another job had the unique key, so that no job was created.
     pub existed: bool,
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+#[cfg(test)]
+use raftq_types::limits;
 use raftq_types::settings::PolicySource;
 use raftq_types::{
     command::{Command, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration},
@@ -15,6 +17,8 @@ use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::claim::{FreeSpec, check_worker};
+#[cfg(test)]
+use crate::openapi::{schema, untyped};
 use crate::{
     NamedResources,
     json::{self, object},
@@ -37,19 +41,31 @@ pub struct LimitView {
     pub running: u32,
 }
 
-/// PUT /v1/policy: an absent field leaves its setting as it is, and `null` means never.
+/// The cluster policy. In a request, an absent field leaves the setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Policy"))]
 pub struct PolicyRequest {
+    /// The maximum number of live jobs.
+    #[cfg_attr(test, schemars(range(max = limits::LIVE_JOBS_MAX_MAX)))]
     pub live_jobs_max: Option<u64>,
+    /// How long after finishing a job is archived. Null means never.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX), transform = schema::nullable))]
     pub archive_after_ms: Option<Option<u64>>,
+    /// How long after finishing an archived job is deleted. This setting lowers `archive_after_ms` if that value is
+    /// higher or null. Null means never.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX), transform = schema::nullable))]
     pub delete_after_ms: Option<Option<u64>>,
+    /// How long a leader can be unreachable before the next leader reruns the pool's jobs.
+    #[cfg_attr(test, schemars(range(min = limits::POOL_TIMEOUT_MS_MIN, max = limits::POOL_TIMEOUT_MS_MAX)))]
     pub pool_timeout_ms: Option<u64>,
+    /// Whether jobs that fit no known worker are buried.
     pub bury_impossible: Option<bool>,
-    /// The command to run when a job fails, unless the job specifies its own.
+    /// A shell command to run when a job fails permanently or a schedule's occurrence submits no job. Null means none.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::nullable))]
     pub on_failure_run: Option<Option<Arc<str>>>,
 }
 
@@ -88,6 +104,9 @@ pub struct PolicyView {
     pub on_failure_run: Option<Arc<str>>,
 }
 
+#[cfg(test)]
+schema::same_as!(PolicyView, PolicyRequest);
+
 impl PolicyView {
     pub fn new(state: &impl PolicySource) -> Self {
         let settings = state.settings();
@@ -102,29 +121,40 @@ impl PolicyView {
     }
 }
 
-/// The body of PUT /v1/workers/{id}. The worker resends it before its registration expires.
+/// A worker's registration. The worker resends it before it expires.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WorkerEntry"))]
 pub struct WorkerRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub pid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The number of jobs that the worker runs concurrently.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub slots: Option<u32>,
+    /// The machine's capacity.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub resources: Option<FreeSpec>,
+    /// A user-defined JSON object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Map<String, Value>>,
+    /// The registration expires after this time unless the worker renews it.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = limits::WORKER_TTL_MS_MAX), extend("default" = 60_000)))]
     pub ttl_ms: Option<u64>,
-    /// A random value per process, so that a restart lifts the worker's exclusions. Older nodes reject this field and
-    /// `named_resources`.
+    /// A random value per process, so that a restart lifts the worker's exclusions. By default, `host` and `pid`
+    /// identify the process.
+    ///
+    /// Older nodes reject this field and `named_resources`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "string_or_number")]
+    #[cfg_attr(test, schemars(with = "Option<untyped::TextOrInteger>"))]
     pub instance: Option<String>,
     /// The worker's entire capacity, including the part that is in use.
     #[serde(skip_serializing_if = "NamedResources::is_empty")]

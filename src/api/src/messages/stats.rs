@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(test)]
+use crate::openapi::schema;
 use serde::{Deserialize, Serialize};
 
-/// The cluster's job counts, rates and measured resource usage.
+/// Statistics for all queues.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Stats"))]
 pub struct StatsResponse {
-    /// The number of buried jobs that are on hold rather than failed.
+    /// The number of buried jobs that did not fail, because they are on hold or unschedulable.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub aside: u64,
     /// The number of finished jobs that are not archived.
     pub ended: u64,
@@ -17,11 +21,14 @@ pub struct StatsResponse {
     /// The measured usage of each resource group.
     pub learned: BTreeMap<String, LearnedNeedsView>,
     /// The number of live jobs by status.
+    #[cfg_attr(test, schemars(with = "schema::Counts"))]
     pub live: BTreeMap<String, u64>,
     pub live_jobs: u64,
-    /// The number of busy slots in the leader's pool.
+    /// The number of jobs that the built-in pool is running.
     pub pool_running: u64,
+    /// For the last minute, as observed by the responding node.
     pub rates: RatesView,
+    /// Since the cluster was initialized.
     pub totals: TotalsView,
     /// The number of registered workers.
     pub workers: u64,
@@ -30,15 +37,20 @@ pub struct StatsResponse {
 /// The measured resource usage of a resource group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Learned"))]
 pub struct LearnedNeedsView {
+    #[cfg_attr(test, schemars(with = "u64"))]
     pub ram_mb: Option<u64>,
+    /// The number of measured runs.
     pub runs: u64,
+    #[cfg_attr(test, schemars(with = "u64"))]
     pub time_s: Option<u64>,
 }
 
 /// Recent throughput, as measured by the responding node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct RatesView {
     pub ended_per_s: f64,
     pub submitted_per_s: f64,
@@ -47,6 +59,7 @@ pub struct RatesView {
 /// Totals since the cluster was initialized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct TotalsView {
     pub archived: u64,
     pub canceled: u64,
@@ -56,19 +69,28 @@ pub struct TotalsView {
     pub success: u64,
 }
 
-/// The queue's history. Each list has one element per data point, oldest first.
+/// Time series. Each list has one value per interval, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "History"))]
 pub struct HistoryResponse {
-    /// When recording began.
+    /// When the earliest recording started.
     pub since: Option<u64>,
+    /// The length of an interval.
     pub step_ms: u64,
+    /// The end of each interval. Intervals that no node observed are omitted.
     pub at: Vec<u64>,
+    /// Jobs submitted in the interval.
     pub submitted: Vec<u64>,
+    /// Jobs that succeeded in the interval.
     pub succeeded: Vec<u64>,
+    /// Jobs that finished with an error or were buried.
     pub failed: Vec<u64>,
+    /// Jobs that waited for a worker in the interval.
     pub waiting: Vec<u64>,
+    /// The longest time that a job had waited.
     pub oldest_ms: Vec<u64>,
+    /// The newest job ID at the end of the interval.
     pub last_job: Vec<u64>,
 }
 

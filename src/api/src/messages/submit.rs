@@ -19,6 +19,8 @@ use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_128;
 
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
     json::{
@@ -44,6 +46,12 @@ pub struct SubmitRequest {
     pub environment: Option<Environment>,
 }
 
+#[cfg(test)]
+schema::implement!(SubmitRequest as "Submission", |generator| serde_json::json!({
+    "description": "A single job or a batch.",
+    "oneOf": [generator.subschema_for::<Spec>(), generator.subschema_for::<DecodedBatch<Spec>>()],
+}));
+
 pub(crate) type Environment = BTreeMap<String, String>;
 
 /// A decoded submission. A spec that failed to decode is represented by its error.
@@ -63,20 +71,31 @@ pub struct Submission {
     pub until_start: BTreeSet<usize>,
 }
 
-/// [`SubmitRequest`] as a node decodes it. If a spec is invalid, the batch is decoded again with the specs as raw text,
-/// so that each can be rejected individually.
+/// Jobs that are submitted together.
+///
+/// This is [`SubmitRequest`] as a node decodes it. If a spec is invalid, the batch is decoded again with the specs as
+/// raw text, so that each can be rejected individually.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, bound = "S: Deserialize<'de>")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Batch"))]
+#[cfg_attr(test, schemars(bound = "S: schemars::JsonSchema"))]
 pub(crate) struct DecodedBatch<S> {
     #[serde(deserialize_with = "object::short_list")]
+    #[cfg_attr(test, schemars(length(max = limits::JOBS_PER_REQUEST_MAX)))]
     jobs: Vec<S>,
+    /// Rejects all jobs if any job is rejected.
     #[serde(default, deserialize_with = "object::or_absent")]
     atomic: bool,
+    /// Skips a job if a job with the same unique key has succeeded and still exists. A waiting or failed job with the
+    /// key takes the new settings, or is replaced if the dependencies have changed.
     #[serde(default, deserialize_with = "object::or_absent")]
     once: bool,
+    /// With `once`, for a list that spans several requests: the highest ID from earlier requests that this request
+    /// depends on, directly or through a group. An existing job that lacks such a dependency is replaced.
     earlier: Option<JobId>,
-    /// The default for the jobs of the batch.
+    /// The default for the jobs that have a unique key. With `skip_succeeded`, every job must have a key.
     on_conflict: Option<OnConflict>,
+    /// The default for jobs that specify no environment.
     environment: Option<Environment>,
 }
 
@@ -228,29 +247,37 @@ pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
 
 /// The response to a submission, with one result per job, in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SubmitAnswer {
+    /// One result per job, in order.
     pub results: Vec<SubmitResult>,
-    /// The error if a single spec was rejected. Other error responses use the same field.
+    /// Why a single job was rejected. Absent for a batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }
 
-/// `{"ok": true, "id", "existed", "outcome", "differs", "limit_differences"}` or `{"ok": false, "error"}`.
+/// The result for one job of a submission.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SubmitResult {
+    /// Whether the job was accepted.
     pub ok: bool,
+    /// The job ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,
+    /// Whether another job had the unique key, so that no job was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existed: Option<bool>,
-    /// Older nodes omit this field.
+    /// What the submission did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<SubmitOutcome>,
-    /// The fields in which the existing job differs from this spec.
+    /// The fields in which the existing job differs from the spec. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<Box<str>>,
+    /// Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limit_differences: Vec<LimitDifference>,
+    /// Why the job was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }
@@ -258,11 +285,12 @@ pub struct SubmitResult {
 /// A limit that a spec requested for an existing group with another limit. A submission never changes such a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LimitDifference {
     pub name: Arc<str>,
     /// A concurrency limit such as `"3"`, or a rate such as `"5/s"`.
     pub requested: String,
-    /// The group's limit of the same type. Null if the group has no such limit.
+    /// The group's limit of the same type, or null if the group has no such limit.
     pub actual: Option<String>,
 }
 

@@ -2,20 +2,26 @@
 
 use std::fmt;
 
+#[cfg(test)]
+use crate::openapi::schema;
 use serde::{Deserialize, Serialize};
 
-/// One entry of `wait_reasons`. Programs branch on the cause, and people read the message.
+/// One reason why a job is not running. The other fields depend on `code`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WaitReason"))]
 pub struct WaitReasonView {
     #[serde(flatten)]
     pub cause: WaitCause,
+    /// The reason, for people. The wording can change.
     #[serde(default)]
     pub message: String,
 }
 
-/// What keeps a job from running. Times are in milliseconds since the Unix epoch.
+/// What keeps a job from running. Later releases can add codes. Only `why` reports `queue_position` and the codes after
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = schema::open_enum))]
 pub enum WaitCause {
     /// This worker holds the job.
     Worker {
@@ -23,6 +29,7 @@ pub enum WaitCause {
     },
     /// A delay or a retry backoff has not expired.
     Delay {
+        /// When the wait ends, in milliseconds since 1970.
         until: Option<u64>,
     },
     StartTime {
@@ -47,12 +54,13 @@ pub enum WaitCause {
     QueuePaused,
     AllPaused,
     LimitFull {
+        /// The limit group.
         limit: String,
         max: u32,
     },
-    /// `rate` is null if the group has no rate and was delayed.
     RateLimited {
         limit: String,
+        /// Null if the group has no rate and was delayed.
         rate: Option<String>,
         until: u64,
     },
@@ -72,6 +80,7 @@ pub enum WaitCause {
     InternalError,
     /// Other jobs come first. Only `why` reports this cause and the following causes.
     QueuePosition {
+        /// The number of jobs that come first.
         ahead: u64,
     },
     /// The queue is fair, so the job waits for its tenant's turn.
@@ -92,6 +101,7 @@ pub enum WaitCause {
     },
     /// The job is on hold because one of its groups has this many failed jobs.
     MaxFails {
+        /// The job's failure limit.
         max_fails: u32,
     },
     /// The pool is not allowed to run commands.
@@ -102,6 +112,7 @@ pub enum WaitCause {
     },
     /// A newer release sent the cause. Nodes never send this value.
     #[serde(other)]
+    #[cfg_attr(test, schemars(skip))]
     Unknown,
 }
 

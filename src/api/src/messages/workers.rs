@@ -2,40 +2,59 @@
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
+use crate::openapi::{schema, untyped};
 use crate::{Cores, JobId, NamedResources, json::object};
 
-/// The response of `GET /v1/workers`. Nodes use JSON objects for `W`, because an entry extends a stored registration.
+/// The registry of workers.
+///
+/// Nodes use JSON objects for `W`, because an entry extends a stored registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WorkerList"))]
 pub struct WorkerListResponse<W = WorkerView> {
+    #[cfg_attr(test, schemars(with = "Vec<untyped::Worker>"))]
     pub workers: Vec<W>,
 }
 
 /// The identity and liveness of a registered worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct WorkerView {
     pub id: String,
     /// `pool` for a node's pool. Other workers choose their kind.
+    #[cfg_attr(test, schemars(with = "String", transform = schema::optional))]
     pub kind: Option<String>,
+    #[cfg_attr(test, schemars(with = "u32", transform = schema::optional))]
     pub pid: Option<u32>,
-    /// Null for a pool, whose entry never expires.
+    /// Null for a node's pool, whose registration does not expire.
     pub expires_in_ms: Option<u64>,
-    /// Why the worker is unhealthy.
+    /// Why the worker is unhealthy, for people.
+    #[cfg_attr(test, schemars(with = "String", transform = schema::optional))]
     pub trouble: Option<String>,
+    /// The number of jobs that the worker runs concurrently.
+    #[cfg_attr(test, schemars(with = "u32", transform = schema::optional))]
     pub slots: Option<u32>,
     /// The number of jobs that the worker holds.
     pub held: u64,
+    /// Whether the worker is a node's pool.
+    ///
     /// Older nodes omit this field and the following fields.
     #[serde(rename = "type")]
+    #[cfg_attr(test, schemars(with = "WorkerType", transform = schema::optional))]
     pub worker_type: Option<WorkerType>,
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub paused: bool,
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub named_resources: NamedResources,
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub unhealthy: Option<UnhealthyView>,
 }
 
 /// Where a worker runs. Unlike the worker's `kind`, the node determines this fact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum WorkerType {
     Pool,
     Remote,
@@ -44,6 +63,7 @@ pub enum WorkerType {
 /// The jobs that failed to start on a worker and then started elsewhere.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Unhealthy"))]
 pub struct UnhealthyView {
     pub jobs: u64,
     /// The last of the jobs. `reason` and `error` describe this job's failure.
@@ -54,26 +74,29 @@ pub struct UnhealthyView {
     pub since: u64,
 }
 
-/// The response of `POST /v1/workers/{id}/pause` and `/resume`.
+/// Whether a worker is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WorkerPause"))]
 pub struct WorkerPauseResponse {
     pub id: String,
     pub paused: bool,
 }
 
-/// The body of `POST /v1/workers/{id}/evict`.
+/// The options of an eviction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Evict"))]
 pub struct EvictRequest {
     /// Evicts the worker even if it holds jobs and may still be alive.
     #[serde(deserialize_with = "object::or_absent")]
     pub force: bool,
 }
 
-/// The response of `POST /v1/workers/{id}/evict`.
+/// The result of an eviction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Evicted"))]
 pub struct EvictResponse {
     pub id: String,
     /// Whether the worker was registered.
@@ -91,24 +114,29 @@ pub struct WorkerResourcesView {
     pub time_s: Option<u64>,
 }
 
-/// The response of `PUT /v1/workers/{id}`.
+/// The registered worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "EnteredWorker"))]
 pub struct WorkerRegisteredResponse {
     pub id: String,
 }
 
-/// The response of `DELETE /v1/workers/{id}`.
+/// A worker that was removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RemovedWorker"))]
 pub struct WorkerRemovedResponse {
     pub id: String,
     pub removed: bool,
 }
 
-/// The response of `PUT /v1/jobs/{id}/output/stdout` and `/stderr`.
+/// The progress of an output upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Kept"))]
 pub struct UploadResponse {
-    /// The offset that the node expects next. It has no default, because offset zero would restart the upload.
+    /// The offset that the node expects next.
+    ///
+    /// It has no default, because offset zero would restart the upload.
     pub next: u64,
 }

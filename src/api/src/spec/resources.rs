@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 
+#[cfg(test)]
+use crate::openapi::schema;
+#[cfg(test)]
+use raftq_types::limits;
 use raftq_types::{
     limits::RESOURCE_AMOUNT_MAX,
     resources::{ResourceRequests, Supplies, Supply, UNIT_MILLI, format_milli},
@@ -21,6 +25,26 @@ pub type ResourceAmounts = BTreeMap<Arc<str>, Amount>;
 /// device, a number is an amount, and `true` is a label.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedResources(pub Supplies);
+
+#[cfg(test)]
+schema::implement!(NamedResources as "NamedResources", |_| serde_json::json!({
+    "description": "A worker's named resources, such as `{\"gpu\": [1, 0.5], \"io\": 4, \"avx512\": true}`. A \
+        list is the available share of each device, a number is an amount, and true is a label with \
+        unlimited capacity.",
+    "type": "object",
+    "maxProperties": limits::RESOURCES_PER_WORKER_MAX,
+    "additionalProperties": {
+        "oneOf": [
+            { "type": "boolean" },
+            { "type": "number", "minimum": 0 },
+            {
+                "type": "array",
+                "maxItems": limits::DEVICES_MAX,
+                "items": { "type": "number", "minimum": 0, "maximum": 1 },
+            },
+        ],
+    },
+}));
 
 /// Converts the core's requests to their JSON form.
 pub fn to_amounts(requests: &ResourceRequests) -> ResourceAmounts {

@@ -61,7 +61,7 @@ fn args_are_stored_in_portable_notation() {
 
 /// Returns the field names of a schema in the OpenAPI specification.
 fn fields(schema: &str) -> Vec<String> {
-    let document: Value = serde_json::from_str(include_str!("../../openapi.json")).expect("JSON");
+    let document: Value = serde_json::from_str(crate::endpoints::OPENAPI).expect("JSON");
     let properties = document["components"]["schemas"][schema]["properties"].as_object().expect("they are described");
     properties.keys().cloned().collect()
 }

@@ -65,6 +65,7 @@ pub struct Lease {
 /// How far the holder of a lease has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum LeasePhase {
     /// The holder has claimed the job ahead of a free slot.
     Prefetched,

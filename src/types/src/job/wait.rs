@@ -35,6 +35,7 @@ pub enum NotBefore {
 /// Why a live job does not run until something changes. The job's status is `buried`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Suspension {
     /// The job has no retries left.
     Failed,

@@ -62,9 +62,10 @@ pub struct Needs {
     pub time_s: u64,
 }
 
-/// What happens to a job when one of its ops fails permanently.
+/// What happens to a job that fails with no retries left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnFailure {
     /// The job is buried until it is kicked. This is the default for jobs with one op.
     Bury,
@@ -234,9 +235,13 @@ pub enum StartTime {
     RunAt(WallMs),
 }
 
-/// What a submission does if another job has its unique key.
+/// What a submission does if another job has its unique key. `keep` returns the live job. `retry_failed` also gives a
+/// failed job the new spec and start time, and retries it. `skip_succeeded` also returns a job that has succeeded.
+/// `add_if_failed` creates a new job beside a failed job. `replace` gives a job that has not started the new spec and
+/// start time, and otherwise creates a new job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnConflict {
     /// Returns the live job that has the key. A finished job does not hold its key.
     Keep,

@@ -1,0 +1,119 @@
+//! Decodes a lease request, and rejects each malformed item individually.
+
+use std::collections::BTreeMap;
+
+use raftq_types::{command, refusal::Refusal};
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::{
+    claim::ClaimRequest,
+    leases::{LeaseItem, LeasesRequest},
+};
+use crate::json::{decode::decode, object};
+
+/// A decoded call.
+#[derive(Debug)]
+pub struct LeaseCalls {
+    /// An item that failed to decode is replaced by an empty placeholder.
+    pub items: Vec<LeaseItem>,
+    pub claim: Option<ClaimRequest>,
+    unread: BTreeMap<usize, Refusal>,
+}
+
+impl LeaseCalls {
+    /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
+    /// valid.
+    pub fn apart(self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
+        let (mut right, mut wrong) = (Vec::new(), self.unread);
+        for (at, item) in self.items.into_iter().enumerate() {
+            if wrong.contains_key(&at) {
+                continue;
+            }
+            match item.into_call() {
+                Ok(item) => right.push(item),
+                Err(refusal) => drop(wrong.insert(at, refusal)),
+            }
+        }
+        if right.is_empty()
+            && let Some((at, refusal)) = wrong.pop_first()
+        {
+            return Err(refusal.within(&format!("items[{at}]")));
+        }
+        Ok((right, wrong))
+    }
+}
+
+/// A request with unparsed items, so that each item can be rejected individually.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawLeasesRequest<'a> {
+    #[serde(borrow, deserialize_with = "object::short_list")]
+    items: Vec<&'a RawValue>,
+    #[serde(default, deserialize_with = "object::optional")]
+    claim: Option<ClaimRequest>,
+}
+
+/// Decodes a lease request. If there are several items, a malformed item is rejected individually. Any other error
+/// applies to the entire request.
+pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
+    let mut calls = match decode::<LeasesRequest>(body) {
+        Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, unread: BTreeMap::new() },
+        Err(refusal) => match serde_json::from_slice::<RawLeasesRequest<'_>>(body) {
+            Ok(unread) if unread.items.len() > 1 => decode_items(unread),
+            _ => return Err(refusal),
+        },
+    };
+    mark_empty_job_lists(&mut calls.items, body);
+    Ok(calls)
+}
+
+fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> LeaseCalls {
+    let mut unread = BTreeMap::new();
+    let read = items.into_iter().enumerate().map(|(at, item)| {
+        decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
+            unread.insert(at, refusal);
+            LeaseItem::default()
+        })
+    });
+    let items = read.collect();
+    LeaseCalls { items, claim, unread }
+}
+
+/// Which items have a list of submitted jobs, even an empty one.
+#[derive(Deserialize)]
+struct JobListsProbe {
+    items: Vec<JobListProbe>,
+}
+
+#[derive(Deserialize)]
+struct JobListProbe {
+    #[serde(default)]
+    jobs: Option<Vec<IgnoredAny>>,
+}
+
+/// Adds an explicitly empty `jobs` list to the result of a successful op. Results list the submitted jobs, and readers
+/// rely on the field even if the list is empty.
+fn mark_empty_job_lists(items: &mut [LeaseItem], body: &[u8]) {
+    // Few requests submit jobs, so avoid parsing the rest twice.
+    if !std::str::from_utf8(body).is_ok_and(|text| text.contains("\"jobs\"")) {
+        return;
+    }
+    let Ok(JobListsProbe { items: brought }) = serde_json::from_slice(body) else { return };
+    for (item, brought) in items.iter_mut().zip(brought) {
+        if item.outcome.as_deref() == Some("success") && brought.jobs.is_some_and(|jobs| jobs.is_empty()) {
+            item.result = Some(with_empty_job_list(item.result.take()));
+        }
+    }
+}
+
+/// Adds an empty `jobs` list to the result. A result that is not an object is first wrapped in a `result` field.
+fn with_empty_job_list(result: Option<Box<RawValue>>) -> Box<RawValue> {
+    let none = to_raw_value(&[(); 0]).expect("an empty list is JSON");
+    let mut fields: BTreeMap<String, Box<RawValue>> = match &result {
+        None => BTreeMap::new(),
+        Some(text) => serde_json::from_str(text.get()).unwrap_or_else(|_| [("result".to_owned(), text.clone())].into()),
+    };
+    fields.insert("jobs".to_owned(), none);
+    to_raw_value(&fields).expect("JSON texts make an object")
+}

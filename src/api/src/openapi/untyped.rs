@@ -1,0 +1,243 @@
+//! Describes the JSON that the code builds or reads as plain maps, or only in part. These types exist only for their
+//! schemas. `clients/python/tests/test_contract.py` compares them with the responses of a real node.
+
+#![allow(dead_code, reason = "only the schemas are used")]
+
+use raftq_types::limits;
+use schemars::JsonSchema;
+use serde_json::json;
+
+use super::schema::{self, BulkVerb, Object, Text};
+use crate::{
+    Backoff, ErrorBody, FreeSpec, JobId, LeaderView, NeedsSpec, Priority, Spec, StatusName, SubmitResult, WorkerView,
+    endpoints::EditRequest,
+};
+
+/// Details that depend on the error code.
+#[derive(JsonSchema)]
+#[schemars(transform = schema::optional_fields)]
+pub struct ErrorDetails {
+    /// `invalid`: the invalid field, parameter or header.
+    field: String,
+    /// `not_found` and `conflict`: the job.
+    id: i64,
+    /// `not_found`: the schedule, worker, queue or resource group.
+    name: String,
+    /// The job's status.
+    status: StatusName,
+    /// `stale_lease` and `claimed`: the worker that holds the job.
+    owner: Option<String>,
+    /// `conflict`: why the job can't be claimed.
+    why: String,
+    /// `drained`: who closed the submissions. `conflict`: the job that waits for this one.
+    by: TextOrInteger,
+    /// `drained`: why submissions are closed.
+    reason: Option<String>,
+    /// `drained`: when submissions were closed, in milliseconds since 1970.
+    since: i64,
+    /// `queue_full`: the maximum number of live jobs.
+    limit: i64,
+    /// `key_expired`: the lowest accepted number. `gone`: the event after which all events are retained.
+    oldest: TextOrInteger,
+    /// `no_leader`: why there is no leader.
+    problem: String,
+    /// `not_leader`: the leader.
+    leader: LeaderView,
+    /// `unavailable`: the unreachable node.
+    peer: String,
+    /// `no_space`: the nodes whose disks are too full.
+    nodes: Vec<FullDisk>,
+    /// `invalid` output range: the op.
+    op: i64,
+    /// `invalid` output range: the attempt.
+    attempt: i64,
+    /// `invalid` output range: the attempt's lease.
+    lease: i64,
+    /// `invalid` output range: the total bytes, once the command has finished.
+    total: Option<i64>,
+    /// `invalid` output range: the next stored byte.
+    next: Option<i64>,
+    /// `timeout` of a removal: how much output the member still has to copy.
+    output_mb: i64,
+    /// `conflict`: the number of jobs that the worker holds.
+    held: i64,
+    /// `conflict`: how long the worker is still presumed alive.
+    wait_ms: i64,
+}
+
+/// A node with too little disk space.
+#[derive(JsonSchema)]
+pub struct FullDisk {
+    id: i64,
+    /// The free space.
+    disk_free_mb: i64,
+    /// The required free space.
+    disk_low_mb: i64,
+}
+
+/// Why nothing was submitted.
+#[derive(JsonSchema)]
+pub struct SubmitRefusal {
+    error: ErrorBody,
+    /// Present only for a single job.
+    #[schemars(transform = schema::optional)]
+    results: Vec<SubmitResult>,
+}
+
+/// What the response to a cancellation adds to the response of the other actions.
+#[derive(JsonSchema)]
+pub struct Dependents {
+    /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
+    dependents: Vec<JobId>,
+}
+
+/// Selects jobs with the conditions of a list request. Without `status` and `ids`, the selection is the jobs that the
+/// action applies to. The field is required even if it is {}.
+#[derive(JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct Selection {
+    /// Job IDs, as numbers or as a comma-separated string.
+    ids: Option<SelectedIds>,
+    /// One status or several.
+    status: Option<SelectedStatuses>,
+    queue: Option<String>,
+    group: Option<String>,
+    name: Option<String>,
+    /// The worker that holds the jobs.
+    worker: Option<String>,
+    unique: Option<String>,
+    /// Words in the name, queue, groups or command.
+    words: Option<String>,
+    /// A filter expression.
+    filter: Option<String>,
+    /// Includes archived jobs.
+    archived: Option<bool>,
+    /// Selects only queued jobs.
+    unclaimed: Option<bool>,
+}
+
+#[derive(JsonSchema)]
+#[schemars(untagged, inline)]
+enum SelectedIds {
+    Text(String),
+    One(i64),
+    List(Vec<SelectedId>),
+}
+
+#[derive(JsonSchema)]
+#[schemars(untagged, inline)]
+enum SelectedId {
+    Number(i64),
+    Text(String),
+}
+
+#[derive(JsonSchema)]
+#[schemars(untagged, inline)]
+enum SelectedStatuses {
+    Text(String),
+    List(Vec<StatusName>),
+}
+
+#[derive(JsonSchema)]
+#[schemars(untagged, inline)]
+pub enum BulkAction {
+    Name(BulkVerb),
+    WithFields(Verb),
+}
+
+/// An action with its fields.
+#[derive(JsonSchema)]
+#[schemars(deny_unknown_fields, transform = schema::add_fields::<ActionFields>)]
+pub struct Verb {
+    verb: BulkVerb,
+}
+
+/// The fields of all bulk actions.
+#[derive(JsonSchema)]
+pub struct ActionFields {
+    /// For cancel.
+    kill: Option<bool>,
+    /// For cancel.
+    after_op: Option<bool>,
+    /// For cancel, hold and bury.
+    reason: Option<Text>,
+    /// For priority.
+    priority: Option<Priority>,
+}
+
+/// A registered worker.
+#[derive(JsonSchema)]
+pub struct Worker {
+    #[schemars(flatten)]
+    view: WorkerView,
+    #[schemars(transform = schema::optional)]
+    host: String,
+    #[schemars(transform = schema::optional)]
+    version: String,
+    /// Null if the worker reported no resources.
+    resources: Option<FreeSpec>,
+    /// The worker's metadata.
+    #[schemars(transform = schema::optional)]
+    metadata: Object,
+    /// Milliseconds since 1970.
+    last_seen_at: u64,
+}
+
+/// A hash of a range of rows, for comparing members.
+#[derive(JsonSchema)]
+pub struct RowsHash {
+    /// The entry after which the rows were read.
+    index: i64,
+    /// The range number.
+    slice: String,
+    /// Equal on members with the same rows.
+    value: String,
+}
+
+#[derive(JsonSchema)]
+#[schemars(inline)]
+pub struct PolicyNotice {
+    /// `archive_age_lowered` or `deletion_delayed`.
+    code: String,
+    message: String,
+}
+
+pub struct TextOrInteger;
+schema::implement!(TextOrInteger, |_| json!({ "type": ["string", "integer"] }));
+
+schema::implement!(EditRequest as "Edit", |generator| {
+    let description = "A JSON merge patch (RFC 7396) for a job's spec. Null removes a field.";
+    let mut patch = schema::merge_patch::<Spec>(generator, description);
+    let fields = &mut patch["properties"];
+    for only_for_submissions in ["as", "environment", "on_conflict", "unique_until"] {
+        fields.as_object_mut().expect("fields").remove(only_for_submissions);
+    }
+    for fixed in ["delay_ms", "run_at_ms"] {
+        fields[fixed]["description"] = "Cannot be changed. Only the job's current value is accepted.".into();
+    }
+    fields["version"] = json!({
+        "description": "The expected job version. If the job has changed, the edit is rejected with `conflict`.",
+        "type": "integer",
+        "format": "int64",
+    });
+    // Nested objects are patches too.
+    fields["needs"]["anyOf"][0] = generator.subschema_for::<EditNeeds>().into();
+    fields["backoff"]["anyOf"][0] = generator.subschema_for::<EditBackoff>().into();
+    fields["env"]["additionalProperties"]["type"] = json!(["string", "null"]);
+    fields["resources"].as_object_mut().expect("a schema").remove("anyOf");
+    fields["resources"]["description"] = "Named resources to change. Null removes a resource.".into();
+    fields["resources"]["type"] = json!(["object", "null"]);
+    fields["resources"]["additionalProperties"] =
+        json!({ "type": ["number", "null"], "minimum": 0.001, "maximum": limits::RESOURCE_AMOUNT_MAX });
+    patch
+});
+
+struct EditNeeds;
+schema::implement!(EditNeeds as "EditNeeds", |generator| {
+    schema::merge_patch::<NeedsSpec>(generator, "Changes to the resource requests.")
+});
+
+struct EditBackoff;
+schema::implement!(EditBackoff as "EditBackoff", |generator| {
+    schema::merge_patch::<Backoff>(generator, "Changes to the retry backoff.")
+});
