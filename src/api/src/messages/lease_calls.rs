@@ -18,29 +18,29 @@ pub struct LeaseCalls {
     /// An item that failed to decode is replaced by an empty placeholder.
     pub items: Vec<LeaseItem>,
     pub claim: Option<ClaimRequest>,
-    unread: BTreeMap<usize, Refusal>,
+    malformed: BTreeMap<usize, Refusal>,
 }
 
 impl LeaseCalls {
     /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
     /// valid.
     pub fn apart(self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
-        let (mut right, mut wrong) = (Vec::new(), self.unread);
-        for (at, item) in self.items.into_iter().enumerate() {
-            if wrong.contains_key(&at) {
+        let (mut valid, mut rejected) = (Vec::new(), self.malformed);
+        for (index, item) in self.items.into_iter().enumerate() {
+            if rejected.contains_key(&index) {
                 continue;
             }
             match item.into_call() {
-                Ok(item) => right.push(item),
-                Err(refusal) => drop(wrong.insert(at, refusal)),
+                Ok(item) => valid.push(item),
+                Err(refusal) => drop(rejected.insert(index, refusal)),
             }
         }
-        if right.is_empty()
-            && let Some((at, refusal)) = wrong.pop_first()
+        if valid.is_empty()
+            && let Some((index, refusal)) = rejected.pop_first()
         {
-            return Err(refusal.within(&format!("items[{at}]")));
+            return Err(refusal.within(&format!("items[{index}]")));
         }
-        Ok((right, wrong))
+        Ok((valid, rejected))
     }
 }
 
@@ -58,9 +58,9 @@ struct RawLeasesRequest<'a> {
 /// applies to the entire request.
 pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
     let mut calls = match decode::<LeasesRequest>(body) {
-        Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, unread: BTreeMap::new() },
+        Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, malformed: BTreeMap::new() },
         Err(refusal) => match serde_json::from_slice::<RawLeasesRequest<'_>>(body) {
-            Ok(unread) if unread.items.len() > 1 => decode_items(unread),
+            Ok(raw) if raw.items.len() > 1 => decode_items(raw),
             _ => return Err(refusal),
         },
     };
@@ -69,15 +69,15 @@ pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
 }
 
 fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> LeaseCalls {
-    let mut unread = BTreeMap::new();
-    let read = items.into_iter().enumerate().map(|(at, item)| {
+    let mut malformed = BTreeMap::new();
+    let decoded = items.into_iter().enumerate().map(|(index, item)| {
         decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
-            unread.insert(at, refusal);
+            malformed.insert(index, refusal);
             LeaseItem::default()
         })
     });
-    let items = read.collect();
-    LeaseCalls { items, claim, unread }
+    let items = decoded.collect();
+    LeaseCalls { items, claim, malformed }
 }
 
 /// Which items have a list of submitted jobs, even an empty one.
@@ -99,9 +99,9 @@ fn mark_empty_job_lists(items: &mut [LeaseItem], body: &[u8]) {
     if !std::str::from_utf8(body).is_ok_and(|text| text.contains("\"jobs\"")) {
         return;
     }
-    let Ok(JobListsProbe { items: brought }) = serde_json::from_slice(body) else { return };
-    for (item, brought) in items.iter_mut().zip(brought) {
-        if item.outcome.as_deref() == Some("success") && brought.jobs.is_some_and(|jobs| jobs.is_empty()) {
+    let Ok(JobListsProbe { items: probes }) = serde_json::from_slice(body) else { return };
+    for (item, probe) in items.iter_mut().zip(probes) {
+        if item.outcome.as_deref() == Some("success") && probe.jobs.is_some_and(|jobs| jobs.is_empty()) {
             item.result = Some(with_empty_job_list(item.result.take()));
         }
     }
@@ -109,11 +109,11 @@ fn mark_empty_job_lists(items: &mut [LeaseItem], body: &[u8]) {
 
 /// Adds an empty `jobs` list to the result. A result that is not an object is first wrapped in a `result` field.
 fn with_empty_job_list(result: Option<Box<RawValue>>) -> Box<RawValue> {
-    let none = to_raw_value(&[(); 0]).expect("an empty list is JSON");
+    let empty_list = to_raw_value(&[(); 0]).expect("an empty list is JSON");
     let mut fields: BTreeMap<String, Box<RawValue>> = match &result {
         None => BTreeMap::new(),
         Some(text) => serde_json::from_str(text.get()).unwrap_or_else(|_| [("result".to_owned(), text.clone())].into()),
     };
-    fields.insert("jobs".to_owned(), none);
+    fields.insert("jobs".to_owned(), empty_list);
     to_raw_value(&fields).expect("JSON texts make an object")
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::LeaseState,
     command::{self, AttemptFacts, FinishReport, LeaseAction, LeaseActionModifier},
-    cycles::reject_in_request as refuse_circles,
+    cycles::reject_in_request as reject_cycles,
     fail_reason,
     ids::{JobId, LeaseId},
     job::{CancelSignal, Json},
@@ -360,7 +360,7 @@ impl LeaseItem {
         match self.outcome.as_deref() {
             Some("success") => {
                 let mut jobs: Vec<_> = self.jobs.iter().map(|raw| decode_spec(raw.get().as_bytes())).collect();
-                refuse_circles(&mut jobs);
+                reject_cycles(&mut jobs);
                 let (result, atomic_children) = (json("result", self.result)?, self.atomic_children);
                 Ok(LeaseAction::Success { result, jobs, atomic_children, report })
             }

@@ -9,7 +9,7 @@ use std::{
 use raftq_types::{
     applied::{SubmitOutcome, Submitted},
     command::Command,
-    cycles::reject_in_request as refuse_circles,
+    cycles::reject_in_request as reject_cycles,
     ids::JobId,
     job::{self, Json, OnConflict},
     limits,
@@ -193,7 +193,7 @@ impl Submission {
             spec.into_queue().map(|spec| Arc::new(job::Spec { environment, submitted_by, ..spec }))
         });
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
-        refuse_circles(&mut jobs);
+        reject_cycles(&mut jobs);
         let is_until_start = |at: &usize| jobs[*at].as_ref().is_ok_and(|spec| spec.unique_until_start);
         let until_start = (0..jobs.len()).filter(is_until_start).collect();
         Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false, until_start }

@@ -44,7 +44,7 @@ pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(),
     if added_bytes(spec, environment) > ADDED_BYTES_MAX {
         return Err(too_large_error("use fewer commands in the job"));
     }
-    let inherited: Environment = serde_json::from_str(&environment.0).expect("`kept` has written it");
+    let inherited: Environment = serde_json::from_str(&environment.0).expect("`encode_environment` wrote it");
     for op in &mut spec.ops {
         let is_written = edit_command(op, |command| {
             let own = command.env.take().unwrap_or_default();

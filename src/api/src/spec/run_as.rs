@@ -38,13 +38,13 @@ mod tests {
         for (op, args) in [(0, r#"{"shell":"x","run_as":"etl"}"#), (2, r#"{"argv":["y"],"run_as":"etl"}"#)] {
             assert_eq!(job.ops[op].payload, Payload::Args(Json(args.into())));
         }
-        for (text, kept) in [
+        for (text, expected) in [
             (r#"{"ops": [{"kind": "z"}, {"shell": "x"}], "on_failure_run": "id"}"#, Some("id")),
             (r#"{"kind": "z", "on_failure_run": "id"}"#, None),
         ] {
             let mut job = spec(text);
             run_as(&mut job, "etl");
-            assert_eq!(job.policy.on_failure.command().map(|command| &**command), kept, "{text}");
+            assert_eq!(job.policy.on_failure.command().map(|command| &**command), expected, "{text}");
         }
     }
 }

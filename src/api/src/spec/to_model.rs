@@ -387,13 +387,13 @@ fn checked_args<T: DeserializeOwned + Serialize>(
     check: fn(&T) -> Result<(), (&'static str, &'static str)>,
 ) -> Result<(T, Payload), Refusal> {
     let as_written: Option<T> = serde_json::from_str(args.get()).ok().filter(|_| args.get().starts_with('{'));
-    let is_kept = as_written.is_some();
+    let decodes_as_written = as_written.is_some();
     let read = match as_written {
         Some(read) => read,
         None => decode_args(&args)?,
     };
     check(&read).map_err(|(field, message)| Refusal::invalid(format!("args.{field}"), message))?;
-    let payload = if is_kept { stored_args(args)? } else { encode_args(&read) };
+    let payload = if decodes_as_written { stored_args(args)? } else { encode_args(&read) };
     Ok((read, payload))
 }
 

@@ -101,7 +101,7 @@ fn limit_errors_use_field_units() {
 
 #[test]
 fn misspelled_name_gets_a_suggestion() {
-    for (text, told) in [
+    for (text, expected) in [
         (r#"{"argv": ["a"], "run_at": 5}"#, "run_at: there is no such field; did you mean `run_at_ms`?"),
         (r#"{"command": "ls"}"#, "command: there is no such field; did you mean `argv` or `shell`?"),
         (r#"{"cmd": "ls"}"#, "cmd: there is no such field; did you mean `argv` or `shell`?"),
@@ -109,7 +109,7 @@ fn misspelled_name_gets_a_suggestion() {
         (r#"{"sleep": 1, "needs": {"ram": 5}}"#, "needs.ram: there is no such field; did you mean `ram_mb`?"),
         (r#"{"sleep": 1, "colour": 5}"#, "colour: there is no such field; /v1/openapi.json lists the valid fields"),
     ] {
-        assert_eq!(refused(text), told);
+        assert_eq!(refused(text), expected);
     }
 }
 
@@ -121,7 +121,7 @@ fn actions(items: &str) -> Result<(Vec<LeaseAction>, Vec<usize>), Refusal> {
 
 #[test]
 fn success_with_empty_job_list_records_it_in_result() {
-    for (fields, told) in [
+    for (fields, expected) in [
         (r#""jobs": []"#, Some(r#"{"jobs":[]}"#)),
         (r#""jobs": [], "result": {"a": 1.0}"#, Some(r#"{"a":1.0,"jobs":[]}"#)),
         (r#""jobs": [], "result": 7"#, Some(r#"{"jobs":[],"result":7}"#)),
@@ -133,7 +133,7 @@ fn success_with_empty_job_list_records_it_in_result() {
         let finish = format!(r#"{{"job": 1, "lease": 2, "do": "finish", "outcome": "success", {fields}}}"#);
         match &actions(&finish).expect(fields).0[..] {
             [LeaseAction::Success { result, .. }] => {
-                assert_eq!(result.as_ref().map(|result| &*result.0), told, "{fields}");
+                assert_eq!(result.as_ref().map(|result| &*result.0), expected, "{fields}");
             }
             other => panic!("{fields}: {other:?}"),
         }
