@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from local_cluster import Cluster
 
 from runner.clients import PARTIAL_CLIENTS, Client, driver_command, find_clients
-from runner.cluster import Cluster
-from runner.scenario import Scenario
+from runner.scenario import Scenario, create_cluster
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -39,12 +39,8 @@ def client(request: pytest.FixtureRequest) -> Client:
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
-    try:
-        cluster.start()
+    with create_cluster(tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture

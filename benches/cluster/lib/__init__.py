@@ -1,1 +1,7 @@
 """Shared code for the Python benchmarks in the parent directory. The shell benchmarks use the file `measure` instead."""
+
+import pathlib
+import sys
+
+# The benchmarks share local_cluster.py with the test suites.
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[3] / "scripts/lib"))

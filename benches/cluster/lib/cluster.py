@@ -9,57 +9,35 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from .client import REQUEST_ERRORS, Client
+import local_cluster
+from local_cluster import MemberPorts
+
+from .client import Client
 from .cpu import read_stat
-from .processes import Process, free_ports, start_process, temporary_directory, wait_until
-
-
-@dataclass
-class MemberPorts:
-    api: int
-    peer: int
-    # The port that the other members connect to. It differs from `peer` if there is a proxy in between.
-    advertised_peer: int
+from .processes import Process, start_process, temporary_directory
 
 
 @dataclass
 class Node:
-    process: Process
+    pid: int
     client: Client
 
     def cpu_seconds(self) -> float:
-        return read_stat(self.process.pid).own_seconds
+        return read_stat(self.pid).own_seconds
 
     def is_idle(self) -> bool:
         before = self.cpu_seconds()
         time.sleep(0.25)
         return self.cpu_seconds() - before < 0.03
 
-    def is_ready(self) -> bool:
-        """Returns whether the node serves requests at its newest feature level."""
-        self.process.check_running()
-        try:
-            self.client.send("GET", "/readyz")
-            cluster = self.client.call("GET", "/v1/cluster")
-        except REQUEST_ERRORS:
-            return False
-        return bool(cluster["feature_level"] == cluster["feature_level_known"])
-
 
 @dataclass
 class Cluster:
-    binary: pathlib.Path
+    launcher: local_cluster.Cluster
     nodes: list[Node]
 
     def leader(self) -> Node:
-        leaders: list[Node] = []
-
-        def has_one_leader() -> bool:
-            leaders[:] = [node for node in self.nodes if node.client.metric("raftq_is_leader")]
-            return len(leaders) == 1
-
-        wait_until("the cluster has a leader", has_one_leader, interval=0.05)
-        return leaders[0]
+        return self.nodes[self.launcher.leader() - 1]
 
     def term(self) -> int:
         """Returns the highest Raft term of any node. Each election increases the term."""
@@ -69,29 +47,27 @@ class Cluster:
         """Returns a raftq command line that connects to the leader first."""
         leader = self.leader()
         nodes = sorted(self.nodes, key=lambda node: node is not leader)
-        return [str(self.binary), "--server", ",".join(f"127.0.0.1:{node.client.port}" for node in nodes), *arguments]
-
-
-def direct_ports(members: int) -> list[MemberPorts]:
-    ports = free_ports(2 * members)
-    return [MemberPorts(api, peer, peer) for api, peer in zip(ports[:members], ports[members:], strict=True)]
+        return [str(self.launcher.program), "--server", ",".join(f"127.0.0.1:{node.client.port}" for node in nodes), *arguments]
 
 
 @contextlib.contextmanager
 def start_cluster(
-    binary: pathlib.Path, members: Sequence[MemberPorts], pool_size: int = 0, variables: Mapping[str, str] | None = None
+    binary: pathlib.Path, members: int | Sequence[MemberPorts], pool_size: int = 0, variables: Mapping[str, str] | None = None
 ) -> Iterator[Cluster]:
-    with temporary_directory() as directory, contextlib.ExitStack() as stack:
-        nodes = []
-        for node_id, ports in enumerate(members, start=1):
-            config = directory / f"node{node_id}.toml"
-            config.write_text(format_config(node_id, members))
-            command = [str(binary), "node", "--config", str(config), "--init-if-new", "--log-level", "error"]
-            command += ["--data-dir", str(directory / f"node{node_id}"), "--pool-size", str(pool_size)]
-            nodes.append(Node(stack.enter_context(start_process(command, variables)), Client(ports.api)))
-        # The list makes every poll check every node, so that a node that fails to start is reported immediately.
-        wait_until("the cluster is ready", lambda: all([node.is_ready() for node in nodes]), interval=0.05)
-        yield Cluster(binary, nodes)
+    with (
+        temporary_directory() as directory,
+        local_cluster.Cluster(
+            directory,
+            members,
+            settings=f"[pool]\nsize = {pool_size}\n",
+            host="127.0.0.1",
+            program=binary,
+            arguments=["--log-level", "error"],
+            variables=variables,
+        ) as launcher,
+    ):
+        ports = {node: int(address.rpartition(":")[2]) for node, address in launcher.addresses.items()}
+        yield Cluster(launcher, [Node(launcher.processes[node].pid, Client(port)) for node, port in ports.items()])
 
 
 @contextlib.contextmanager
@@ -101,12 +77,3 @@ def start_worker(cluster: Cluster, *arguments: str) -> Iterator[Process]:
         command = cluster.command("worker", "--scratch-dir", str(scratch), *arguments)
         with start_process(command, stop_signal=signal.SIGTERM) as worker:
             yield worker
-
-
-def format_config(node_id: int, members: Sequence[MemberPorts]) -> str:
-    own = members[node_id - 1]
-    lines = [f"id = {node_id}", f'peer = "127.0.0.1:{own.peer}"', f'advertise_peer = "127.0.0.1:{own.advertised_peer}"']
-    for member_id, ports in enumerate(members, start=1):
-        lines += ["[[member]]", f"id = {member_id}"]
-        lines += [f'api = "127.0.0.1:{ports.api}"', f'peer = "127.0.0.1:{ports.advertised_peer}"']
-    return "\n".join(lines) + "\n"

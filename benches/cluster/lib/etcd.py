@@ -6,8 +6,9 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from local_cluster import MemberPorts
+
 from .client import REQUEST_ERRORS, Client
-from .cluster import MemberPorts
 from .processes import Process, start_process, temporary_directory, wait_until
 
 

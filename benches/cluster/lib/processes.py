@@ -6,7 +6,6 @@ import contextlib
 import os
 import pathlib
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -88,11 +87,6 @@ def run_process(command: Sequence[str | pathlib.Path], seconds: float, variables
 def clean_environment() -> dict[str, str]:
     """Returns the environment without the variables that could configure or select another cluster."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("RAFTQ_", "ETCD_", "RABBITMQ_"))}
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 def wait_until(goal: str, is_reached: Callable[[], bool], interval: float = 0.005, seconds: float = WAIT_SECONDS) -> None:

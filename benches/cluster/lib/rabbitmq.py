@@ -12,8 +12,10 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from local_cluster import free_ports
+
 from .cpu import read_stat
-from .processes import Process, free_ports, run_process, start_process, temporary_directory, wait_until
+from .processes import Process, run_process, start_process, temporary_directory, wait_until
 
 NODES = 3
 START_SECONDS = 120.0

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from .cluster import REPOSITORY, binary
+from local_cluster import ROOT, binary
 
 SCRIPT = "conformance-driver"
 SUITE = Path(__file__).resolve().parents[1]
@@ -26,7 +26,7 @@ class Client:
 
 def find_clients() -> dict[str, Client]:
     """Returns the clients in the repository and in `RAFTQ_CONFORMANCE_CLIENTS`, by name."""
-    directories = [REPOSITORY / "clients/python", *sorted(script.parent for script in REPOSITORY.glob(f"clients/*/{SCRIPT}"))]
+    directories = [ROOT / "clients/python", *sorted(script.parent for script in ROOT.glob(f"clients/*/{SCRIPT}"))]
     directories += [Path(path).resolve() for path in os.environ.get("RAFTQ_CONFORMANCE_CLIENTS", "").split(":") if path]
     clients = {directory.name: Client(directory.name, directory) for directory in directories}
     return clients | {"cli": Client("cli", SUITE / "cli"), "asyncio": Client("asyncio", clients["python"].directory)}

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from .cluster import HOST
+from local_cluster import HOST
 
 #: A connection on loopback that takes this long has been dropped by the kernel.
 SILENCE_S = 0.1

@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from functools import partial
 from io import BufferedReader
 
-from .cluster import HOST
+from local_cluster import HOST
+
 from .messages import Request, Response
 from .polling import until
 

@@ -8,8 +8,9 @@ from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
+from local_cluster import Cluster, clean_environment
+
 from .clients import Client, driver_command
-from .cluster import Cluster, clean_environment
 from .driver import Driver
 from .messages import Json
 from .polling import PATIENCE_S, until
@@ -21,6 +22,12 @@ T = TypeVar("T")
 LONG_LEASE_MS = 3_600_000
 TIME_SCALES = (1, 3, 9, 27)
 FINAL_STATUSES = ("success", "error", "canceled", "buried")
+
+
+def create_cluster(directory: Path, *, tls: bool = False) -> Cluster:
+    # Long election timeouts keep the leader stable on a loaded machine. Followers detect a killed leader immediately.
+    timers = "[raft]\nheartbeat_ms = 200\nelection_min_ms = 1500\nelection_max_ms = 2500\n"
+    return Cluster(directory, settings=f"{timers}[pool]\nsize = 0\ntimeout_ms = 30000\n", tls=tls)
 
 
 class Scenario:

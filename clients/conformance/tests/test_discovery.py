@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 import pytest
+from local_cluster import Cluster
 
-from runner.cluster import NODES, Cluster
 from runner.messages import Response, is_read, is_submission
 from runner.polling import PATIENCE_S, until
 from runner.scenario import Scenario
@@ -18,7 +18,7 @@ def _restore_nodes(cluster: Cluster) -> Iterator[None]:
 
 def test_submit_to_follower_redirects_and_remembers_leader(scenario: Scenario) -> None:
     def submit_twice_through_follower() -> bool:
-        follower = scenario.address(next(node for node in NODES if node != scenario.cluster.leader()))
+        follower = scenario.address(next(node for node in scenario.cluster.addresses if node != scenario.cluster.leader()))
         driver = scenario.driver([follower])
         driver.ok("submit", job=scenario.spec())
         earlier = len(scenario.proxy.requests(is_submission))

@@ -5,8 +5,9 @@ import subprocess
 import sys
 from typing import Any
 
+from local_cluster import clean_environment
+
 from runner.clients import PYTHON_SCRIPT, Client, find_clients
-from runner.cluster import clean_environment
 from runner.messages import Request, Response
 from runner.polling import PATIENCE_S
 from runner.proxy import Forward
@@ -70,7 +71,7 @@ def test_job_from_one_language_runs_in_another(scenario: Scenario, peer: Client)
 def test_submit_python_function_returns_its_result(scenario: Scenario) -> None:
     environment = clean_environment() | {
         "PYTHONPATH": str(find_clients()["python"].directory / "src"),
-        "RAFTQ_SERVER": ",".join(scenario.cluster.addresses.values()),
+        "RAFTQ_SERVER": scenario.cluster.servers,
         "CONFORMANCE_QUEUE": scenario.queue,
     }
     command = [sys.executable, "-m", "raftq", "worker", "functions", "--slots", "1"]

@@ -6,8 +6,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from local_cluster import HOST
 
-from runner.cluster import HOST
 from runner.driver import Driver
 from runner.messages import Request, Response, distinct, is_read, is_submission
 from runner.network import Names, build_resolver, certificate_chain, other_host, silent_address

@@ -5,24 +5,20 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
+from local_cluster import Cluster, run_raftq
 
-from runner.cluster import Cluster, run_raftq
 from runner.driver import Driver
 from runner.messages import Response
 from runner.polling import PATIENCE_S, until
 from runner.proxy import Proxy
-from runner.scenario import Scenario, timing_sensitive
+from runner.scenario import Scenario, create_cluster, timing_sensitive
 
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("secure"), tls=True)
-    try:
-        cluster.start()
+    with create_cluster(tmp_path_factory.mktemp("secure"), tls=True) as cluster:
         cluster.require_tokens()
         yield cluster
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture(scope="session")

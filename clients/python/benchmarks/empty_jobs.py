@@ -22,9 +22,9 @@ from contextlib import contextmanager
 from typing import IO, Any, NamedTuple
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE), str(HERE.parent / "src"), str(HERE.parent / "tests")]
+sys.path[:0] = [str(HERE), str(HERE.parent / "src"), str(HERE.parents[2] / "scripts/lib")]
 
-from cluster import HOST, ROOT, Cluster, free_ports  # noqa: E402
+from local_cluster import HOST, ROOT, Cluster, free_ports  # noqa: E402
 
 import raftq  # noqa: E402
 
@@ -118,7 +118,7 @@ def measure_raftq(servers: str, jobs: int, *options: str) -> float:
 def redis_server(program: str, *options: str) -> Iterator[Any]:
     import redis  # noqa: PLC0415
 
-    (port,) = free_ports(1)
+    (port,) = free_ports(1, HOST)
     with tempfile.TemporaryDirectory() as directory:
         listens = ["--port", str(port), "--bind", HOST, "--dir", directory, "--save", ""]
         with process(program, *listens, *options) as server:
@@ -170,13 +170,9 @@ def show(what: str, measure: Callable[..., float], *arguments: Any) -> None:
 def main() -> None:
     jobs = int(sys.argv[1]) if len(sys.argv) > 1 else 20_000
     os.environ.setdefault("RAFTQ_BIN", str(ROOT / "target/release/raftq"))
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(pathlib.Path(directory))
-        try:
-            show(f"raftq, {SLOTS} processes", measure_raftq, cluster.servers, jobs)
-            show(f"raftq, {SLOTS} threads", measure_raftq, cluster.servers, jobs, "--threads")
-        finally:
-            cluster.stop()
+    with tempfile.TemporaryDirectory() as directory, Cluster(pathlib.Path(directory)) as cluster:
+        show(f"raftq, {SLOTS} processes", measure_raftq, cluster.servers, jobs)
+        show(f"raftq, {SLOTS} threads", measure_raftq, cluster.servers, jobs, "--threads")
     server = shutil.which("redis-server")
     missing = [package for package in ("redis", "rq", "celery", "packaging") if importlib.util.find_spec(package) is None]
     if server is None or missing:

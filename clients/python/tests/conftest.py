@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from cluster import Cluster
 from fake_node import Mock
+from local_cluster import Cluster
 
 import raftq
 
@@ -30,13 +30,8 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all tests, at the newest feature level. Each test uses separate queues."""
-    started = Cluster(tmp_path_factory.mktemp("cluster"))
-    try:
-        with raftq.Client(started.servers) as client:
-            eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 11)
-        yield started
-    finally:
-        started.stop()
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from cluster import Cluster
 from fake_node import Mock, refusal
+from local_cluster import Cluster
 
 import raftq
 import raftq.aio

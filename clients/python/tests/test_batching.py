@@ -10,9 +10,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from cluster import Cluster
 from conftest import eventually
 from fake_node import Mock, Request, refusal
+from local_cluster import Cluster
 from test_reports import Queue
 
 import raftq

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import edges
 import pytest
-from cluster import Cluster, binary
 from contract import Contract
+from local_cluster import Cluster
 
 # Operations that never return an error.
 ALWAYS_RIGHT = {"isAlive", "showMetrics", "showContract", "showPage"}
@@ -21,10 +21,9 @@ QUEUE = "contract"
 @pytest.fixture(scope="module")
 def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
     """Calls every operation, and yields the recorded results."""
-    cluster = Cluster(tmp_path_factory.mktemp("contract"), 1, formed=False)
-    try:
-        cluster.until_up(1)
-        contract = Contract(cluster.nodes[1])
+    with closing(Cluster(tmp_path_factory.mktemp("contract"), 1)) as cluster:
+        cluster.start_uninitialized(1)
+        contract = Contract(cluster.addresses[1])
         form(contract)
         submit(contract)
         work(contract)
@@ -38,8 +37,6 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         recover(contract, cluster)
         grow(contract, cluster)
         yield contract
-    finally:
-        cluster.stop()
 
 
 def test_answers_and_requests_are_as_described(contract: Contract) -> None:
@@ -297,8 +294,7 @@ def schedule(contract: Contract) -> None:
 
 def authenticate(contract: Contract, cluster: Cluster) -> None:
     ask = contract.ask
-    make = [str(binary()), "--server", f"unix:{cluster.directory}/node1/admin.sock", "token", "create", "ops", "--role", "admin"]
-    token = subprocess.run(make, check=True, capture_output=True, text=True).stdout.strip()
+    token = cluster.create_token("ops", "admin")
     ask("logIn", body={"token": token})
     ask("logIn", body={"token": "x"}, expect=401)
     ask("logOut")
@@ -388,35 +384,28 @@ def look(contract: Contract) -> None:
 def restore(contract: Contract, cluster: Cluster) -> None:
     backup = contract.ask("backup")
     contract.ask("confirmBackup")
-    other = Cluster(cluster.directory / "other", 1, formed=False)
-    try:
-        other.until_up(1)
-        contract.ask("restore", body=b"nothing", node=other.nodes[1], expect=400)
-        contract.ask("restore", body=backup, node=other.nodes[1], after_job=10**6, paused="false")
-    finally:
-        other.stop()
+    with closing(Cluster(cluster.directory / "other", 1)) as other:
+        other.start_uninitialized(1)
+        contract.ask("restore", body=b"nothing", node=other.addresses[1], expect=400)
+        contract.ask("restore", body=backup, node=other.addresses[1], after_job=10**6, paused="false")
 
 
 def recover(contract: Contract, cluster: Cluster) -> None:
     contract.ask("recover", body={"accept_data_loss": True}, expect=409)
-    pair = Cluster(cluster.directory / "pair", 2)
-    try:
+    with Cluster(cluster.directory / "pair", 2) as pair:
         pair.kill(2)
-        contract.ask("recover", node=pair.nodes[1], expect=400)
-        contract.ask("recover", body={"accept_data_loss": True}, node=pair.nodes[1])
-    finally:
-        pair.stop()
+        contract.ask("recover", node=pair.addresses[1], expect=400)
+        contract.ask("recover", body={"accept_data_loss": True}, node=pair.addresses[1])
 
 
 def grow(contract: Contract, cluster: Cluster) -> None:
     ask = contract.ask
     peer = cluster.add(2)
-    cluster.until_up(2)
     ask("addMember", body={"peer": "nowhere"}, expect=400)
-    ask("addMember", body={"peer": peer, "id": 2, "api": cluster.nodes[2]})
-    while not ask("showCluster", node=cluster.nodes[2])["leader"]:
+    ask("addMember", body={"peer": peer, "id": 2, "api": cluster.addresses[2]})
+    while not ask("showCluster", node=cluster.addresses[2])["leader"]:
         time.sleep(0.05)
-    ask("submitJobs", body={"sleep": 0}, node=cluster.nodes[2], expect=307)
+    ask("submitJobs", body={"sleep": 0}, node=cluster.addresses[2], expect=307)
     ask("promoteMember", 2, headers={"raftq-timeout-ms": "20000"})
     ask("promoteMember", 9, expect=404)
     ask("showCluster")

@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from cluster import Cluster
+from local_cluster import Cluster
 from package import PACKAGE, run
 
 TASKS = """

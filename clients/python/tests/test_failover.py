@@ -6,7 +6,7 @@ import collections
 import math
 import threading
 
-from cluster import Cluster
+from local_cluster import Cluster
 
 import raftq
 
@@ -43,7 +43,7 @@ def test_leader_killed_under_work_loses_and_repeats_nothing(cluster: Cluster, cl
         killed = cluster.leader()
         cluster.kill(killed)
         cluster.leader()
-        cluster.start(killed)
+        cluster.spawn(killed)
     over.set()
     for thread in producers:
         thread.join(60)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from cluster import binary
+from local_cluster import binary
 
 import raftq
 from raftq.testing import IgnoredOptionWarning, Node

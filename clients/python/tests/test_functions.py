@@ -15,8 +15,8 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import pytest
-from cluster import Cluster
 from conftest import LEASE_S, OUTLIVED_S, Run, eventually, until
+from local_cluster import Cluster
 
 import raftq
 from raftq.worker.slots import SlotLoan

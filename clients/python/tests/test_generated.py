@@ -11,8 +11,8 @@ import sys
 from typing import Any
 
 import pytest
-from cluster import ROOT, Cluster
 from contract import exchange
+from local_cluster import ROOT, Cluster
 from package import run
 
 # The name that the manual uses.
@@ -23,7 +23,7 @@ PACKAGE = "raftq_api"
 def generated(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
     """Generates the client, and returns the directory that contains the package."""
     tmp_path = tmp_path_factory.mktemp("generated")
-    (tmp_path / "openapi.json").write_text(json.dumps(exchange(cluster.nodes[1], "GET", "/v1/openapi.json").body))
+    (tmp_path / "openapi.json").write_text(json.dumps(exchange(cluster.addresses[1], "GET", "/v1/openapi.json").body))
     # By default, the generator runs an external formatter.
     (tmp_path / "config.yml").write_text("post_hooks: []\n")
     command = [sys.executable, "-m", "openapi_python_client", "generate", "--meta", "none", "--fail-on-warning"]
@@ -36,7 +36,7 @@ def generated(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> pat
 
 def test_program_of_the_manual_runs(cluster: Cluster, generated: pathlib.Path) -> None:
     _, section = (ROOT / "docs/clients/http.md").read_text().split("## Generate a client from OpenAPI\n")
-    program = section.split("```python\n")[1].split("```")[0].replace("127.0.0.1:7401", cluster.nodes[1])
+    program = section.split("```python\n")[1].split("```")[0].replace("127.0.0.1:7401", cluster.addresses[1])
     assert run(sys.executable, "-c", program, cwd=generated) == "success\n"
 
 
@@ -45,8 +45,8 @@ def test_generated_client_works_for_a_worker(
 ) -> None:
     monkeypatch.syspath_prepend(generated)
     models: Any = importlib.import_module(f"{PACKAGE}.models")
-    follower = next(node for node in cluster.nodes if node != cluster.leader())
-    client = importlib.import_module(PACKAGE).Client(f"http://{cluster.nodes[follower]}", follow_redirects=True)
+    follower = next(node for node in cluster.addresses if node != cluster.leader())
+    client = importlib.import_module(PACKAGE).Client(f"http://{cluster.addresses[follower]}", follow_redirects=True)
 
     def call(name: str, *path: object, **fields: Any) -> Any:
         return importlib.import_module(f"{PACKAGE}.api.{name}").sync(*path, client=client, **fields)

@@ -8,9 +8,9 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from cluster import Cluster
 from conftest import until
 from fake_node import Mock
+from local_cluster import Cluster
 
 import raftq
 import raftq.aio

@@ -9,8 +9,8 @@ import urllib.request
 from concurrent.futures import ProcessPoolExecutor
 
 import pytest
-from cluster import Cluster
 from fake_node import Mock, refusal
+from local_cluster import Cluster
 
 import raftq
 from raftq.spec import Spec
@@ -139,7 +139,7 @@ def test_events_go_on_behind_an_id_at_any_node(cluster: Cluster, client: raftq.C
     stream.close()
     jobs = [client.submit(queue=queue, body="x") for _ in range(3)]
     seen: list[raftq.Event] = []
-    for node in cluster.nodes.values():
+    for node in cluster.addresses.values():
         for event in raftq.Client(node).events(since):
             since = event.id
             if event.kind == "posted" and event.data["job"] >= jobs[0].id:

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from cluster import ROOT
 from fake_node import Mock, Request
+from local_cluster import ROOT
 
 import raftq
 import raftq.aio

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 
 import pytest
-from cluster import ROOT, Cluster
+from local_cluster import ROOT, Cluster
 from package import PACKAGE, install, run
 
 import raftq

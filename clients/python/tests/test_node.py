@@ -8,8 +8,8 @@ import tempfile
 from collections.abc import AsyncIterator
 
 import pytest
-from cluster import binary
 from fake_node import Mock
+from local_cluster import binary
 
 import raftq
 from raftq.testing import Node

@@ -8,7 +8,7 @@ import re
 import sys
 
 import pytest
-from cluster import Cluster
+from local_cluster import Cluster
 from package import PACKAGE, install, run
 
 

@@ -10,8 +10,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from cluster import Cluster
 from conftest import Run, until
+from local_cluster import Cluster
 
 import raftq
 from raftq.worker.prefork.execution import Execution

@@ -7,8 +7,8 @@ import pathlib
 import subprocess
 
 import pytest
-from cluster import ROOT
 from conftest import Run
+from local_cluster import ROOT
 
 HERE = pathlib.Path(__file__).parent
 COMMIT = "a4ce49b"

@@ -7,8 +7,8 @@ import itertools
 from typing import Any
 
 import pytest
-from cluster import Cluster
 from fake_node import Mock
+from local_cluster import Cluster
 from test_runtime import MODES, App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
 

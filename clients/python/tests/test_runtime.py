@@ -9,8 +9,8 @@ import subprocess
 from typing import Any
 
 import pytest
-from cluster import Cluster
 from conftest import Run, eventually, until
+from local_cluster import Cluster
 
 import raftq
 

@@ -8,8 +8,8 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from cluster import Cluster
 from conftest import Run, eventually
+from local_cluster import Cluster
 
 import raftq
 import raftq.aio

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from queue import SimpleQueue
 
 import pytest
-from cluster import Cluster, certs
+from local_cluster import Cluster, run_raftq
 from package import PACKAGE
 
 import raftq
@@ -28,16 +28,15 @@ UNTRUSTED = "not signed by any CA that is trusted here; use the cluster's api-ca
 
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    started = Cluster(tmp_path_factory.mktemp("secure"), secure=True)
-    yield started
-    started.stop()
+    with Cluster(tmp_path_factory.mktemp("secure"), tls=True) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
 def other_ca(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
     """A CA that has the same name as the cluster's CA, but a different key."""
     directory = tmp_path_factory.mktemp("other") / "ca"
-    certs("init", directory)
+    run_raftq("certs", "init", directory)
     return directory / "api-ca.pem"
 
 
@@ -47,7 +46,7 @@ def no_ca_in_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def https(cluster: Cluster) -> str:
-    return ",".join(f"https://{node}" for node in cluster.nodes.values())
+    return ",".join(f"https://{node}" for node in cluster.addresses.values())
 
 
 def test_calls_worker_and_events(secure: Cluster, queue: str) -> None:
@@ -66,7 +65,7 @@ def test_calls_worker_and_events(secure: Cluster, queue: str) -> None:
 
 
 def test_each_node_leads_to_the_leader(secure: Cluster, queue: str) -> None:
-    for node in secure.nodes.values():
+    for node in secure.addresses.values():
         with raftq.Client(f"https://{node}", ca=secure.ca) as client:
             client.submit(queue=queue, body="x")
 
@@ -162,7 +161,7 @@ def test_untrusted_certificate_says_what_to_do(secure: Cluster, other_ca: pathli
 
 
 def test_certificate_for_another_host(secure: Cluster, tmp_path: pathlib.Path) -> None:
-    certs("node", 9, "--ca", secure.ca.parent, "--host", "n9.example.org", "--out", tmp_path / "node9")
+    run_raftq("certs", "node", 9, "--ca", secure.ca.parent, "--host", "n9.example.org", "--out", tmp_path / "node9")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "node9/api.pem", tmp_path / "node9/api.key")
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
-from cluster import Cluster, binary
 from fake_node import Mock
+from local_cluster import Cluster
 from package import PACKAGE
 
 import raftq
@@ -37,21 +37,12 @@ class Guarded(NamedTuple):
 
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    cluster = Cluster(tmp_path_factory.mktemp("guarded"), size=1, secure=True)
-
-    def administer(*arguments: str) -> str:
-        command = [str(binary()), "--server", f"unix:{cluster.directory}/node1/admin.sock", *arguments]
-        return subprocess.run(command, check=True, capture_output=True, text=True).stdout
-
-    def make(name: str, roles: str, life: str) -> pathlib.Path:
-        file = cluster.directory / name
-        file.write_text(administer("token", "create", name, "--role", roles, "--expires", life))
-        return file
-
-    made = Guarded(cluster, make("submitter", "submit,read", "13d"), make("worker", "work", "15d"))
-    administer("auth", "require", "--same-user")
-    yield made
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("guarded"), 1, tls=True) as cluster:
+        submitter, worker = cluster.directory / "submitter", cluster.directory / "worker"
+        submitter.write_text(cluster.create_token("submitter", "submit,read", "--expires", "13d") + "\n")
+        worker.write_text(cluster.create_token("worker", "work", "--expires", "15d") + "\n")
+        cluster.administer("auth", "require", "--same-user")
+        yield Guarded(cluster, submitter, worker)
 
 
 @pytest.fixture(autouse=True)

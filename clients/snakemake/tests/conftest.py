@@ -5,22 +5,19 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from runner.cluster import Cluster, binary, clean_environment
+from local_cluster import Cluster, clean_environment
+from runner.scenario import create_cluster
 from workflow import Workflow
 
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
-    command = [binary(), "--server", ",".join(cluster.addresses.values()), "worker", "--queue", "default,large"]
-    command += ["--slots", "4", "--cores", "4", "--ram", "8G", "--lease", "1h", "--gpus", "3,5"]
-    try:
-        cluster.start()
+    with create_cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        command = [cluster.program, "--server", cluster.servers, "worker", "--queue", "default,large"]
+        command += ["--slots", "4", "--cores", "4", "--ram", "8G", "--lease", "1h", "--gpus", "3,5"]
         with subprocess.Popen(command, env=clean_environment()) as worker:
             yield cluster
             worker.terminate()
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture

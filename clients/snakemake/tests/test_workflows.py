@@ -6,9 +6,9 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
-from runner.cluster import Cluster
 from runner.messages import Request, Response, distinct, is_submission
 from runner.polling import until
+from runner.scenario import create_cluster
 from workflow import Workflow
 
 TRIVIAL_WORKFLOW = """
@@ -222,9 +222,7 @@ def test_run_after_lost_terminal_and_failover_stops_only_the_dead_runs_job_first
 
 def test_workflow_with_tls_and_submit_tokens_cancels_only_its_own_users_jobs(tmp_path: Path) -> None:
     with ExitStack() as resources:
-        cluster = Cluster(tmp_path, tls=True)
-        resources.callback(cluster.stop)
-        cluster.start()
+        cluster = resources.enter_context(create_cluster(tmp_path, tls=True))
         cluster.require_tokens()
         (tmp_path / "token").write_text(cluster.create_token("pipeline", "submit"))
         workflow = resources.enter_context(closing(Workflow(cluster, tmp_path)))

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from textwrap import dedent
 
-from runner.cluster import Cluster, clean_environment
+from local_cluster import Cluster, clean_environment
 from runner.polling import PATIENCE_S, until
 from runner.proxy import Proxy
 

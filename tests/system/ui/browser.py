@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import base64
+import json
 import os
 import pathlib
 import subprocess
 import time
+import urllib.request
 from typing import Any
 
-from cluster import reserve_port, send_json
-from polling import until
+from local_cluster import reserve_port
+from polling import TIMEOUT_S, until
 
 ELEMENT_KEY = "element-6066-11e4-a52e-4f735466cecf"
 ENTER, ESCAPE, LEFT, DOWN = "\ue007", "\ue00c", "\ue012", "\ue015"
@@ -22,6 +24,13 @@ const elements = [...document.querySelectorAll(selector)].filter((element) =>
   (element.closest("select") ?? element).checkVisibility({ visibilityProperty: true })
   && (text === null || element.textContent.trim() === text));
 """
+
+
+def send_json(method: str, url: str, body: object = None) -> Any:
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(url, data, {"content-type": "application/json"}, method=method)
+    with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
+        return json.load(response)
 
 
 class Browser:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import pathlib
 from collections.abc import Iterator
 
@@ -30,16 +29,15 @@ def cluster_size() -> int:
 
 @pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory, cluster_size: int) -> Iterator[Cluster]:
-    with contextlib.closing(Cluster(os.environ["RAFTQ_BIN"], tmp_path_factory.mktemp("c"), cluster_size)) as cluster:
-        cluster.wait_until_ready()
+    with Cluster(tmp_path_factory.mktemp("c"), cluster_size) as cluster:
         yield cluster
         # pytest shows this output only for a failed test.
-        print(cluster.log()[-4000:])
+        print(cluster.log(1)[-4000:])
 
 
 @pytest.fixture
 def node(cluster: Cluster) -> Node:
-    return cluster.nodes[0]
+    return cluster.nodes[1]
 
 
 @pytest.fixture

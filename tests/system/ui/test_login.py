@@ -54,7 +54,7 @@ def other_site_port() -> Iterator[int]:
 
 
 def require_token(cluster: Cluster, role: str) -> str:
-    token = cluster.administer("token", "create", role, "--role", role)
+    token = cluster.create_token(role, role)
     cluster.administer("auth", "require", "--same-user")
     return token
 
