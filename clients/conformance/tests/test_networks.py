@@ -81,7 +81,9 @@ def test_wait_with_gateway_errors_beyond_call_deadline_continues(scenario: Scena
     job = scenario.enqueue()
     driver = scenario.driver([scenario.address(scenario.cluster.leader())], timeout_ms=scenario.short_ms)
     waiting = driver.send("wait", job=job, timeout_ms=int(PATIENCE_S * 1000))
-    until("a long poll", lambda: scenario.proxy.requests(lambda request: "/wait" in request.path and not request.response))
+    # A wait begins with a request that returns at once, and a client may give up on an address that has never responded.
+    version = scenario.cluster.request("GET", f"/v1/jobs/{job}")["version"]
+    until("a long poll", lambda: scenario.proxy.requests(lambda request: request.query.get("since") == str(version)))
 
     statuses = itertools.cycle((502, 503, 504))
     outage = scenario.proxy.intercept(bool, lambda _request, _forward: Response.foreign(next(statuses)))
