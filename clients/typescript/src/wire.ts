@@ -1,101 +1,45 @@
-/** The response fields of the HTTP API that the client reads. */
+/** Narrows the generated schemas to the fields that the client requests and reads. */
 
 import { RaftqError } from "./errors.js";
+import type * as Schema from "./schemas.js";
 
-export type JobStatus =
-  "queued" | "delayed" | "blocked" | "buried" | "reserved" | "running" | "canceling" | "success" | "error" | "canceled";
+/** Fields that a schema leaves optional, but that the response to the client's request always has. */
+type Present<Fields, Key extends keyof Fields> = Required<Pick<Fields, Key>>;
 
-export interface WireError {
-  code: string;
-  message: string;
-  details?: Record<string, unknown>;
-}
+export type JobStatus = Schema.Status;
+export type SubmitOutcome = NonNullable<Schema.SubmitResult["outcome"]>;
 
+export type WireError = Pick<Schema.ErrorBody, "code" | "message"> & Partial<Pick<Schema.ErrorBody, "details">>;
 export type ItemResult<Fields> = ({ ok: true } & Fields) | { ok: false; error: WireError };
-export type SubmitOutcome = "created" | "existing" | "retried" | "replaced";
 
-export interface LimitDifference {
-  name: string;
-  requested: string;
-  actual: string | null;
-}
-
-export interface Submitted {
-  id: number;
-  existed: boolean;
-  /** Older nodes omit this field. */
-  outcome?: SubmitOutcome;
-  limit_differences?: LimitDifference[];
-}
-
+export type Submitted = Present<Schema.SubmitResult, "id" | "existed"> &
+  Pick<Schema.SubmitResult, "outcome" | "limit_differences">;
 export type SubmitResult = ItemResult<Submitted>;
-export type LeaseResult = ItemResult<{ cancel?: string; lease_ms?: number }>;
+export type LeaseResult = ItemResult<Pick<Schema.LeaseResult, "cancel" | "lease_ms">>;
 
-export interface Grant {
-  job: {
-    id: number;
-    queue: string;
-    name: string | null;
-    meta: Record<string, unknown> | null;
-    checkpoint: unknown;
-    tenant?: string | undefined;
-    failures?: number;
-    retries?: number;
-    scheduled_at?: number;
-  };
-  op: { kind: string; args?: unknown; attempts: number };
-  lease: number;
-  lease_ms: number;
+export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms"> {
+  job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
+    Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at"> &
+    Present<Schema.Job, "meta">;
+  op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts">;
 }
 
-export interface WireOp {
-  kind: string;
-  args?: unknown;
-  result?: unknown;
-  lease?: number | null;
-  history: { error: string | null }[];
+type JobField =
+  "id" | "queue" | "kind" | "name" | "status" | "version" | "attempts" | "fail_reason" | "meta" | "progress";
+
+export interface WireJob extends Present<Schema.Job, JobField> {
+  ops: (Pick<Schema.JobOp, "kind" | "args" | "result" | "lease"> & { history: Pick<Schema.Attempt, "error">[] })[];
 }
 
-export interface WireJob {
-  id: number;
-  queue: string;
-  kind: string;
-  name: string | null;
-  status: JobStatus;
-  version: number;
-  attempts: number;
-  fail_reason: string | null;
-  meta: Record<string, unknown> | null;
-  progress: unknown;
-  ops: WireOp[];
-}
+export type WireLogLine = Pick<Schema.LogLine, "serial" | "at" | "text">;
 
-export interface WireGroup {
-  name: string;
-  total: number;
-  counts: Record<"waiting" | "running" | "succeeded" | "failed" | "on_hold" | "canceled", number>;
-  progress: number;
-  eta_ms: number | null;
-  started_at: number | null;
-  last_finished_at: number | null;
-  outcome: "success" | "error" | "canceled" | null;
-  settled: boolean;
-}
+export type WireSchedule = Pick<
+  Schema.Schedule,
+  "name" | "cron" | "time_zone" | "every_ms" | "paused" | "next_at" | "last_job"
+>;
 
-export interface WireLogLine {
-  serial: number;
-  at: number;
-  text: string;
-}
-
-export interface WireSchedule {
-  name: string;
-  cron?: string;
-  time_zone?: string;
-  every_ms?: number;
-  paused: boolean;
-  next_at: number | null;
-  last_job: number | null;
+export interface WireGroup extends Schema.Group {
+  outcome: Extract<JobStatus, "success" | "error" | "canceled"> | null;
 }
 
 export function errorFromWire({ code, message, details }: WireError): RaftqError {

@@ -19,12 +19,6 @@ const MAX_REPORTED_ERRORS = 3;
 /** @typedef {{ id: number, code: string, message: string }} Rejection */
 /** @typedef {{ changed: number[], rejections: Rejection[] }} BulkResult */
 /**
- * @typedef {object} BulkResponse
- * @property {{ id: number, changed?: boolean, error?: { code: string, message: string } }[]} [results]
- * @property {number[]} [dependents]
- */
-
-/**
  * @typedef {object} BulkOptions
  * @property {string} [status] Skips the jobs whose status changed after the user saw them.
  * @property {boolean} [kill]

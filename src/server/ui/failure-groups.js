@@ -7,11 +7,9 @@ import { queryString } from "./routes.js";
 
 /**
  * @typedef {object} RankedFailures
- * @property {(FailureGroup & Failure & { job: Job | undefined })[]} groups `job` is the group's example.
+ * @property {(Omit<FailureGroup, "signal"> & Failure & { job: Job | undefined })[]} groups `job` is the group's example.
  * @property {string | null} after Failed jobs up to this ID were examined only if they block other jobs.
  */
-
-/** @typedef {FailureGroup & { signal?: string, signal_number?: number }} ReportedGroup */
 
 /**
  * @param {URLSearchParams} query
@@ -19,7 +17,7 @@ import { queryString } from "./routes.js";
  */
 export async function loadFailures(query) {
   const [since, until] = span(query).map((at) => at && Math.round(at));
-  /** @type {{ groups: ReportedGroup[], after: string | null }} */
+  /** @type {FailureList} */
   const { groups, after } = await ask(`/v1/failures?${queryString({ since, until })}`);
   const examples = await fetchJobs(
     groups.map((group) => group.example),
@@ -39,7 +37,7 @@ export async function loadFailures(query) {
 
 /**
  * Returns the group's filter without its time range, which changes on every request for a relative range.
- * @param {FailureGroup} group
+ * @param {Pick<FailureGroup, "select">} group
  */
 export function causeFilter({ select }) {
   return select.filter.replace(/( and (failed_at|changed_at) (>=|<|!=) (\d+|null))+$/, "");

@@ -18,7 +18,6 @@ const UNAVAILABLE = {
   busy: "Groups can be listed once all members have been upgraded.",
 };
 
-/** @typedef {{ groups: Group[], next: string | null }} GroupPage */
 /** @typedef {{ groups: Group[], isComplete: boolean, unavailable?: string }} GroupList */
 
 /** @returns {View} */

@@ -6,20 +6,6 @@ import { isRunning } from "./job-status.js";
 import { OutputView } from "./output-view.js";
 import { files, written } from "./output.js";
 
-/**
- * @typedef {object} OutputResponse
- * @property {number} op
- * @property {number} attempt
- * @property {number} [lease]
- * @property {string | null} stdout
- * @property {string | null} stderr
- * @property {number} [stdout_bytes]
- * @property {number} [stderr_bytes]
- * @property {number} [ram_mb]
- */
-
-/** @typedef {{ log: { serial: number, at: number, text: unknown }[] }} LogResponse */
-
 export class JobOutput {
   /**
    * The memory that the running command uses, if its worker reports that.

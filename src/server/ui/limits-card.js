@@ -10,8 +10,6 @@ const MAX_LIMITS = 100;
 /** A shorter list needs no search field. */
 const MIN_SEARCHABLE_LIMITS = 10;
 
-/** @typedef {{ name: string, running: number, max: number | null, rate?: string, blocked_until?: number }} Limit */
-
 /**
  * @param {Limit[]} limits
  * @param {string} search

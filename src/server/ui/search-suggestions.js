@@ -39,7 +39,7 @@ export function loadKnownValues() {
   return cache.get("", async () => {
     const [{ queues }, { workers }, { jobs }] = await Promise.all([
       /** @type {Promise<QueueList>} */ (ask("/v1/queues")).catch(() => ({ queues: [] })),
-      /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")).catch(() => ({ workers: [] })),
+      /** @type {Promise<WorkerList>} */ (ask("/v1/workers")).catch(() => ({ workers: [] })),
       fetchPage({ order: "newest", limit: RECENT_JOBS, fields: "name,groups,tenant" }).catch(() => ({ jobs: [] })),
     ]);
     return {

@@ -30,7 +30,7 @@ export function unresponsiveText(worker) {
 export async function fetchWorkerWarnings(jobs) {
   if (latest.isBarred || !jobs.some(isRunning)) return new Map();
   // The warnings are supplementary, so a failed request must not hide the jobs.
-  const { workers } = await /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")).catch(() => ({
+  const { workers } = await /** @type {Promise<WorkerList>} */ (ask("/v1/workers")).catch(() => ({
     workers: [],
   }));
   return new Map(

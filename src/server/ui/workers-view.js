@@ -17,14 +17,12 @@ import { reportedQueues, unresponsiveText } from "./worker-status.js";
 const MAX_WORKERS = 60;
 const JOB_SCAN_LIMITS = { maxJobs: 10_000, maxMs: 2000 };
 
-/** @typedef {{ leader: { id: number } | null, members: { id: number, api: string }[] }} Cluster */
-
 /** @returns {View} */
 export function workersView() {
   const node = h("div.page");
   /** @type {QueryCache<Awaited<ReturnType<typeof loadJobs>>>} */
   const jobCache = new QueryCache();
-  /** @type {QueryCache<{ limits: import("./limits-card.js").Limit[] }>} A cluster can have 100,000 limit groups. */
+  /** @type {QueryCache<LimitList>} A cluster can have 100,000 limit groups. */
   const limitCache = new QueryCache();
   let maxWorkers = MAX_WORKERS;
   let limitSearch = "";
@@ -35,7 +33,7 @@ export function workersView() {
 
   function load() {
     return Promise.all([
-      /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")),
+      /** @type {Promise<WorkerList>} */ (ask("/v1/workers")),
       /** @type {Promise<Pool>} */ (ask("/v1/pool")),
       limitCache.get("", () => ask("/v1/limits")),
       /** @type {Promise<Cluster>} */ (ask("/v1/cluster")),

@@ -1,6 +1,6 @@
 /** Warns about submitted limits that have no effect, because their limit group already exists. */
 
-import type { LimitDifference } from "../wire.js";
+import type { LimitDifference } from "../schemas.js";
 
 /** Bounds the memory of an application that has a limit group for each customer. */
 const MAX_REMEMBERED = 1_000;

@@ -109,7 +109,17 @@ export class JobStore {
       const { name = null, meta = null, kind, args, tenant, retries = 0 } = job.spec;
       const { id, queue, checkpoint, failures, scheduledAt } = job;
       grants.push({
-        job: { id, queue, name, meta, checkpoint, tenant, failures, retries, scheduled_at: scheduledAt },
+        job: {
+          id,
+          queue,
+          name,
+          meta,
+          checkpoint,
+          failures,
+          retries,
+          scheduled_at: scheduledAt,
+          ...(tenant && { tenant }),
+        },
         op: { kind, args, attempts: job.attempts },
         lease: job.lease,
         lease_ms: LEASE_MS,
