@@ -50,12 +50,12 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// cluster has `started` wait for startup to complete.
 pub async fn serve(listener: Listener, client: Client, options: BridgeOptions, events: LifecycleEvents) {
     let LifecycleEvents { started, drain, stop } = events;
-    let door = BridgeState::new(client, options);
+    let bridge = BridgeState::new(client, options);
     let sessions = TaskTracker::new();
     let accepting = async {
         loop {
             match listener.accept().await {
-                Ok(stream) => stream.serve(&door, &sessions, &stop),
+                Ok(stream) => stream.serve(&bridge, &sessions, &stop),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     sleep(ACCEPT_RETRY_DELAY).await;
@@ -65,8 +65,8 @@ pub async fn serve(listener: Listener, client: Client, options: BridgeOptions, e
     };
     tokio::select! {
         () = accepting => {}
-        () = mark_ready_on_start(&door, started) => {}
-        () = drain_on_event(&door, drain) => {}
+        () = mark_ready_on_start(&bridge, started) => {}
+        () = drain_on_event(&bridge, drain) => {}
         () = stop.cancelled() => {}
     }
     drop(listener);
@@ -85,23 +85,23 @@ pub struct LifecycleEvents {
     pub stop: CancellationToken,
 }
 
-async fn mark_ready_on_start(door: &BridgeState, started: LifecycleEvent) {
+async fn mark_ready_on_start(bridge: &BridgeState, started: LifecycleEvent) {
     started.await;
-    if door.options.owns_cluster {
-        if let Err(trouble) = door.release_inherited().await {
-            tracing::warn!(?trouble, "jobs that earlier clients reserved are requeued only when their TTR expires");
+    if bridge.options.owns_cluster {
+        if let Err(error) = bridge.release_inherited().await {
+            tracing::warn!(?error, "jobs that earlier clients reserved are requeued only when their TTR expires");
         }
-        if let Err(trouble) = door.raise_job_limit().await {
-            tracing::warn!(?trouble, "cannot raise the job limit above one million");
+        if let Err(error) = bridge.raise_job_limit().await {
+            tracing::warn!(?error, "cannot raise the job limit above one million");
         }
     }
-    door.cluster.mark_ready();
+    bridge.cluster.mark_ready();
     std::future::pending::<()>().await;
 }
 
-async fn drain_on_event(door: &Arc<BridgeState>, drain: LifecycleEvent) {
+async fn drain_on_event(bridge: &Arc<BridgeState>, drain: LifecycleEvent) {
     drain.await;
     tracing::info!("rejecting new jobs");
-    door.is_draining.store(true, Ordering::Relaxed);
+    bridge.is_draining.store(true, Ordering::Relaxed);
     std::future::pending::<()>().await;
 }

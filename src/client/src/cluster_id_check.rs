@@ -24,9 +24,9 @@ impl Client {
         if nodes.len() < 2 {
             return BTreeMap::new();
         }
-        let mut asking: FuturesUnordered<_> = nodes.iter().map(|node| self.fetch_cluster_id(node)).collect();
+        let mut requests: FuturesUnordered<_> = nodes.iter().map(|node| self.fetch_cluster_id(node)).collect();
         let mut clusters = BTreeMap::<String, Vec<String>>::new();
-        while let Some(found) = asking.next().await {
+        while let Some(found) = requests.next().await {
             if let Some((cluster, node)) = found {
                 clusters.entry(cluster).or_default().push(node);
             }

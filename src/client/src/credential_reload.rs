@@ -24,7 +24,7 @@ type FileVersion = Option<(u64, i64, i64)>;
 pub(super) struct CredentialFiles {
     token: Option<PathBuf>,
     ca: Option<PathBuf>,
-    seen: Mutex<LoadedVersions>,
+    loaded: Mutex<LoadedVersions>,
 }
 
 #[derive(Debug)]
@@ -37,8 +37,8 @@ struct LoadedVersions {
 impl CredentialFiles {
     /// Records the current versions of the files, which the client's `SecurityConfig` must just have been loaded from.
     pub fn new(token: Option<&Path>, ca: Option<&Path>) -> Self {
-        let seen = LoadedVersions { at: Instant::now(), token: token.and_then(version), ca: ca.and_then(version) };
-        Self { token: token.map(Path::to_owned), ca: ca.map(Path::to_owned), seen: Mutex::new(seen) }
+        let loaded = LoadedVersions { at: Instant::now(), token: token.and_then(version), ca: ca.and_then(version) };
+        Self { token: token.map(Path::to_owned), ca: ca.map(Path::to_owned), loaded: Mutex::new(loaded) }
     }
 
     /// Reloads changed files, at most once per [`RELOAD_INTERVAL`]. The files are small enough to read synchronously.
@@ -46,19 +46,19 @@ impl CredentialFiles {
         if self.token.is_none() && self.ca.is_none() {
             return;
         }
-        let mut seen = self.seen.lock().expect("nothing panics under this lock");
-        if seen.at.elapsed() < RELOAD_INTERVAL {
+        let mut loaded = self.loaded.lock().expect("nothing panics under this lock");
+        if loaded.at.elapsed() < RELOAD_INTERVAL {
             return;
         }
-        seen.at = Instant::now();
+        loaded.at = Instant::now();
         let token = self.token.as_deref().and_then(version);
-        if token != seen.token {
-            seen.token = token;
+        if token != loaded.token {
+            loaded.token = token;
             self.read_token(security);
         }
         let ca = self.ca.as_deref().and_then(version);
-        if let Some(path) = self.ca.as_deref().filter(|_| ca != seen.ca) {
-            seen.ca = ca;
+        if let Some(path) = self.ca.as_deref().filter(|_| ca != loaded.ca) {
+            loaded.ca = ca;
             security.reload_ca(path);
         }
     }

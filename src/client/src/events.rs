@@ -105,8 +105,8 @@ impl Events {
 
 /// Returns the position after which the node that returned this error has all events.
 fn oldest_position(error: &ErrorBody) -> (u64, u32) {
-    let kept = error.details.get("oldest").and_then(|oldest| oldest.as_str()?.split_once('.'));
-    kept.and_then(|(index, number)| index.parse().ok().zip(number.parse().ok())).unwrap_or((u64::MAX, u32::MAX))
+    let position = error.details.get("oldest").and_then(|oldest| oldest.as_str()?.split_once('.'));
+    position.and_then(|(index, number)| index.parse().ok().zip(number.parse().ok())).unwrap_or((u64::MAX, u32::MAX))
 }
 
 /// Parses events from a stream of bytes that may be split anywhere.

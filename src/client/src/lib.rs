@@ -221,10 +221,10 @@ impl Client {
     #[doc(hidden)]
     pub fn detached(&self, attempt: Duration) -> Result<Self, ClientError> {
         let options = Options { attempt, ..self.shared.options.clone() };
-        let apart = Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))?;
+        let detached = Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))?;
         let known = self.shared.nodes.known();
-        apart.shared.nodes.prefer(known[rand::random_range(0..known.len())].clone());
-        Ok(apart)
+        detached.shared.nodes.prefer(known[rand::random_range(0..known.len())].clone());
+        Ok(detached)
     }
 
     /// Copies the list of known nodes from another client.
@@ -339,18 +339,18 @@ impl Client {
     pub async fn call(&self, call: Call) -> Result<Answer, ClientError> {
         let pooled = (call.is_write() && call.key().is_none()).then(|| self.shared.keys.acquire());
         let key = call.key().or_else(|| pooled.as_ref().map(PooledKey::text));
-        let mut tries = RetryState::new(&self.shared, &call, key);
+        let mut retry_state = RetryState::new(&self.shared, &call, key);
         loop {
             self.shared.files.reload_if_changed(&self.shared.security);
             let node = self.shared.nodes.current();
-            let headers = tries.headers();
-            let (mut request, shown) = (call.request(&node, &headers)?, headers.token);
+            let headers = retry_state.headers();
+            let (mut request, sent_token) = (call.request(&node, &headers)?, headers.token);
             let connection = capture_connection(&mut request);
-            let verdict = tokio::select! {
-                outcome = self.shared.transport.send(request, tries.attempt_deadline()) => retry::decide(&call, outcome),
-                leader = self.find_new_leader(&node, &call), if !tries.forwards => tries.abandon_attempt(leader),
+            let decision = tokio::select! {
+                outcome = self.shared.transport.send(request, retry_state.attempt_deadline()) => retry::decide(&call, outcome),
+                leader = self.find_new_leader(&node, &call), if !retry_state.forwards => retry_state.abandon_attempt(leader),
             };
-            match verdict {
+            match decision {
                 RetryDecision::Done(answer) => {
                     self.shared.nodes.mark_served(&node);
                     self.shared.record_token_expiry(&answer);
@@ -358,29 +358,29 @@ impl Client {
                 }
                 RetryDecision::Rejected(refused) => {
                     self.shared.nodes.mark_served(&node);
-                    if tries.should_try_another_node(&refused) {
+                    if retry_state.should_try_another_node(&refused) {
                         self.shared.nodes.avoid(&node, true);
-                    } else if &*refused.code != UNAUTHORIZED || !self.shared.is_token_replaced(shown.as_deref()) {
-                        return Err(tries.rejection_error(refused));
+                    } else if &*refused.code != UNAUTHORIZED || !self.shared.is_token_replaced(sent_token.as_deref()) {
+                        return Err(retry_state.rejection_error(refused));
                     }
-                    tries.record_redirect().await?;
+                    retry_state.record_redirect().await?;
                 }
                 RetryDecision::Redirect(leader) => {
                     self.shared.nodes.mark_reached(&node);
-                    tries.forwards = self.shared.nodes.is_unreachable(&leader);
-                    if !tries.forwards {
+                    retry_state.forwards = self.shared.nodes.is_unreachable(&leader);
+                    if !retry_state.forwards {
                         self.shared.nodes.prefer(leader.clone());
                     }
-                    tries.led_to = Some(leader);
-                    tries.record_redirect().await?;
+                    retry_state.led_to = Some(leader);
+                    retry_state.record_redirect().await?;
                 }
-                RetryDecision::Retry(why) => {
-                    let is_missing = matches!(why, retry::RetryReason::NotSent(_) | retry::RetryReason::Foreign(_));
-                    if is_missing && tries.led_to.as_ref() == Some(&node) {
+                RetryDecision::Retry(reason) => {
+                    let is_missing = matches!(reason, retry::RetryReason::NotSent(_) | retry::RetryReason::Foreign(_));
+                    if is_missing && retry_state.led_to.as_ref() == Some(&node) {
                         self.shared.nodes.mark_unreachable(&node);
                     }
-                    tries.forwards = false;
-                    tries.record_failure(&node, &connection, why).await?;
+                    retry_state.forwards = false;
+                    retry_state.record_failure(&node, &connection, reason).await?;
                 }
             }
         }
@@ -396,16 +396,16 @@ impl Client {
     /// back.
     async fn find_new_leader(&self, node: &Authority, call: &Call) -> Authority {
         let shared = &self.shared;
-        let mut asked = 0;
+        let mut probes = 0;
         tokio::time::sleep(call.wait()).await;
         let silent_since = Instant::now();
         loop {
             // The polling interval grows with the outage, so the delay in noticing a recovery is small relative to its
             // length.
             let pause = (silent_since.elapsed() / PAUSE_DIVISOR).min(LEADER_PROBE_DELAY);
-            tokio::time::sleep(if asked == 0 { LEADER_PROBE_DELAY } else { pause }).await;
-            let Some(other) = shared.nodes.other_than(node, asked) else { return std::future::pending().await };
-            asked += 1;
+            tokio::time::sleep(if probes == 0 { LEADER_PROBE_DELAY } else { pause }).await;
+            let Some(other) = shared.nodes.other_than(node, probes) else { return std::future::pending().await };
+            probes += 1;
             if let Some(leader) = shared.leader_seen_by(&other).await.filter(|leader| leader != node) {
                 return leader;
             }

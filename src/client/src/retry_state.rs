@@ -151,26 +151,26 @@ impl<'a> RetryState<'a> {
         &mut self,
         node: &Authority,
         connection: &CaptureConnection,
-        why: retry::RetryReason,
+        reason: retry::RetryReason,
     ) -> Result<(), ClientError> {
-        self.shared.nodes.avoid(node, why.has_response());
+        self.shared.nodes.avoid(node, reason.has_response());
         // New connections would only add to a busy node's load.
-        if !matches!(why, retry::RetryReason::Busy(_)) {
+        if !matches!(reason, retry::RetryReason::Busy(_)) {
             self.shared.transport.avoid_address(node, connection);
         }
-        self.maybe_done |= self.call.is_write() && why.may_have_happened();
+        self.maybe_done |= self.call.is_write() && reason.may_have_happened();
         self.failed.insert(node.clone());
-        if matches!(why, retry::RetryReason::Foreign(_)) {
+        if matches!(reason, retry::RetryReason::Foreign(_)) {
             *self.foreign.entry(node.clone()).or_default() += 1;
             if self.is_every_address_foreign() {
-                return Err(self.protocol_error(node, why.to_string()));
+                return Err(self.protocol_error(node, reason.to_string()));
             }
         }
-        if let retry::RetryReason::NoLeader(problem) = &why {
+        if let retry::RetryReason::NoLeader(problem) = &reason {
             self.leaderless = true;
             self.problem = problem.clone().or(self.problem.take());
         }
-        self.unconnected = if matches!(why, retry::RetryReason::NotSent(_)) { self.unconnected + 1 } else { 0 };
+        self.unconnected = if matches!(reason, retry::RetryReason::NotSent(_)) { self.unconnected + 1 } else { 0 };
         // The failed node has stopped and no other node runs, so its error is the best explanation.
         if self.unconnected >= self.shared.nodes.count()
             && let Some(error) = self.node_failure.take()
@@ -182,7 +182,7 @@ impl<'a> RetryState<'a> {
         // A response from one node explains the failure better than a refused connection to the next node.
         let is_explained = matches!(self.last, Some(retry::RetryReason::Busy(_) | retry::RetryReason::TimedOut));
         if !(self.call.is_persistent() && is_explained && self.unconnected > 0) {
-            self.last = Some(why);
+            self.last = Some(reason);
         }
         if self.should_fail_fast() {
             return Err(self.give_up());

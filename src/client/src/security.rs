@@ -92,15 +92,15 @@ mod tests {
 
     #[test]
     fn mixed_tls_and_plaintext_servers_are_rejected() {
-        let place = Certificates::new(&[], now());
-        let ca = &*place.path("ca/api-ca.pem");
-        let asked = |servers: &str, ca: Option<&Path>| SecurityConfig::new(&[servers.to_owned()], ca);
-        let scheme = |servers: &str, ca: Option<&Path>| asked(servers, ca).expect("valid").scheme();
+        let certificates = Certificates::new(&[], now());
+        let ca = &*certificates.path("ca/api-ca.pem");
+        let configure = |servers: &str, ca: Option<&Path>| SecurityConfig::new(&[servers.to_owned()], ca);
+        let scheme = |servers: &str, ca: Option<&Path>| configure(servers, ca).expect("valid").scheme();
         assert_eq!(scheme("a:1, b:2", None), "");
         assert_eq!(scheme("a:1, b:2", Some(ca)), HTTPS);
         assert_eq!(scheme("https://a:1,b:2", Some(ca)), HTTPS);
         assert_eq!(scheme("http://a:1,b:2", Some(ca)), "");
-        assert!(asked("http://a:1,https://b:2", None).is_err());
-        assert!(asked("a:1", Some(Path::new("/nowhere/ca.pem"))).is_err());
+        assert!(configure("http://a:1,https://b:2", None).is_err());
+        assert!(configure("a:1", Some(Path::new("/nowhere/ca.pem"))).is_err());
     }
 }

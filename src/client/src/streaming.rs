@@ -69,29 +69,29 @@ impl Client {
     /// Returns once the response headers have arrived. The body is read later.
     pub(super) async fn open(&self, call: Call) -> Result<Response<Incoming>, ClientError> {
         let shared = &self.shared;
-        let mut tries = RetryState::new(shared, &call, None);
+        let mut retry_state = RetryState::new(shared, &call, None);
         loop {
             let node = shared.nodes.current();
-            let mut request = call.request(&node, &tries.headers())?;
+            let mut request = call.request(&node, &retry_state.headers())?;
             let connection = capture_connection(&mut request);
-            let head = tokio::time::timeout_at(tries.attempt_deadline(), shared.transport.open(request)).await;
+            let head = tokio::time::timeout_at(retry_state.attempt_deadline(), shared.transport.open(request)).await;
             let outcome = match head.unwrap_or_else(|_| Err(TransportError::Lost("no answer in time".into()))) {
                 Ok(response) if response.status().is_success() && !retry::is_foreign_page(response.headers()) => {
                     shared.nodes.mark_served(&node);
                     return Ok(response);
                 }
-                Ok(response) => Answer::collect(response, tries.attempt_deadline()).await,
+                Ok(response) => Answer::collect(response, retry_state.attempt_deadline()).await,
                 Err(no_answer) => Err(no_answer),
             };
             match retry::decide(&call, outcome) {
                 RetryDecision::Redirect(leader) => {
                     shared.nodes.prefer(leader);
-                    tries.record_redirect().await?;
+                    retry_state.record_redirect().await?;
                 }
-                RetryDecision::Retry(why) => tries.record_failure(&node, &connection, why).await?,
-                RetryDecision::Rejected(error) if tries.should_try_another_node(&error) => {
+                RetryDecision::Retry(reason) => retry_state.record_failure(&node, &connection, reason).await?,
+                RetryDecision::Rejected(error) if retry_state.should_try_another_node(&error) => {
                     shared.nodes.avoid(&node, true);
-                    tries.record_redirect().await?;
+                    retry_state.record_redirect().await?;
                 }
                 RetryDecision::Rejected(error) => return Err(ClientError::Refused(error)),
                 RetryDecision::Done(_) => {
@@ -129,7 +129,7 @@ impl Client {
                 let rejection = retry::decode_error(&answer).map(RetryDecision::Rejected);
                 Err(match rejection.unwrap_or_else(|| retry::decide_foreign(answer.status)) {
                     RetryDecision::Rejected(error) => ClientError::Refused(error),
-                    RetryDecision::Retry(why) if why.may_have_happened() => unknown(why.to_string()),
+                    RetryDecision::Retry(reason) if reason.may_have_happened() => unknown(reason.to_string()),
                     _ => ClientError::Protocol { server: node.to_string(), message: answer.status.to_string() },
                 })
             }

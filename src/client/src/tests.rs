@@ -186,8 +186,8 @@ async fn unreachable_leader_causes_forwarding() {
     let balancer = MockNode::start([redirect(), redirect(), answer(1), redirect(), answer(2)]).await;
     let client = client(&[&balancer]);
     for expected in [1, 2] {
-        let told: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
-        assert_eq!(told, json!({ "n": expected }));
+        let response: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
+        assert_eq!(response, json!({ "n": expected }));
     }
     let forwards: Vec<_> = balancer.heard().into_iter().map(|heard| heard.forward).collect();
     let forwarded = Some("1".to_owned());

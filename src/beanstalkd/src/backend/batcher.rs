@@ -68,25 +68,25 @@ async fn run<Q, A, F>(mut receiver: mpsc::UnboundedReceiver<PendingOperation<Q, 
 where
     F: Future<Output = Result<Vec<A>, BackendError>>,
 {
-    let mut gathered = VecDeque::new();
+    let mut pending = VecDeque::new();
     loop {
-        if gathered.is_empty() {
+        if pending.is_empty() {
             let Some(first) = receiver.recv().await else { return };
-            gathered.push_back(first);
+            pending.push_back(first);
         }
         for _ in 0..YIELDS_BEFORE_SEND {
             yield_now().await;
             while let Ok(more) = receiver.try_recv() {
-                gathered.push_back(more);
+                pending.push_back(more);
             }
         }
-        let (questions, askers): (Vec<Q>, Vec<_>) = take_batch(&mut gathered).into_iter().unzip();
-        match send(questions).await {
+        let (operations, responders): (Vec<Q>, Vec<_>) = take_batch(&mut pending).into_iter().unzip();
+        match send(operations).await {
             Ok(answers) => {
-                let answered = askers.into_iter().zip(answers);
-                answered.for_each(|(asker, answer)| drop(asker.send(Ok(answer))));
+                let answered = responders.into_iter().zip(answers);
+                answered.for_each(|(responder, answer)| drop(responder.send(Ok(answer))));
             }
-            Err(trouble) => askers.into_iter().for_each(|asker| drop(asker.send(Err(trouble.clone())))),
+            Err(error) => responders.into_iter().for_each(|responder| drop(responder.send(Err(error.clone())))),
         }
     }
 }
@@ -94,16 +94,16 @@ where
 type OperationResponder<A> = oneshot::Sender<Result<A, BackendError>>;
 
 /// Removes the oldest operations that fit in one request, always including at least one.
-fn take_batch<Q, A>(gathered: &mut VecDeque<PendingOperation<Q, A>>) -> Vec<(Q, OperationResponder<A>)> {
+fn take_batch<Q, A>(pending: &mut VecDeque<PendingOperation<Q, A>>) -> Vec<(Q, OperationResponder<A>)> {
     let (mut count, mut bytes) = (0, 0);
-    for next in gathered.iter().take(OPERATIONS_MAX) {
+    for next in pending.iter().take(OPERATIONS_MAX) {
         bytes += next.bytes;
         if count > 0 && bytes > BYTES_MAX {
             break;
         }
         count += 1;
     }
-    gathered.drain(..count).map(|next| (next.question, next.answer)).collect()
+    pending.drain(..count).map(|next| (next.question, next.answer)).collect()
 }
 
 #[cfg(test)]
@@ -115,13 +115,13 @@ mod tests {
     #[tokio::test]
     async fn concurrent_calls_share_a_request() {
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let seen = Arc::clone(&requests);
-        let lane = RequestBatcher::start(move |questions: Vec<usize>| {
-            seen.lock().expect("no panics").push(questions.len());
-            async move { Ok(questions.into_iter().map(|number| number * 2).collect()) }
+        let recorded_requests = Arc::clone(&requests);
+        let batcher = RequestBatcher::start(move |operations: Vec<usize>| {
+            recorded_requests.lock().expect("no panics").push(operations.len());
+            async move { Ok(operations.into_iter().map(|number| number * 2).collect()) }
         });
-        let asked = (0..100).map(|number| lane.call(number, 1));
-        let answers: Vec<_> = futures::future::join_all(asked).await;
+        let calls = (0..100).map(|number| batcher.call(number, 1));
+        let answers: Vec<_> = futures::future::join_all(calls).await;
         assert!(
             answers.iter().enumerate().all(|(number, answer)| matches!(answer, Ok(double) if *double == 2 * number))
         );
@@ -130,10 +130,10 @@ mod tests {
 
     #[tokio::test]
     async fn large_calls_are_split_across_requests() {
-        let lane =
-            RequestBatcher::start(|questions: Vec<()>| async move { Ok(vec![questions.len(); questions.len()]) });
-        let asked = (0..5).map(|_| lane.call((), BYTES_MAX / 2));
-        let answers: Vec<usize> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+        let batcher =
+            RequestBatcher::start(|operations: Vec<()>| async move { Ok(vec![operations.len(); operations.len()]) });
+        let calls = (0..5).map(|_| batcher.call((), BYTES_MAX / 2));
+        let answers: Vec<usize> = futures::future::join_all(calls).await.into_iter().flatten().collect();
         assert_eq!(answers, [2, 2, 2, 2, 1]);
     }
 }

@@ -12,22 +12,22 @@ use crate::session::reservations::Reservation;
 /// The longest delay or pause that the cluster accepts: ten years.
 pub const DELAY_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
 
-pub fn lease_item(held: &Reservation, verb: &str) -> LeaseItem {
-    LeaseItem { job: held.id, lease: held.lease, verb: verb.into(), ..LeaseItem::default() }
+pub fn lease_item(reservation: &Reservation, verb: &str) -> LeaseItem {
+    LeaseItem { job: reservation.id, lease: reservation.lease, verb: verb.into(), ..LeaseItem::default() }
 }
 
 /// Finishes a job successfully, and removes the job unless `keep` is set.
-pub fn finish(held: &Reservation, keep: bool) -> LeaseItem {
-    LeaseItem { outcome: Some("success".into()), remove: !keep, ..lease_item(held, "finish") }
+pub fn finish(reservation: &Reservation, keep: bool) -> LeaseItem {
+    LeaseItem { outcome: Some("success".into()), remove: !keep, ..lease_item(reservation, "finish") }
 }
 
-pub fn release(held: &Reservation, priority: u32, delay: Duration) -> LeaseItem {
+pub fn release(reservation: &Reservation, priority: u32, delay: Duration) -> LeaseItem {
     let (priority, delay_ms) = (Some(Priority(priority.into())), Some(delay.min(DELAY_MAX).as_millis() as u64));
-    LeaseItem { delay_ms, priority, ..lease_item(held, "release") }
+    LeaseItem { delay_ms, priority, ..lease_item(reservation, "release") }
 }
 
-pub fn bury(held: &Reservation, priority: u32) -> LeaseItem {
-    LeaseItem { priority: Some(Priority(priority.into())), ..lease_item(held, "bury") }
+pub fn bury(reservation: &Reservation, priority: u32) -> LeaseItem {
+    LeaseItem { priority: Some(Priority(priority.into())), ..lease_item(reservation, "bury") }
 }
 
 /// Releases a job whose client disconnected. The reservation is still counted, because frameworks use that count to
@@ -43,8 +43,8 @@ pub fn release_undelivered(job: JobId, lease: LeaseId) -> LeaseItem {
 }
 
 /// Terminates a reservation whose time to run expired before its lease.
-pub fn expire(held: &Reservation) -> LeaseItem {
-    with_failure(lease_item(held, "finish"), "lost_contact")
+pub fn expire(reservation: &Reservation) -> LeaseItem {
+    with_failure(lease_item(reservation, "finish"), "lost_contact")
 }
 
 fn with_failure(item: LeaseItem, reason: &str) -> LeaseItem {

@@ -148,8 +148,8 @@ impl Backend {
         let fields = format!("id,kind,status,{fields}");
         match self.read::<JobView>(&format!("/v1/jobs/{id}"), &[("fields", fields)]).await {
             Ok(job) => Ok(Some(job).filter(|job| job.state().is_some())),
-            Err(trouble) if matches!(trouble.code(), Some("not_found" | "invalid")) => Ok(None),
-            Err(trouble) => Err(trouble),
+            Err(error) if matches!(error.code(), Some("not_found" | "invalid")) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -243,7 +243,7 @@ impl Backend {
         match deleted {
             Ok(_) => Ok(true),
             Err(BackendError::Rejected(error)) if error.code != "internal" => Ok(false),
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 }

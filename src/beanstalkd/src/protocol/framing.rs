@@ -66,9 +66,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<S> {
     /// Discards the next `size` bytes. Returns `false` if EOF comes first.
     pub async fn skip(&mut self, mut size: u64) -> io::Result<bool> {
         loop {
-            let there = size.min(self.received.len() as u64);
-            drop(self.received.split_to(there as usize));
-            size -= there;
+            let buffered = size.min(self.received.len() as u64);
+            drop(self.received.split_to(buffered as usize));
+            size -= buffered;
             if size == 0 {
                 return Ok(true);
             }

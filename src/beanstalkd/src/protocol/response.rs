@@ -20,14 +20,14 @@ const OUT_OF_MEMORY: ErrorResponse = ErrorResponse::Status("OUT_OF_MEMORY");
 const INTERNAL_ERROR: ErrorResponse = ErrorResponse::Status("INTERNAL_ERROR");
 
 impl From<BackendError> for ErrorResponse {
-    fn from(trouble: BackendError) -> Self {
-        match trouble.code() {
+    fn from(error: BackendError) -> Self {
+        match error.code() {
             None => ErrorResponse::Disconnect,
             Some("queue_full" | "no_space" | "busy") => OUT_OF_MEMORY,
             Some("drained") => ErrorResponse::Status("DRAINING"),
             Some("too_large") => ErrorResponse::Status("JOB_TOO_BIG"),
             Some(code) => {
-                tracing::warn!(code, ?trouble, "the cluster rejected a command");
+                tracing::warn!(code, ?error, "the cluster rejected a command");
                 INTERNAL_ERROR
             }
         }

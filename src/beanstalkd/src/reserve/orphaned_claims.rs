@@ -32,30 +32,33 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const CONFIRM_SCAN_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct OrphanReaper {
-    dropped: Arc<Notify>,
+    poll_canceled: Arc<Notify>,
 }
 
 impl OrphanReaper {
     pub fn new(cluster: &Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
-        let dropped = Arc::new(Notify::new());
-        tokio::spawn(abort_on_panic(PANIC_MESSAGE, watch(Arc::clone(cluster), Arc::clone(held), Arc::clone(&dropped))));
-        Self { dropped }
+        let poll_canceled = Arc::new(Notify::new());
+        tokio::spawn(abort_on_panic(
+            PANIC_MESSAGE,
+            watch(Arc::clone(cluster), Arc::clone(held), Arc::clone(&poll_canceled)),
+        ));
+        Self { poll_canceled }
     }
 
     pub fn cancel_poll(&self, poll: &AbortHandle) {
         poll.abort();
-        self.dropped.notify_one();
+        self.poll_canceled.notify_one();
     }
 }
 
-async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, dropped: Arc<Notify>) {
+async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, poll_canceled: Arc<Notify>) {
     // A session may have a job whose start has not reached the cluster yet.
     let is_held = |job, lease| {
         let held = held.lock().expect("nothing panics under this lock");
         held.find(job).is_some_and(|held| held.lease == lease)
     };
     loop {
-        if timeout(INTERVAL, dropped.notified()).await.is_ok() {
+        if timeout(INTERVAL, poll_canceled.notified()).await.is_ok() {
             sleep(FIRST_SCAN_DELAY).await;
         }
         let first = unstarted_grants(&cluster).await;
@@ -63,7 +66,7 @@ async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, dropped: A
             continue;
         }
         sleep(CONFIRM_SCAN_DELAY).await;
-        let second = unstarted_grants(&cluster).await.into_iter().filter(|seen| first.contains(seen));
+        let second = unstarted_grants(&cluster).await.into_iter().filter(|grant| first.contains(grant));
         for (job, lease) in second.filter(|(job, lease)| !is_held(*job, *lease)) {
             tracing::debug!(%job, "releasing a job that no client is waiting for");
             cluster.call_lease_detached(calls::release_undelivered(job, lease));

@@ -50,7 +50,7 @@ struct WatchGroup {
     members: BTreeSet<u64>,
     /// Members for which no claim has been sent yet.
     fresh: BTreeSet<u64>,
-    is_asking: bool,
+    has_claim_in_flight: bool,
     poll: Option<AbortHandle>,
 }
 
@@ -140,16 +140,17 @@ impl WaitQueue {
     }
 
     /// Fails the given waits because the cluster rejected the claim or did not respond.
-    fn fail(&mut self, numbers: &[u64], trouble: &BackendError) {
-        numbers.iter().for_each(|number| self.complete_wait(*number, WaitResult::Failed(trouble.clone())));
+    fn fail(&mut self, numbers: &[u64], error: &BackendError) {
+        numbers.iter().for_each(|number| self.complete_wait(*number, WaitResult::Failed(error.clone())));
     }
 
     /// Completes the waits whose deadlines have passed.
     fn expire_waits(&mut self, now: Instant) {
         while let Some((at, number)) = self.ends.first().copied().filter(|(at, _)| *at <= now) {
-            let why = self.waiters.get(&number).and_then(|waiter| waiter.wake_reason()).unwrap_or(WakeReason::TimedOut);
+            let reason =
+                self.waiters.get(&number).and_then(|waiter| waiter.wake_reason()).unwrap_or(WakeReason::TimedOut);
             self.ends.remove(&(at, number));
-            self.complete_wait(number, WaitResult::NoJob(why));
+            self.complete_wait(number, WaitResult::NoJob(reason));
         }
     }
 
@@ -172,10 +173,10 @@ impl WaitQueue {
         since: Instant,
         jobs: BackendResult<Vec<ClaimedJob>>,
     ) {
-        self.group(tubes).is_asking = false;
+        self.group(tubes).has_claim_in_flight = false;
         let jobs = match jobs {
             Ok(jobs) => jobs,
-            Err(trouble) => return self.fail(numbers, &trouble),
+            Err(error) => return self.fail(numbers, &error),
         };
         let mut displaced = 0;
         for job in jobs {
@@ -191,8 +192,8 @@ impl WaitQueue {
                 // An older session received the job, so claim again in case more are available.
                 displaced -= 1;
                 self.group(tubes).fresh.insert(*number);
-            } else if let Some(WaitDeadline::Now(why)) = waiter.limit {
-                self.complete_wait(*number, WaitResult::NoJob(why));
+            } else if let Some(WaitDeadline::Now(reason)) = waiter.limit {
+                self.complete_wait(*number, WaitResult::NoJob(reason));
             }
         }
     }
@@ -203,9 +204,9 @@ impl WaitQueue {
         self.group(tubes).poll.take_if(|poll| poll.is_finished());
         let jobs = match jobs {
             Ok(jobs) => jobs,
-            Err(trouble) => {
+            Err(error) => {
                 let members: Vec<u64> = self.group(tubes).members.iter().copied().collect();
-                return self.fail(&members, &trouble);
+                return self.fail(&members, &error);
             }
         };
         for job in jobs {
@@ -229,16 +230,16 @@ impl WaitQueue {
         self.groups.retain(|tubes, group| {
             if group.members.is_empty() {
                 group.poll.take().inspect(|poll| strays.cancel_poll(poll));
-                return group.is_asking;
+                return group.has_claim_in_flight;
             }
-            if !group.fresh.is_empty() && !group.is_asking {
-                group.is_asking = true;
+            if !group.fresh.is_empty() && !group.has_claim_in_flight {
+                group.has_claim_in_flight = true;
                 let numbers: Vec<u64> = std::iter::from_fn(|| group.fresh.pop_first()).take(CLAIM_MAX).collect();
                 // Request enough jobs to also serve the sessions that are already waiting.
                 self.calls.spawn(claim_now(Arc::clone(cluster), Arc::clone(tubes), numbers, group.members.len()));
             }
             let waiting = group.members.len() - group.fresh.len();
-            if waiting > 0 && group.poll.is_none() && !group.is_asking {
+            if waiting > 0 && group.poll.is_none() && !group.has_claim_in_flight {
                 let ends = group.members.iter().filter_map(|number| waiters[number].deadline()).min();
                 let until = ends.map_or(POLL_MAX, |end| end.saturating_duration_since(Instant::now() + POLL_MARGIN));
                 // If the deadline is too close for a poll, let the wait time out.
@@ -269,7 +270,7 @@ impl Waiter {
 
     fn wake_reason(&self) -> Option<WakeReason> {
         match self.limit? {
-            WaitDeadline::At(_, why) | WaitDeadline::Now(why) => Some(why),
+            WaitDeadline::At(_, reason) | WaitDeadline::Now(reason) => Some(reason),
         }
     }
 }

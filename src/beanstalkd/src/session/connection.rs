@@ -21,8 +21,8 @@ const BAD_FORMAT: ErrorResponse = ErrorResponse::Status("BAD_FORMAT");
 const TRAILER: &[u8] = b"\r\n";
 
 /// Serves a client until it disconnects or the process stops, and then releases the client's jobs.
-pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(door: Arc<BridgeState>, stream: S, stop: CancellationToken) {
-    let mut session = Session::new(Arc::clone(&door));
+pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(bridge: Arc<BridgeState>, stream: S, stop: CancellationToken) {
+    let mut session = Session::new(Arc::clone(&bridge));
     let mut wire = FramedStream::new(stream);
     let ended = stop.run_until_cancelled(serve_commands(&mut wire, &mut session)).await;
     if let Some(Err(error)) = ended {
@@ -30,7 +30,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(door: Arc<BridgeState>, st
     }
     // Close the connection before the client's jobs become available to other clients.
     drop(wire);
-    door.release_all(session.number).await;
+    bridge.release_all(session.number).await;
 }
 
 async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
@@ -40,7 +40,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     while let Some(sent) = wire.read_line().await? {
         let reply = match parse(&sent) {
             Ok((verb, command)) => {
-                session.door.counters.record_command(verb);
+                session.bridge.counters.record_command(verb);
                 tracing::debug!(session = session.number, ?verb, "command");
                 match command {
                     Command::Quit => return Ok(()),
@@ -78,7 +78,7 @@ async fn receive_put<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut Session,
     put: PutArgs,
 ) -> io::Result<Option<CommandResult>> {
-    if put.size > session.door.options.job_bytes_max {
+    if put.size > session.bridge.options.job_bytes_max {
         let is_whole = wire.skip(u64::from(put.size) + TRAILER.len() as u64).await?;
         return Ok(is_whole.then_some(Err(ErrorResponse::Status("JOB_TOO_BIG"))));
     }

@@ -154,16 +154,16 @@ impl Listener {
 
 impl ClientStream {
     /// Spawns a task that serves the client.
-    pub fn serve(self, door: &Arc<BridgeState>, sessions: &TaskTracker, stop: &CancellationToken) {
-        let (door, stop) = (Arc::clone(door), stop.clone());
+    pub fn serve(self, bridge: &Arc<BridgeState>, sessions: &TaskTracker, stop: &CancellationToken) {
+        let (bridge, stop) = (Arc::clone(bridge), stop.clone());
         match self {
             ClientStream::Tcp(stream) => drop(sessions.spawn(async move {
-                if stop.run_until_cancelled(door.admits(&stream)).await == Some(true) {
-                    connection::serve(door, stream, stop).await;
+                if stop.run_until_cancelled(bridge.admits(&stream)).await == Some(true) {
+                    connection::serve(bridge, stream, stop).await;
                 }
             })),
             // The permissions of the socket's file decide.
-            ClientStream::Unix(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
+            ClientStream::Unix(stream) => drop(sessions.spawn(connection::serve(bridge, stream, stop))),
         }
     }
 }

@@ -31,7 +31,7 @@ impl BridgeState {
     /// Returns `None` if the cluster has never responded.
     async fn cluster_local_users(&self) -> Option<LocalUsers> {
         let mut setting = self.local_users.setting.lock().await;
-        if setting.as_ref().is_none_or(|(_, asked_at)| asked_at.elapsed() >= SETTING_LIFETIME) {
+        if setting.as_ref().is_none_or(|(_, fetched_at)| fetched_at.elapsed() >= SETTING_LIFETIME) {
             let current = self.cluster.read("/v1/cluster", &[]).await.ok().map(|status| admitted_users(&status));
             let users = current.or_else(|| setting.as_ref().map(|(users, _)| users.clone()))?;
             *setting = Some((users, Instant::now()));

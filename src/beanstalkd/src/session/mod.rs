@@ -46,7 +46,7 @@ const LEASE_EXPIRY_RETRIES: u32 = 10;
 const LEASE_EXPIRY_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 pub struct Session {
-    pub door: Arc<BridgeState>,
+    pub bridge: Arc<BridgeState>,
     pub number: SessionId,
     used: Arc<str>,
     watched: Vec<Arc<str>>,
@@ -56,23 +56,23 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(door: Arc<BridgeState>) -> Self {
-        let number = door.counters.sessions.fetch_add(1, Ordering::Relaxed);
+    pub fn new(bridge: Arc<BridgeState>) -> Self {
+        let number = bridge.counters.sessions.fetch_add(1, Ordering::Relaxed);
         let name: Arc<str> = {
-            let mut tubes = door.tubes();
+            let mut tubes = bridge.tubes();
             let tube = tubes.get_or_create(DEFAULT);
             tube.using += 1;
             tube.watching += 1;
             Arc::clone(&tube.name)
         };
-        let connection = door.increment_gauge(|counters| &counters.connections);
+        let connection = bridge.increment_gauge(|counters| &counters.connections);
         let (used, watched) = (Arc::clone(&name), vec![name]);
-        Self { door, number, used, watched, producer: None, worker: None, _connection: connection }
+        Self { bridge, number, used, watched, producer: None, worker: None, _connection: connection }
     }
 
     /// Executes a command. `put`, `reserve` and `reserve-with-timeout` have separate methods.
     pub async fn execute(&mut self, command: Command) -> CommandResult {
-        self.door.cluster.wait_until_ready().await;
+        self.bridge.cluster.wait_until_ready().await;
         match command {
             Command::Delete(id) => self.delete(id).await,
             Command::Release { id, priority, delay_s } => self.release(id, priority, delay_s).await,
@@ -81,8 +81,8 @@ impl Session {
             Command::ReserveJob(id) => self.reserve_job(id).await,
             Command::Kick { count } => self.kick(count).await,
             Command::KickJob(id) => self.kick_job(id).await,
-            Command::PeekJob(id) => found_response(self.door.cluster.job(id, "ops").await?),
-            Command::PeekReady => found_response(self.door.cluster.first_ready(&self.used).await?),
+            Command::PeekJob(id) => found_response(self.bridge.cluster.job(id, "ops").await?),
+            Command::PeekReady => found_response(self.bridge.cluster.first_ready(&self.used).await?),
             Command::PeekDelayed => self.peek_first(BeanstalkState::Delayed).await,
             Command::PeekBuried => self.peek_first(BeanstalkState::Buried).await,
             Command::Use(tube) => Ok(self.use_tube(&tube)),
@@ -90,11 +90,11 @@ impl Session {
             Command::Ignore(tube) => self.ignore(&tube),
             Command::ListTubeUsed => Ok(line(format!("USING {}", self.used))),
             Command::ListTubesWatched => Ok(stats::list(&self.watched)),
-            Command::ListTubes => stats::list_tubes(&self.door).await,
+            Command::ListTubes => stats::list_tubes(&self.bridge).await,
             Command::PauseTube { tube, delay_s } => self.pause(&tube, delay_s).await,
-            Command::Stats => stats::server_stats(&self.door).await,
-            Command::StatsTube(tube) => stats::tube_stats(&self.door, &tube).await,
-            Command::StatsJob(id) => stats::job_stats(&self.door, id).await,
+            Command::Stats => stats::server_stats(&self.bridge).await,
+            Command::StatsTube(tube) => stats::tube_stats(&self.bridge, &tube).await,
+            Command::StatsJob(id) => stats::job_stats(&self.bridge, id).await,
             Command::Put(_) | Command::Reserve | Command::ReserveWithTimeout { .. } | Command::Quit => {
                 unreachable!("the connection handles these commands")
             }
@@ -102,15 +102,15 @@ impl Session {
     }
 
     pub fn mark_producer(&mut self) {
-        self.producer.get_or_insert_with(|| self.door.increment_gauge(|counters| &counters.producers));
+        self.producer.get_or_insert_with(|| self.bridge.increment_gauge(|counters| &counters.producers));
     }
 
     pub async fn put(&mut self, put: PutArgs, body: Bytes) -> CommandResult {
         let received = Instant::now();
-        self.door.cluster.wait_until_ready().await;
+        self.bridge.cluster.wait_until_ready().await;
         // The delay starts when the job is received, even if the embedded cluster is still starting.
         let waited_ms = received.elapsed().as_millis() as u64;
-        if self.door.is_draining.load(Ordering::Relaxed) {
+        if self.bridge.is_draining.load(Ordering::Relaxed) {
             return Err(ErrorResponse::Status("DRAINING"));
         }
         let ttr = Duration::from_secs(put.ttr_s.max(1).into());
@@ -136,7 +136,7 @@ impl Session {
             }),
             ..Spec::default()
         };
-        let id = self.door.cluster.put(job, bytes).await?;
+        let id = self.bridge.cluster.put(job, bytes).await?;
         Ok(line(format!("INSERTED {id}")))
     }
 
@@ -144,7 +144,7 @@ impl Session {
     pub fn reserve(&mut self, timeout_s: Option<u32>) -> (WaitHandle, WaitingGuard) {
         self.mark_worker();
         let soon =
-            self.door.reservations().earliest_deadline(self.number).map(|end| match end - DEADLINE_SOON_MARGIN {
+            self.bridge.reservations().earliest_deadline(self.number).map(|end| match end - DEADLINE_SOON_MARGIN {
                 soon if soon <= Instant::now() => WaitDeadline::Now(WakeReason::DeadlineSoon),
                 soon => WaitDeadline::At(soon, WakeReason::DeadlineSoon),
             });
@@ -152,8 +152,8 @@ impl Session {
             (Some(limit), Some(soon)) => Some(limit.earliest(soon)),
             (limit, soon) => limit.or(soon),
         };
-        let waiting = self.door.waiters.join(&self.watched, limit);
-        (waiting, WaitingGuard::new(&self.door, &self.watched))
+        let waiting = self.bridge.waiters.join(&self.watched, limit);
+        (waiting, WaitingGuard::new(&self.bridge, &self.watched))
     }
 
     /// Builds the response to a `reserve` from the outcome of the wait.
@@ -166,19 +166,19 @@ impl Session {
             }
             WaitResult::NoJob(WakeReason::TimedOut) => Ok(Bytes::from_static(b"TIMED_OUT\r\n")),
             WaitResult::NoJob(WakeReason::DeadlineSoon) => Ok(Bytes::from_static(b"DEADLINE_SOON\r\n")),
-            WaitResult::Failed(trouble) => Err(trouble.into()),
+            WaitResult::Failed(error) => Err(error.into()),
         }
     }
 
     fn mark_worker(&mut self) {
-        self.worker.get_or_insert_with(|| self.door.increment_gauge(|counters| &counters.workers));
+        self.worker.get_or_insert_with(|| self.bridge.increment_gauge(|counters| &counters.workers));
     }
 
     fn add_reservation(&self, job: &ClaimedJob, since: Instant, is_started: bool) -> Bytes {
         let summary = &job.job;
         let attempts = job.op.as_ref().map_or(0, |op| u64::from(op.attempts));
         let meta = summary.meta.as_ref().and_then(|meta| serde_json::from_str(meta.get()).ok());
-        let held = Reservation {
+        let reservation = Reservation {
             id: summary.id,
             lease: job.lease.unwrap_or_default(),
             tube: summary.queue.clone().unwrap_or_default(),
@@ -189,18 +189,18 @@ impl Session {
         };
         if !is_started {
             // The client's next operation on this lease uses the same lane, so it is ordered after this `start`.
-            self.door.cluster.call_lease_detached(calls::lease_item(&held, "start"));
+            self.bridge.cluster.call_lease_detached(calls::lease_item(&reservation, "start"));
         }
-        self.door.reservations().insert(self.number, held);
+        self.bridge.reservations().insert(self.number, reservation);
         with_body("RESERVED", summary.id, &claimed_body(job))
     }
 
     async fn reserve_job(&mut self, id: u64) -> CommandResult {
-        if self.door.cluster.job(id, "queue").await?.is_none() {
+        if self.bridge.cluster.job(id, "queue").await?.is_none() {
             return Err(NOT_FOUND);
         }
         let since = Instant::now();
-        match calls::claim_one(&self.door.cluster, JobId(id)).await? {
+        match calls::claim_one(&self.bridge.cluster, JobId(id)).await? {
             Some(job) => {
                 self.mark_worker();
                 Ok(self.add_reservation(&job, since, true))
@@ -211,38 +211,43 @@ impl Session {
 
     /// The job, if this session holds it.
     fn own_reservation(&self, id: u64) -> Result<Reservation, ErrorResponse> {
-        self.door.reservations().get(self.number, JobId(id)).cloned().ok_or(NOT_FOUND)
+        self.bridge.reservations().get(self.number, JobId(id)).cloned().ok_or(NOT_FOUND)
     }
 
     /// Removes a reservation after a lease operation. Returns `NOT_FOUND` if the lease was no longer valid, because the
     /// session no longer owns the job.
-    fn remove_reservation(&self, held: &Reservation, outcome: Result<(), BackendError>) -> Result<(), ErrorResponse> {
+    fn remove_reservation(
+        &self,
+        reservation: &Reservation,
+        outcome: Result<(), BackendError>,
+    ) -> Result<(), ErrorResponse> {
         if !matches!(outcome, Err(BackendError::NoResponse)) {
-            self.door.reservations().remove(self.number, held.id);
+            self.bridge.reservations().remove(self.number, reservation.id);
         }
         match outcome {
-            Err(trouble) if is_lease_lost(&trouble) => Err(NOT_FOUND),
+            Err(error) if is_lease_lost(&error) => Err(NOT_FOUND),
             outcome => Ok(outcome?),
         }
     }
 
     async fn delete(&mut self, id: u64) -> CommandResult {
-        if let Ok(held) = self.own_reservation(id) {
-            let done = self.door.cluster.call_lease(calls::finish(&held, self.door.options.keep_finished)).await;
-            match self.remove_reservation(&held, done) {
+        if let Ok(reservation) = self.own_reservation(id) {
+            let done =
+                self.bridge.cluster.call_lease(calls::finish(&reservation, self.bridge.options.keep_finished)).await;
+            match self.remove_reservation(&reservation, done) {
                 Err(ErrorResponse::Status("NOT_FOUND")) => {}
                 Err(refusal) => return Err(refusal),
-                Ok(()) => return Ok(self.record_deletion(&held.tube, false)),
+                Ok(()) => return Ok(self.record_deletion(&reservation.tube, false)),
             }
         }
         for _ in 0..LEASE_EXPIRY_RETRIES {
-            let job = self.door.cluster.job(id, "queue,ops").await?.ok_or(NOT_FOUND)?;
+            let job = self.bridge.cluster.job(id, "queue,ops").await?.ok_or(NOT_FOUND)?;
             let is_held = job.state() == Some(BeanstalkState::Reserved);
-            if !is_held && self.door.cluster.delete(JobId(id)).await? {
+            if !is_held && self.bridge.cluster.delete(JobId(id)).await? {
                 return Ok(self.record_deletion(&job.queue, true));
             }
-            let is_ending = job.worker() == Some(self.door.cluster.worker_name())
-                && self.door.reservations().find(JobId(id)).is_none();
+            let is_ending = job.worker() == Some(self.bridge.cluster.worker_name())
+                && self.bridge.reservations().find(JobId(id)).is_none();
             if is_held && !is_ending {
                 break;
             }
@@ -251,38 +256,38 @@ impl Session {
         Err(NOT_FOUND)
     }
 
-    fn record_deletion(&self, tube: &str, is_untold: bool) -> Bytes {
-        let mut tubes = self.door.tubes();
+    fn record_deletion(&self, tube: &str, is_uncounted: bool) -> Bytes {
+        let mut tubes = self.bridge.tubes();
         let tube = tubes.get_or_create(tube);
         tube.deletes += 1;
-        tube.untold += u64::from(is_untold);
+        tube.uncounted_deletes += u64::from(is_uncounted);
         Bytes::from_static(b"DELETED\r\n")
     }
 
     async fn release(&mut self, id: u64, priority: u32, delay_s: u32) -> CommandResult {
-        let held = self.own_reservation(id)?;
+        let reservation = self.own_reservation(id)?;
         let delay = Duration::from_secs(delay_s.into());
-        let released = self.door.cluster.call_lease(calls::release(&held, priority, delay)).await;
-        self.remove_reservation(&held, released)?;
-        self.door.reservations().notes.entry(held.id).delay_s = Some(delay_s);
+        let released = self.bridge.cluster.call_lease(calls::release(&reservation, priority, delay)).await;
+        self.remove_reservation(&reservation, released)?;
+        self.bridge.reservations().notes.entry(reservation.id).delay_s = Some(delay_s);
         Ok(Bytes::from_static(b"RELEASED\r\n"))
     }
 
     async fn bury(&mut self, id: u64, priority: u32) -> CommandResult {
-        let held = self.own_reservation(id)?;
-        let buried = self.door.cluster.call_lease(calls::bury(&held, priority)).await;
-        self.remove_reservation(&held, buried)?;
+        let reservation = self.own_reservation(id)?;
+        let buried = self.bridge.cluster.call_lease(calls::bury(&reservation, priority)).await;
+        self.remove_reservation(&reservation, buried)?;
         Ok(Bytes::from_static(b"BURIED\r\n"))
     }
 
     async fn touch(&mut self, id: u64) -> CommandResult {
-        let (held, since) = (self.own_reservation(id)?, Instant::now());
-        match self.door.cluster.call_lease(calls::lease_item(&held, "touch")).await {
+        let (reservation, since) = (self.own_reservation(id)?, Instant::now());
+        match self.bridge.cluster.call_lease(calls::lease_item(&reservation, "touch")).await {
             Ok(()) => {}
-            lost => self.remove_reservation(&held, lost)?,
+            lost => self.remove_reservation(&reservation, lost)?,
         }
-        if let Some(held) = self.door.reservations().get(self.number, held.id) {
-            (held.since, held.renewed) = (since, since);
+        if let Some(reservation) = self.bridge.reservations().get(self.number, reservation.id) {
+            (reservation.since, reservation.renewed) = (since, since);
         }
         Ok(Bytes::from_static(b"TOUCHED\r\n"))
     }
@@ -292,10 +297,10 @@ impl Session {
         for state in [BeanstalkState::Buried, BeanstalkState::Delayed] {
             let ids = match count {
                 0 => Vec::new(),
-                count => self.door.cluster.first_ids(&self.used, state, count as usize).await?,
+                count => self.bridge.cluster.first_ids(&self.used, state, count as usize).await?,
             };
             for page in ids.chunks(PAGE_SIZE) {
-                kicked += self.door.cluster.kick(page, state).await?;
+                kicked += self.bridge.cluster.kick(page, state).await?;
             }
             if !ids.is_empty() {
                 break;
@@ -305,10 +310,10 @@ impl Session {
     }
 
     async fn kick_job(&mut self, id: u64) -> CommandResult {
-        let job = self.door.cluster.job(id, "queue").await?.ok_or(NOT_FOUND)?;
+        let job = self.bridge.cluster.job(id, "queue").await?.ok_or(NOT_FOUND)?;
         match job.state() {
             Some(state @ (BeanstalkState::Buried | BeanstalkState::Delayed))
-                if self.door.cluster.kick(&[job.id], state).await? > 0 =>
+                if self.bridge.cluster.kick(&[job.id], state).await? > 0 =>
             {
                 Ok(Bytes::from_static(b"KICKED\r\n"))
             }
@@ -317,12 +322,12 @@ impl Session {
     }
 
     async fn peek_first(&self, state: BeanstalkState) -> CommandResult {
-        let first = self.door.cluster.first_ids(&self.used, state, 1).await?.pop().ok_or(NOT_FOUND)?;
-        found_response(self.door.cluster.job(first.0, "ops").await?)
+        let first = self.bridge.cluster.first_ids(&self.used, state, 1).await?.pop().ok_or(NOT_FOUND)?;
+        found_response(self.bridge.cluster.job(first.0, "ops").await?)
     }
 
     fn use_tube(&mut self, name: &str) -> Bytes {
-        let mut tubes = self.door.tubes();
+        let mut tubes = self.bridge.tubes();
         let tube = tubes.get_or_create(name);
         tube.using += 1;
         let name = Arc::clone(&tube.name);
@@ -333,7 +338,7 @@ impl Session {
 
     fn watch(&mut self, name: &str) -> Bytes {
         if !self.watched.iter().any(|tube| **tube == *name) {
-            let mut tubes = self.door.tubes();
+            let mut tubes = self.bridge.tubes();
             let tube = tubes.get_or_create(name);
             tube.watching += 1;
             self.watched.push(Arc::clone(&tube.name));
@@ -342,31 +347,31 @@ impl Session {
     }
 
     fn ignore(&mut self, name: &str) -> CommandResult {
-        if let Some(place) = self.watched.iter().position(|tube| **tube == *name) {
+        if let Some(index) = self.watched.iter().position(|tube| **tube == *name) {
             if self.watched.len() == 1 {
                 return Err(ErrorResponse::Status("NOT_IGNORED"));
             }
             // Like beanstalkd, move the last tube into the vacated position.
-            self.watched.swap_remove(place);
-            self.door.tubes().get_or_create(name).watching -= 1;
+            self.watched.swap_remove(index);
+            self.bridge.tubes().get_or_create(name).watching -= 1;
         }
         Ok(line(format!("WATCHING {}", self.watched.len())))
     }
 
     async fn pause(&mut self, name: &str, delay_s: u32) -> CommandResult {
-        if !stats::tube_exists(&self.door, name).await? {
+        if !stats::tube_exists(&self.bridge, name).await? {
             return Err(NOT_FOUND);
         }
         let length = Duration::from_secs(delay_s.into());
-        calls::pause(&self.door.cluster, name, length).await?;
-        self.door.tubes().get_or_create(name).set_pause(length);
+        calls::pause(&self.bridge.cluster, name, length).await?;
+        self.bridge.tubes().get_or_create(name).set_pause(length);
         Ok(Bytes::from_static(b"PAUSED\r\n"))
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let mut tubes = self.door.tubes();
+        let mut tubes = self.bridge.tubes();
         tubes.get_or_create(&self.used).using -= 1;
         for tube in &self.watched {
             tubes.get_or_create(tube).watching -= 1;
@@ -375,8 +380,8 @@ impl Drop for Session {
 }
 
 /// Returns whether an operation was rejected because its lease is no longer valid.
-fn is_lease_lost(trouble: &BackendError) -> bool {
-    matches!(trouble.code(), Some("stale_lease" | "not_claimed" | "not_found" | "finished"))
+fn is_lease_lost(error: &BackendError) -> bool {
+    matches!(error.code(), Some("stale_lease" | "not_claimed" | "not_found" | "finished"))
 }
 
 fn found_response(job: Option<JobView>) -> CommandResult {

@@ -82,7 +82,7 @@ pub struct GaugeGuard(Arc<BridgeState>, fn(&Counters) -> &Gauge);
 
 /// A guard that marks a session as waiting, both globally and in each watched tube.
 pub struct WaitingGuard {
-    door: Arc<BridgeState>,
+    bridge: Arc<BridgeState>,
     tubes: Vec<Arc<str>>,
     _session: GaugeGuard,
 }
@@ -92,7 +92,7 @@ impl BridgeState {
     pub fn new(client: Client, options: BridgeOptions) -> Arc<Self> {
         let cluster = Arc::new(Backend::new(client, options.worker.clone()));
         let held = Arc::default();
-        let door = Arc::new(Self {
+        let bridge = Arc::new(Self {
             options,
             waiters: Waiters::new(&cluster, &held),
             cluster,
@@ -104,8 +104,8 @@ impl BridgeState {
             held,
             tubes: Mutex::default(),
         });
-        tokio::spawn(abort_on_panic(PANIC_MESSAGE, renew_long_leases(Arc::clone(&door))));
-        door
+        tokio::spawn(abort_on_panic(PANIC_MESSAGE, renew_long_leases(Arc::clone(&bridge))));
+        bridge
     }
 
     pub fn reservations(&self) -> MutexGuard<'_, Reservations> {
@@ -175,11 +175,11 @@ impl Gauge {
 }
 
 impl WaitingGuard {
-    pub fn new(door: &Arc<BridgeState>, tubes: &[Arc<str>]) -> Self {
-        tubes.iter().for_each(|tube| door.tubes().get_or_create(tube).waiting += 1);
+    pub fn new(bridge: &Arc<BridgeState>, tubes: &[Arc<str>]) -> Self {
+        tubes.iter().for_each(|tube| bridge.tubes().get_or_create(tube).waiting += 1);
         Self {
-            _session: door.increment_gauge(|counters| &counters.waiting),
-            door: Arc::clone(door),
+            _session: bridge.increment_gauge(|counters| &counters.waiting),
+            bridge: Arc::clone(bridge),
             tubes: tubes.to_vec(),
         }
     }
@@ -187,7 +187,7 @@ impl WaitingGuard {
 
 impl Drop for WaitingGuard {
     fn drop(&mut self) {
-        self.tubes.iter().for_each(|tube| self.door.tubes().get_or_create(tube).waiting -= 1);
+        self.tubes.iter().for_each(|tube| self.bridge.tubes().get_or_create(tube).waiting -= 1);
     }
 }
 
@@ -198,16 +198,16 @@ impl Drop for GaugeGuard {
 }
 
 /// Renews the leases of jobs whose time to run exceeds `LEASE_MAX`, and terminates each lease when that time expires.
-async fn renew_long_leases(door: Arc<BridgeState>) {
+async fn renew_long_leases(bridge: Arc<BridgeState>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;
         let now = Instant::now();
         let due = |held: &Reservation| now >= held.renewed + LEASE_MAX / 2 || now >= held.expires_at();
         let mut items = Vec::new();
-        for held in door.reservations().long_running().filter(|held| due(held)) {
+        for held in bridge.reservations().long_running().filter(|held| due(held)) {
             items.push(if now >= held.expires_at() { calls::expire(held) } else { calls::lease_item(held, "touch") });
             held.renewed = now;
         }
-        items.into_iter().for_each(|item| door.cluster.call_lease_detached(item));
+        items.into_iter().for_each(|item| bridge.cluster.call_lease_detached(item));
     }
 }

@@ -132,37 +132,37 @@ pub fn list(tubes: &[Arc<str>]) -> Bytes {
     yaml.into_response()
 }
 
-async fn queues(door: &BridgeState) -> BackendResult<QueueList> {
-    door.cluster.read("/v1/queues", &[]).await
+async fn queues(bridge: &BridgeState) -> BackendResult<QueueList> {
+    bridge.cluster.read("/v1/queues", &[]).await
 }
 
-pub async fn list_tubes(door: &BridgeState) -> CommandResult {
-    let queues = queues(door).await?;
-    let names: Vec<Arc<str>> = door.tubes().update(&queues).iter().map(|tube| Arc::clone(&tube.name)).collect();
+pub async fn list_tubes(bridge: &BridgeState) -> CommandResult {
+    let queues = queues(bridge).await?;
+    let names: Vec<Arc<str>> = bridge.tubes().update(&queues).iter().map(|tube| Arc::clone(&tube.name)).collect();
     Ok(list(&names))
 }
 
 /// Returns the tube and its cluster queue, if the tube exists.
-async fn find_tube(door: &BridgeState, name: &str) -> BackendResult<Option<(Tube, QueueView)>> {
-    let queues = queues(door).await?;
-    let tube = door.tubes().update(&queues).iter().find(|tube| &*tube.name == name).cloned();
+async fn find_tube(bridge: &BridgeState, name: &str) -> BackendResult<Option<(Tube, QueueView)>> {
+    let queues = queues(bridge).await?;
+    let tube = bridge.tubes().update(&queues).iter().find(|tube| &*tube.name == name).cloned();
     let queue = queues.queues.into_iter().find(|queue| &*queue.name == name);
     Ok(tube.map(|tube| (tube, queue.unwrap_or_default())))
 }
 
-pub async fn tube_exists(door: &BridgeState, name: &str) -> BackendResult<bool> {
-    Ok(name == DEFAULT || find_tube(door, name).await?.is_some())
+pub async fn tube_exists(bridge: &BridgeState, name: &str) -> BackendResult<bool> {
+    Ok(name == DEFAULT || find_tube(bridge, name).await?.is_some())
 }
 
-pub async fn tube_stats(door: &BridgeState, name: &str) -> CommandResult {
-    let (tube, queue) = find_tube(door, name).await?.ok_or(NOT_FOUND)?;
+pub async fn tube_stats(bridge: &BridgeState, name: &str) -> CommandResult {
+    let (tube, queue) = find_tube(bridge, name).await?.ok_or(NOT_FOUND)?;
     let counts = TubeJobCounts::from_queue(&queue);
     let ended = queue.totals.success + queue.totals.error + queue.totals.canceled;
     let (pause_s, pause_left_s) = pause_s(&tube, &queue);
     let mut yaml = YamlWriter::new();
     yaml.add_text("name", name);
-    yaml.add_job_counts(count_urgent(door, counts, Some(name)).await?, counts);
-    yaml.add("total-jobs", counts.sum() + ended + tube.untold);
+    yaml.add_job_counts(count_urgent(bridge, counts, Some(name)).await?, counts);
+    yaml.add("total-jobs", counts.sum() + ended + tube.uncounted_deletes);
     yaml.add("current-using", tube.using);
     yaml.add("current-watching", tube.watching);
     yaml.add("current-waiting", tube.waiting);
@@ -183,7 +183,7 @@ fn pause_s(tube: &Tube, queue: &QueueView) -> (u64, u64) {
 }
 
 /// Counts the ready jobs with a priority below `URGENT_BELOW`, in one tube or in all tubes.
-async fn count_urgent(door: &BridgeState, counts: TubeJobCounts, tube: Option<&str>) -> BackendResult<u64> {
+async fn count_urgent(bridge: &BridgeState, counts: TubeJobCounts, tube: Option<&str>) -> BackendResult<u64> {
     let (mut count, mut after) = (0, None);
     for _ in 0..URGENT_PAGES_MAX {
         if counts.ready == 0 {
@@ -194,7 +194,7 @@ async fn count_urgent(door: &BridgeState, counts: TubeJobCounts, tube: Option<&s
         query.push(("limit", PAGE_SIZE.to_string()));
         query.extend(tube.map(|tube| ("queue", text(tube))));
         query.extend(after.map(|after| ("after", after)));
-        let page: JobPage = door.cluster.read("/v1/jobs", &query).await?;
+        let page: JobPage = bridge.cluster.read("/v1/jobs", &query).await?;
         let found = page.jobs.iter().filter(|job| job.priority < URGENT_BELOW).count();
         count += found as u64;
         after = page.next.as_ref().and_then(Value::as_str).map(text);
@@ -215,9 +215,9 @@ struct Totals {
     submitted: u64,
 }
 
-pub async fn server_stats(door: &BridgeState) -> CommandResult {
-    let queues = queues(door).await?;
-    let stats: Stats = door.cluster.read("/v1/stats", &[]).await?;
+pub async fn server_stats(bridge: &BridgeState) -> CommandResult {
+    let queues = queues(bridge).await?;
+    let stats: Stats = bridge.cluster.read("/v1/stats", &[]).await?;
     let counts =
         queues.queues.iter().map(TubeJobCounts::from_queue).fold(TubeJobCounts::default(), |sum, of| TubeJobCounts {
             ready: sum.ready + of.ready,
@@ -226,26 +226,26 @@ pub async fn server_stats(door: &BridgeState) -> CommandResult {
             buried: sum.buried + of.buried,
         });
     let mut yaml = YamlWriter::new();
-    yaml.add_job_counts(count_urgent(door, counts, None).await?, counts);
+    yaml.add_job_counts(count_urgent(bridge, counts, None).await?, counts);
     COUNTED_COMMANDS
         .iter()
-        .for_each(|(name, verb)| yaml.add(format_args!("cmd-{name}"), door.counters.command_count(*verb)));
+        .for_each(|(name, verb)| yaml.add(format_args!("cmd-{name}"), bridge.counters.command_count(*verb)));
     let timeouts = {
-        let mut held = door.reservations();
+        let mut held = bridge.reservations();
         held.expire_all();
         held.timeouts
     };
     yaml.add("job-timeouts", timeouts);
     yaml.add("total-jobs", stats.totals.submitted);
-    yaml.add("max-job-size", door.options.job_bytes_max);
-    yaml.add("current-tubes", door.tubes().update(&queues).len());
-    add_client_stats(&mut yaml, door);
-    add_process_stats(&mut yaml, door);
+    yaml.add("max-job-size", bridge.options.job_bytes_max);
+    yaml.add("current-tubes", bridge.tubes().update(&queues).len());
+    add_client_stats(&mut yaml, bridge);
+    add_process_stats(&mut yaml, bridge);
     Ok(yaml.into_response())
 }
 
-fn add_client_stats(yaml: &mut YamlWriter, door: &BridgeState) {
-    let counters = &door.counters;
+fn add_client_stats(yaml: &mut YamlWriter, bridge: &BridgeState) {
+    let counters = &bridge.counters;
     yaml.add("current-connections", counters.connections.get());
     yaml.add("current-producers", counters.producers.get());
     yaml.add("current-workers", counters.workers.get());
@@ -254,7 +254,7 @@ fn add_client_stats(yaml: &mut YamlWriter, door: &BridgeState) {
 }
 
 /// Adds process statistics. The binlog fields are placeholders, because the cluster has no beanstalkd binlog.
-fn add_process_stats(yaml: &mut YamlWriter, door: &BridgeState) {
+fn add_process_stats(yaml: &mut YamlWriter, bridge: &BridgeState) {
     yaml.add("pid", std::process::id());
     yaml.add_text("version", VERSION);
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
@@ -262,7 +262,7 @@ fn add_process_stats(yaml: &mut YamlWriter, door: &BridgeState) {
         yaml.add("rusage-utime", seconds(usage.user_time()));
         yaml.add("rusage-stime", seconds(usage.system_time()));
     }
-    yaml.add("uptime", door.started.elapsed().as_secs());
+    yaml.add("uptime", bridge.started.elapsed().as_secs());
     for (name, value) in [
         ("oldest-index", 0),
         ("current-index", 0),
@@ -272,8 +272,8 @@ fn add_process_stats(yaml: &mut YamlWriter, door: &BridgeState) {
     ] {
         yaml.add(format_args!("binlog-{name}"), value);
     }
-    yaml.add("draining", door.is_draining.load(Ordering::Relaxed));
-    yaml.add("id", format_args!("{:016x}", door.id));
+    yaml.add("draining", bridge.is_draining.load(Ordering::Relaxed));
+    yaml.add("id", format_args!("{:016x}", bridge.id));
     yaml.add_text("hostname", &uname_field("hostname"));
     yaml.add_text("os", &uname_field("version"));
     yaml.add_text("platform", std::env::consts::ARCH);
@@ -284,13 +284,13 @@ fn uname_field(name: &str) -> String {
     fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default().trim_end().to_owned()
 }
 
-pub async fn job_stats(door: &BridgeState, id: u64) -> CommandResult {
-    let job = door.cluster.job(id, JOB_FIELDS).await?.ok_or(NOT_FOUND)?;
+pub async fn job_stats(bridge: &BridgeState, id: u64) -> CommandResult {
+    let job = bridge.cluster.job(id, JOB_FIELDS).await?.ok_or(NOT_FOUND)?;
     let state = job.state().ok_or(NOT_FOUND)?;
     let ttr = ttr(job.lease_ms, job.meta());
     let now_ms = Clock::system().wall_ms();
     let (held, note) = {
-        let held = door.reservations();
+        let held = bridge.reservations();
         (held.find(job.id).cloned(), held.notes.get(job.id))
     };
     let mut yaml = YamlWriter::new();

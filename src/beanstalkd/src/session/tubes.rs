@@ -23,7 +23,7 @@ pub struct Tube {
     pub waiting: u32,
     pub deletes: u64,
     /// Deleted jobs that the cluster's totals do not count.
-    pub untold: u64,
+    pub uncounted_deletes: u64,
     pub pauses: u64,
     pause: Option<TubePause>,
 }
@@ -55,23 +55,23 @@ impl Default for Tubes {
 impl Tubes {
     /// Returns the named tube, creating it if necessary.
     pub fn get_or_create(&mut self, name: &str) -> &mut Tube {
-        let place = self.tubes.iter().position(|tube| &*tube.name == name).unwrap_or_else(|| {
+        let index = self.tubes.iter().position(|tube| &*tube.name == name).unwrap_or_else(|| {
             self.tubes.push(Tube { name: name.into(), ..Tube::default() });
             self.tubes.len() - 1
         });
-        &mut self.tubes[place]
+        &mut self.tubes[index]
     }
 
     /// Synchronizes the list with the cluster's queues, and returns the tubes that currently exist.
     pub fn update(&mut self, queues: &QueueList) -> &[Tube] {
         let has_jobs = |name: &str| queues.queues.iter().any(|queue| &*queue.name == name && live_jobs(queue) > 0);
-        let mut place = 1;
-        while let Some(tube) = self.tubes.get(place) {
+        let mut index = 1;
+        while let Some(tube) = self.tubes.get(index) {
             if tube.using + tube.watching == 0 && !has_jobs(&tube.name) {
                 // Like beanstalkd, move the last tube into the vacated position.
-                self.tubes.swap_remove(place);
+                self.tubes.swap_remove(index);
             } else {
-                place += 1;
+                index += 1;
             }
         }
         for queue in queues.queues.iter().filter(|queue| live_jobs(queue) > 0) {

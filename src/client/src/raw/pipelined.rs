@@ -279,10 +279,10 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        let asked =
+        let exchange =
             async { tokio::join!(connection.exchange(request(b"first")), connection.exchange(request(b"second"))) };
         let ((first, second), ()) =
-            tokio::time::timeout(TIMEOUT, async { tokio::join!(asked, answers) }).await.unwrap();
+            tokio::time::timeout(TIMEOUT, async { tokio::join!(exchange, answers) }).await.unwrap();
         assert_eq!((first.unwrap().body, second.unwrap().body), (b"one".to_vec(), b"another".to_vec()));
         assert!(!connection.is_broken());
     }
@@ -291,9 +291,9 @@ mod tests {
     async fn canceled_request_breaks_the_connection() {
         let (connection, mut node) = connected().await;
         let given_up = async {
-            let asked = connection.exchange(request(b"first"));
+            let exchange = connection.exchange(request(b"first"));
             tokio::select! {
-                answer = asked => panic!("nobody answers: {answer:?}"),
+                answer = exchange => panic!("nobody answers: {answer:?}"),
                 _ = both_came(&mut node) => {}
             }
         };

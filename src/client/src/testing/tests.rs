@@ -18,7 +18,7 @@ use crate::{
 };
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Double(pub u64);
@@ -38,7 +38,7 @@ pub(super) fn statuses(cluster: &TestCluster) -> Vec<JobStatus> {
 }
 
 async fn failure_of<T: serde::de::DeserializeOwned + std::fmt::Debug>(job: &JobHandle<T>) -> JobFailure {
-    match job.wait_timeout(PATIENCE).await {
+    match job.wait_timeout(TIMEOUT).await {
         Err(WaitError::Failed(failure)) => failure,
         other => panic!("expected a failed job, got {other:?}"),
     }
@@ -203,7 +203,7 @@ async fn shutdown_with_running_blocking_handler_requeues_job() {
     let cluster = TestCluster::new();
     let started = Arc::new(Notify::new());
     let notify = Arc::clone(&started);
-    let worker = Worker::new(cluster.client()).grace_period(Duration::ZERO).stop_timeout(PATIENCE);
+    let worker = Worker::new(cluster.client()).grace_period(Duration::ZERO).stop_timeout(TIMEOUT);
     let worker = worker.handle_blocking(move |_: Double, task| {
         notify.notify_one();
         Err(tokio::runtime::Handle::current().block_on(task.interrupted()).into())
@@ -219,7 +219,7 @@ async fn handler_that_blocks_only_runtime_thread_keeps_renewing() {
     let node = Arc::clone(&cluster.node);
     let worker = Worker::new(cluster.client()).handle(move |_: Double, task: Task| {
         task.log("blocked");
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + TIMEOUT;
         while node.inspect(|queue| queue.jobs[0].log.is_empty()) {
             assert!(std::time::Instant::now() < deadline, "no renewal arrived");
             std::thread::sleep(Duration::from_millis(1));

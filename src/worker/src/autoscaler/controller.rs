@@ -52,12 +52,12 @@ const CLUSTER_RETRY_DELAY: Duration = Duration::from_secs(5);
 pub struct Autoscaler<'a> {
     client: Client,
     system: Backend,
-    orders: AutoscalerConfig,
-    duty: LeaderLock,
-    notice: StatusHeartbeat,
+    config: AutoscalerConfig,
+    lock: LeaderLock,
+    heartbeat: StatusHeartbeat,
     /// Reports a message to the operator.
-    tell: &'a dyn Fn(&str),
-    told: RefCell<String>,
+    on_message: &'a dyn Fn(&str),
+    last_message: RefCell<String>,
     submitted_at: Cell<Option<Instant>>,
 }
 
@@ -75,32 +75,32 @@ impl<'a> Autoscaler<'a> {
         client: Client,
         via: BackendKind,
         mut launch: WorkerTemplate,
-        orders: AutoscalerConfig,
-        tell: &'a dyn Fn(&str),
+        config: AutoscalerConfig,
+        on_message: &'a dyn Fn(&str),
     ) -> Result<Self, ClientError> {
         let host = crate::host_name();
         launch.queues.sort();
         launch.queues.dedup();
         // With local workers, each machine manages its workers independently.
-        let place = if via == BackendKind::Local { host.as_str() } else { "" };
-        let scope =
-            [&leader_lock::cluster_id(&client).await?, &via.to_string(), place, &launch.queues.join(",")].join(" ");
+        let host_scope = if via == BackendKind::Local { host.as_str() } else { "" };
+        let scope = [&leader_lock::cluster_id(&client).await?, &via.to_string(), host_scope, &launch.queues.join(",")]
+            .join(" ");
         let scope = format!("{:08x}", xxhash_rust::xxh3::xxh3_64(scope.as_bytes()) as u32);
         launch.prefix = format!("raftq-{scope}-");
         let name = format!("runners-{via}-{scope}");
-        let me = WorkerRef {
+        let worker_ref = WorkerRef {
             id: format!("{name}-{host}-{}", std::process::id()).into(),
             host: host.as_str().into(),
             pid: std::process::id(),
         };
         Ok(Self {
-            duty: LeaderLock::new(client.clone(), name.clone(), me),
-            notice: StatusHeartbeat::new(client.clone(), name, via, host, &launch),
+            lock: LeaderLock::new(client.clone(), name.clone(), worker_ref),
+            heartbeat: StatusHeartbeat::new(client.clone(), name, via, host, &launch),
             system: Backend { via, launch },
             client,
-            orders,
-            tell,
-            told: RefCell::default(),
+            config,
+            on_message,
+            last_message: RefCell::default(),
             submitted_at: Cell::default(),
         })
     }
@@ -108,11 +108,11 @@ impl<'a> Autoscaler<'a> {
     /// Runs forever, dispatching whenever this process holds the lock job's lease.
     pub async fn run(&self) {
         loop {
-            match self.duty.acquire().await {
+            match self.lock.acquire().await {
                 Ok(true) => {
                     self.report("starting workers on demand");
                     tokio::select! {
-                        () = self.duty.renew_until_lost() => self.report("no longer starting workers: the lease was lost"),
+                        () = self.lock.renew_until_lost() => self.report("no longer starting workers: the lease was lost"),
                         () = self.reconcile_loop() => {}
                     }
                 }
@@ -128,42 +128,42 @@ impl<'a> Autoscaler<'a> {
     /// Gives up the lease once a successor can see this process's submissions. Local workers are stopped first. Workers
     /// in a batch system exit automatically when idle.
     pub async fn shutdown(&self) {
-        if self.system.via == BackendKind::Local && self.duty.is_held() && local::stop(&self.system.launch) > 0 {
+        if self.system.via == BackendKind::Local && self.lock.is_held() && local::stop(&self.system.launch) > 0 {
             self.report("waiting for workers to exit; send the signal again to kill their jobs");
             while !local::list_workers(&self.system.launch).is_empty() {
                 tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
             }
         }
         self.wait_for_entries().await;
-        if self.duty.is_held() {
-            self.notice.publish_stopped().await;
+        if self.lock.is_held() {
+            self.heartbeat.publish_stopped().await;
         }
-        self.duty.release().await;
+        self.lock.release().await;
     }
 
     /// Shuts down without waiting for the workers to exit.
     pub async fn shutdown_now(&self) {
-        if self.system.via == BackendKind::Local && self.duty.is_held() {
+        if self.system.via == BackendKind::Local && self.lock.is_held() {
             local::stop(&self.system.launch);
         }
-        self.duty.release().await;
+        self.lock.release().await;
     }
 
     async fn reconcile_loop(&self) {
-        let (mut memory, mut backoff) = (ControllerState::default(), Backoff::default());
+        let (mut state, mut backoff) = (ControllerState::default(), Backoff::default());
         loop {
-            let looked = Instant::now();
-            match self.reconcile(&mut memory).await {
-                Ok(seen) => {
+            let round_started_at = Instant::now();
+            match self.reconcile(&mut state).await {
+                Ok(round) => {
                     backoff = Backoff::default();
-                    self.notice.publish(&seen.text, &largest(memory.partitions())).await;
-                    self.wait_for_next_round(looked, seen.is_calm).await;
+                    self.heartbeat.publish(&round.text, &largest(state.partitions())).await;
+                    self.wait_for_next_round(round_started_at, round.is_calm).await;
                 }
-                Err(trouble) => {
+                Err(error) => {
                     let pause = backoff.record_failure();
-                    let text = format!("{trouble} (retrying in {} s)", pause.as_secs());
+                    let text = format!("{error} (retrying in {} s)", pause.as_secs());
                     self.report(&text);
-                    self.notice.publish(&text, &largest(memory.partitions())).await;
+                    self.heartbeat.publish(&text, &largest(state.partitions())).await;
                     tokio::time::sleep(pause).await;
                 }
             }
@@ -171,12 +171,12 @@ impl<'a> Autoscaler<'a> {
     }
 
     /// Waits for the configured interval or, when idle, until a job arrives.
-    async fn wait_for_next_round(&self, looked: Instant, is_calm: bool) {
-        let every = self.orders.every.clamp(INTERVAL_MIN, INTERVAL_MAX);
+    async fn wait_for_next_round(&self, round_started_at: Instant, is_calm: bool) {
+        let every = self.config.every.clamp(INTERVAL_MIN, INTERVAL_MAX);
         if is_calm && self.demand(every).await.is_ok() {
-            tokio::time::sleep_until(looked + INTERVAL_MIN).await;
+            tokio::time::sleep_until(round_started_at + INTERVAL_MIN).await;
         } else {
-            tokio::time::sleep_until(looked + every).await;
+            tokio::time::sleep_until(round_started_at + every).await;
         }
         self.wait_for_entries().await;
     }
@@ -187,51 +187,51 @@ impl<'a> Autoscaler<'a> {
         }
     }
 
-    async fn reconcile(&self, memory: &mut ControllerState) -> Result<RoundOutcome, BackendError> {
+    async fn reconcile(&self, state: &mut ControllerState) -> Result<RoundOutcome, BackendError> {
         // Read the entries before the demand, so that a worker that claims a job in between is overcounted rather than
         // undercounted.
         let mut entries = self.system.list_workers().await?;
-        self.withdraw_held(&mut entries, memory).await?;
+        self.withdraw_held(&mut entries, state).await?;
         let answer =
             self.demand(Duration::ZERO).await.map_err(|error| BackendError::OutcomeUnknown(error.to_string()))?;
         let mut existing = workers_by_size(&self.system.launch, &entries, &answer.busy_workers.unwrap_or_default());
-        memory.record_existing(&existing);
-        self.refresh_partitions(memory).await?;
+        state.record_existing(&existing);
+        self.refresh_partitions(state).await?;
         let mut wanted = demand_by_size(&self.system.launch, &answer.demand);
-        let is_calm = wanted.is_empty() && memory.surplus.is_empty();
-        wanted.iter_mut().for_each(|one| one.is_refused = memory.is_backing_off(one.size));
+        let is_calm = wanted.is_empty() && state.surplus.is_empty();
+        wanted.iter_mut().for_each(|one| one.is_refused = state.is_backing_off(one.size));
         let sizes: Vec<WorkerSize> = wanted.iter().map(|one| one.size).collect();
-        wanted.retain(|one| memory.allocation_for(one.size, self.orders.unknown.as_secs()).is_some());
-        let bounds = WorkerLimits { max: self.orders.max.into(), max_waiting: self.orders.max_waiting.into() };
-        let plan = plan(&wanted, &existing, &memory.surplus, bounds);
+        wanted.retain(|one| state.allocation_for(one.size, self.config.unknown.as_secs()).is_some());
+        let limits = WorkerLimits { max: self.config.max.into(), max_waiting: self.config.max_waiting.into() };
+        let plan = plan(&wanted, &existing, &state.surplus, limits);
         let withdrawn = self.withdraw(&entries, &plan.withdraw).await;
         for (size, count) in &plan.submit {
-            let there = existing.entry(*size).or_default();
-            there.waiting += self.submit(memory, *size, *count, there.waiting + there.running).await;
+            let current = existing.entry(*size).or_default();
+            current.waiting += self.submit(state, *size, *count, current.waiting + current.running).await;
         }
-        memory.surplus = plan.surplus;
-        let mut problems: Vec<String> = sizes.iter().filter_map(|size| self.problem(memory, *size)).collect();
-        problems.extend(withdrawn.err().map(|trouble| trouble.to_string()));
+        state.surplus = plan.surplus;
+        let mut problems: Vec<String> = sizes.iter().filter_map(|size| self.problem(state, *size)).collect();
+        problems.extend(withdrawn.err().map(|error| error.to_string()));
         if !problems.is_empty() {
             self.report(&problems.join("; "));
         }
-        Ok(RoundOutcome { text: format_status(&existing, self.orders.max.into(), &problems), is_calm })
+        Ok(RoundOutcome { text: format_status(&existing, self.config.max.into(), &problems), is_calm })
     }
 
     /// Returns the reason that no more workers of this size can be submitted, if any.
-    fn problem(&self, memory: &ControllerState, size: WorkerSize) -> Option<String> {
-        match memory.allocation_for(size, self.orders.unknown.as_secs()) {
+    fn problem(&self, state: &ControllerState, size: WorkerSize) -> Option<String> {
+        match state.allocation_for(size, self.config.unknown.as_secs()) {
             None => Some(format!("no partition has room for {}", describe(size))),
-            Some(_) => memory.problem(size),
+            Some(_) => state.problem(size),
         }
     }
 
-    async fn refresh_partitions(&self, memory: &mut ControllerState) -> Result<(), BackendError> {
-        if memory.asked_at.is_some_and(|at| at.elapsed() < PARTITION_CACHE_TTL) {
+    async fn refresh_partitions(&self, state: &mut ControllerState) -> Result<(), BackendError> {
+        if state.partitions_fetched_at.is_some_and(|at| at.elapsed() < PARTITION_CACHE_TTL) {
             return Ok(());
         }
         let mut partitions = self.system.partitions().await?;
-        let allowed = &self.orders.partitions;
+        let allowed = &self.config.partitions;
         partitions.retain(|one| allowed.is_empty() || allowed.contains(&one.name));
         if partitions.is_empty() {
             return Err(BackendError::Rejected(format!(
@@ -239,22 +239,22 @@ impl<'a> Autoscaler<'a> {
                 self.system.via
             )));
         }
-        memory.set_partitions(partitions);
+        state.set_partitions(partitions);
         Ok(())
     }
 
     /// Submits up to `count` workers in addition to the `before` existing workers, and returns the number submitted.
-    async fn submit(&self, memory: &mut ControllerState, size: WorkerSize, mut count: u64, before: u64) -> u64 {
-        let unknown_s = self.orders.unknown.as_secs();
+    async fn submit(&self, state: &mut ControllerState, size: WorkerSize, mut count: u64, before: u64) -> u64 {
+        let unknown_s = self.config.unknown.as_secs();
         let submitted = loop {
-            let Some(allocation) = memory.allocation_for(size, unknown_s).filter(|_| self.duty.is_held()) else {
+            let Some(allocation) = state.allocation_for(size, unknown_s).filter(|_| self.lock.is_held()) else {
                 return 0;
             };
             let submitted = self.system.submit(size, count, &allocation).await;
             self.submitted_at.set(Some(Instant::now()));
             match &submitted {
                 Err(BackendError::Rejected(text)) if is_partition_error(text) => {
-                    if !memory.skip_partition(size, unknown_s) {
+                    if !state.skip_partition(size, unknown_s) {
                         break submitted;
                     }
                 }
@@ -264,7 +264,7 @@ impl<'a> Autoscaler<'a> {
             }
         };
         let waiting = *submitted.as_ref().unwrap_or(&0);
-        memory.record_submission(size, before, submitted);
+        state.record_submission(size, before, submitted);
         waiting
     }
 
@@ -273,7 +273,7 @@ impl<'a> Autoscaler<'a> {
     async fn withdraw_held(
         &self,
         entries: &mut Vec<BatchJob>,
-        memory: &mut ControllerState,
+        state: &mut ControllerState,
     ) -> Result<(), BackendError> {
         let mut reasons = BTreeMap::new();
         let mut ids = Vec::new();
@@ -287,7 +287,7 @@ impl<'a> Autoscaler<'a> {
             return Ok(());
         }
         for (size, reason) in reasons {
-            memory.back_off(
+            state.back_off(
                 size,
                 &format!("{} put a worker on hold, so the worker was withdrawn: {reason}", self.system.via),
             );
@@ -321,9 +321,9 @@ impl<'a> Autoscaler<'a> {
 
     /// Reports a message to the operator, suppressing consecutive duplicates.
     fn report(&self, text: &str) {
-        if *self.told.borrow() != text {
-            (self.tell)(text);
-            text.clone_into(&mut self.told.borrow_mut());
+        if *self.last_message.borrow() != text {
+            (self.on_message)(text);
+            text.clone_into(&mut self.last_message.borrow_mut());
         }
     }
 }
@@ -362,17 +362,17 @@ fn workers_by_size(
 ) -> BTreeMap<WorkerSize, WorkerCounts> {
     let mut existing: BTreeMap<WorkerSize, WorkerCounts> = BTreeMap::new();
     for entry in entries {
-        let there = existing.entry(entry.size).or_default();
+        let current = existing.entry(entry.size).or_default();
         match entry.state {
-            BatchJobState::Pending | BatchJobState::Held(_) => there.waiting += 1,
-            BatchJobState::Running => there.running += 1,
-            BatchJobState::Suspended => (there.running, there.busy) = (there.running + 1, there.busy + 1),
+            BatchJobState::Pending | BatchJobState::Held(_) => current.waiting += 1,
+            BatchJobState::Running => current.running += 1,
+            BatchJobState::Suspended => (current.running, current.busy) = (current.running + 1, current.busy + 1),
         }
     }
     for size in busy.iter().filter_map(|name| launch.parse_size(name)) {
         // The cluster may still report a worker as busy shortly after the batch system has removed it.
-        if let Some(there) = existing.get_mut(&size).filter(|there| there.busy < there.running) {
-            there.busy += 1;
+        if let Some(current) = existing.get_mut(&size).filter(|current| current.busy < current.running) {
+            current.busy += 1;
         }
     }
     existing
@@ -381,7 +381,7 @@ fn workers_by_size(
 /// Formats a status such as `2 running, 3 waiting for a machine`, followed by any problems.
 fn format_status(existing: &BTreeMap<WorkerSize, WorkerCounts>, max: u64, problems: &[String]) -> String {
     let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
-    let (running, waiting) = (sum(|there| there.running), sum(|there| there.waiting));
+    let (running, waiting) = (sum(|current| current.running), sum(|current| current.waiting));
     let mut parts = vec![format!("{running} running")];
     if waiting > 0 {
         parts.push(format!("{waiting} waiting for a machine"));
@@ -419,12 +419,12 @@ mod tests {
         let busy = ["raftq-1-c1m1024t0-1_1", "raftq-1-c1m1024t0-1_2", "raftq-1-c2m1024t0-9_1"].map(Into::into);
         let stopped = workers_by_size(&launch, &[entry(BatchJobState::Suspended), entry(BatchJobState::Running)], &[]);
         assert_eq!(stopped, BTreeMap::from([(size, WorkerCounts { waiting: 0, running: 2, busy: 1 })]));
-        let there = workers_by_size(&launch, &[entry(BatchJobState::Pending), entry(BatchJobState::Running)], &busy);
-        assert_eq!(there, BTreeMap::from([(size, WorkerCounts { waiting: 1, running: 1, busy: 1 })]));
-        assert_eq!(format_status(&there, 3, &[]), "1 running, 1 waiting for a machine");
+        let current = workers_by_size(&launch, &[entry(BatchJobState::Pending), entry(BatchJobState::Running)], &busy);
+        assert_eq!(current, BTreeMap::from([(size, WorkerCounts { waiting: 1, running: 1, busy: 1 })]));
+        assert_eq!(format_status(&current, 3, &[]), "1 running, 1 waiting for a machine");
         let problem = "no partition".to_owned();
         assert_eq!(
-            format_status(&there, 2, &[problem]),
+            format_status(&current, 2, &[problem]),
             "1 running, 1 waiting for a machine, --max allows no more than 2; no partition"
         );
         assert_eq!(format_status(&BTreeMap::new(), 3, &[]), "0 running");

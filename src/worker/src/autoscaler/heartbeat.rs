@@ -50,8 +50,8 @@ impl StatusHeartbeat {
 
     /// Publishes `text` in the worker registry, unless the same text was published recently.
     pub async fn publish(&self, text: &str, largest: &Partition) {
-        let is_there = |last: &PublishedStatus| last.text == text && last.at.elapsed() < RENEW_INTERVAL;
-        if self.last.borrow().as_ref().is_some_and(is_there) {
+        let is_published = |last: &PublishedStatus| last.text == text && last.at.elapsed() < RENEW_INTERVAL;
+        if self.last.borrow().as_ref().is_some_and(is_published) {
             return;
         }
         if put_entry(&self.client, &self.name, self.entry(text, largest), TIMEOUT).await.is_ok() {

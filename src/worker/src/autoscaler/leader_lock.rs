@@ -27,7 +27,7 @@ pub struct LeaderLock {
     client: Client,
     /// Processes of the same kind replace each other.
     kind: String,
-    me: WorkerRef,
+    worker: WorkerRef,
     held: Cell<Option<HeldLease>>,
 }
 
@@ -39,8 +39,8 @@ struct HeldLease {
 }
 
 impl LeaderLock {
-    pub fn new(client: Client, kind: String, me: WorkerRef) -> Self {
-        Self { client, kind, me, held: Cell::new(None) }
+    pub fn new(client: Client, kind: String, worker: WorkerRef) -> Self {
+        Self { client, kind, worker, held: Cell::new(None) }
     }
 
     /// Whether this process may act now.
@@ -54,7 +54,7 @@ impl LeaderLock {
         let refusal = self.submit().await?;
         let sent = Boottime::now();
         let request = ClaimRequest {
-            worker: self.me.clone(),
+            worker: self.worker.clone(),
             queues: Some(vec![QUEUE.into()]),
             kinds: Some(vec![self.kind.as_str().into()]),
             wait_ms: CLAIM_WAIT.as_millis() as u64,
@@ -132,8 +132,8 @@ impl LeaderLock {
         let call = Call::write(Method::POST, "/v1/leases", &request, Instant::now() + TIMEOUT).ok()?;
         let answer: LeasesAnswer = self.client.call(call).await.ok()?.json().ok()?;
         let result = answer.results.first()?;
-        let goes_on = result.cancel.as_deref().is_none_or(|cancel| cancel == "none");
-        Some(if result.error.is_none() { Ok(goes_on) } else { Err(()) })
+        let should_continue = result.cancel.as_deref().is_none_or(|cancel| cancel == "none");
+        Some(if result.error.is_none() { Ok(should_continue) } else { Err(()) })
     }
 }
 

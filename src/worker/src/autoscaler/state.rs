@@ -24,7 +24,7 @@ pub struct ControllerState {
     /// For each size, the number of partitions that denied access to this user.
     closed: BTreeMap<WorkerSize, usize>,
     partitions: Vec<Partition>,
-    pub asked_at: Option<Instant>,
+    pub partitions_fetched_at: Option<Instant>,
 }
 
 /// The submissions of a size since a worker was last observed running, or all workers were observed pending.
@@ -41,7 +41,7 @@ impl ControllerState {
     }
 
     pub fn set_partitions(&mut self, partitions: Vec<Partition>) {
-        (self.partitions, self.asked_at) = (partitions, Some(Instant::now()));
+        (self.partitions, self.partitions_fetched_at) = (partitions, Some(Instant::now()));
         // Permissions may also have changed.
         self.closed.clear();
     }
@@ -64,9 +64,9 @@ impl ControllerState {
     /// Resets the submission count of each healthy size. A running worker proves that the size works, and if all
     /// submitted workers are pending, none has exited immediately.
     pub fn record_existing(&mut self, existing: &BTreeMap<WorkerSize, WorkerCounts>) {
-        for (size, there) in existing {
+        for (size, current) in existing {
             let submitted = self.submitted.get(size).copied().unwrap_or_default();
-            if there.running == 0 && there.waiting < submitted.workers.max(1) {
+            if current.running == 0 && current.waiting < submitted.workers.max(1) {
                 continue;
             }
             self.submitted.remove(size);
@@ -89,7 +89,7 @@ impl ControllerState {
     /// `before` is the number of workers of this size before the submission.
     pub fn record_submission(&mut self, size: WorkerSize, before: u64, submitted: Result<u64, BackendError>) {
         match submitted {
-            Err(trouble) => self.back_off(size, &trouble.to_string()),
+            Err(error) => self.back_off(size, &error.to_string()),
             // The local machine had no free capacity.
             Ok(0) => {}
             Ok(count) => {
@@ -129,51 +129,51 @@ mod tests {
 
     #[test]
     fn workers_that_exit_immediately_trigger_backoff() {
-        let (mut memory, size) = (ControllerState::default(), WorkerSize::default());
-        (0..9).for_each(|_| memory.record_submission(size, 0, Ok(0)));
-        (1..FAILED_SUBMISSIONS_MAX).for_each(|_| memory.record_submission(size, 0, Ok(1)));
-        assert!(!memory.is_backing_off(size));
-        memory.record_submission(size, 0, Ok(1));
-        let problem = memory.problem(size).expect("there is one");
+        let (mut state, size) = (ControllerState::default(), WorkerSize::default());
+        (0..9).for_each(|_| state.record_submission(size, 0, Ok(0)));
+        (1..FAILED_SUBMISSIONS_MAX).for_each(|_| state.record_submission(size, 0, Ok(1)));
+        assert!(!state.is_backing_off(size));
+        state.record_submission(size, 0, Ok(1));
+        let problem = state.problem(size).expect("there is one");
         assert!(problem.ends_with("use --log to see why (retrying in 15 s)"), "{problem}");
-        assert!(memory.is_backing_off(size));
-        memory.record_existing(&existing(size, 0, 1));
-        assert!(!memory.is_backing_off(size));
+        assert!(state.is_backing_off(size));
+        state.record_existing(&existing(size, 0, 1));
+        assert!(!state.is_backing_off(size));
 
-        memory.record_submission(size, 0, Err(BackendError::Rejected("no".to_owned())));
-        assert_eq!(memory.problem(size).as_deref(), Some("no (retrying in 15 s)"));
-        memory.record_existing(&existing(size, 0, 1));
-        assert!(memory.is_backing_off(size), "others of this size say nothing about a refusal");
-        memory.back_off(size, "no again");
-        assert_eq!(memory.problem(size).as_deref(), Some("no (retrying in 15 s)"));
+        state.record_submission(size, 0, Err(BackendError::Rejected("no".to_owned())));
+        assert_eq!(state.problem(size).as_deref(), Some("no (retrying in 15 s)"));
+        state.record_existing(&existing(size, 0, 1));
+        assert!(state.is_backing_off(size), "others of this size say nothing about a refusal");
+        state.back_off(size, "no again");
+        assert_eq!(state.problem(size).as_deref(), Some("no (retrying in 15 s)"));
     }
 
     #[test]
     fn pending_workers_do_not_trigger_backoff() {
-        let (mut memory, size) = (ControllerState::default(), WorkerSize::default());
+        let (mut state, size) = (ControllerState::default(), WorkerSize::default());
         for before in 0..9 {
-            memory.record_submission(size, before, Ok(1));
-            memory.record_existing(&existing(size, before + 1, 0));
-            assert!(!memory.is_backing_off(size), "{before}");
+            state.record_submission(size, before, Ok(1));
+            state.record_existing(&existing(size, before + 1, 0));
+            assert!(!state.is_backing_off(size), "{before}");
         }
         // One of the two workers disappears in each round.
         for _ in 0..FAILED_SUBMISSIONS_MAX {
-            memory.record_submission(size, 1, Ok(1));
-            memory.record_existing(&existing(size, 1, 0));
+            state.record_submission(size, 1, Ok(1));
+            state.record_existing(&existing(size, 1, 0));
         }
-        assert!(memory.is_backing_off(size));
+        assert!(state.is_backing_off(size));
     }
 
     #[test]
     fn partition_that_rejects_user_falls_back_to_next() {
         let one = |name: &str, is_default| Partition { name: name.into(), is_default, ..Partition::default() };
-        let (mut memory, size) = (ControllerState::default(), WorkerSize::default());
-        memory.set_partitions(vec![one("open", false), one("closed", true), one("closed", true)]);
-        let place = |memory: &ControllerState| memory.allocation_for(size, 60).expect("there is one").partition;
-        assert_eq!(place(&memory), "closed");
-        assert!(memory.skip_partition(size, 60));
-        assert_eq!(place(&memory), "open");
-        assert!(!memory.skip_partition(size, 60));
-        assert_eq!(place(&memory), "closed", "all have refused: from the beginning");
+        let (mut state, size) = (ControllerState::default(), WorkerSize::default());
+        state.set_partitions(vec![one("open", false), one("closed", true), one("closed", true)]);
+        let place = |state: &ControllerState| state.allocation_for(size, 60).expect("there is one").partition;
+        assert_eq!(place(&state), "closed");
+        assert!(state.skip_partition(size, 60));
+        assert_eq!(place(&state), "open");
+        assert!(!state.skip_partition(size, 60));
+        assert_eq!(place(&state), "closed", "all have refused: from the beginning");
     }
 }

@@ -57,7 +57,7 @@ pub struct FinishCall {
 ///
 /// `reruns` is true if the job can be rerun after a lost attempt.
 pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bool) -> FinishCall {
-    let told = Box::new(command::FinishReport {
+    let finish_report = Box::new(command::FinishReport {
         exit_code: report.exit_code,
         error: report.error.as_deref().map(|error| limits::truncate_text(error, limits::TEXT_BYTES_MAX).into()),
         stdout: output_text(&report.stdout),
@@ -75,10 +75,12 @@ pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bo
             result: report.result.as_deref().map(|text| Json(text.into())),
             jobs: Vec::new(),
             atomic_children: false,
-            report: told,
+            report: finish_report,
         },
-        AttemptOutcome::Failure(FailureReason::Interrupted) if !report.started => unstarted_outcome(told, reruns),
-        AttemptOutcome::Failure(reason) => failure(reason, told),
+        AttemptOutcome::Failure(FailureReason::Interrupted) if !report.started => {
+            unstarted_outcome(finish_report, reruns)
+        }
+        AttemptOutcome::Failure(reason) => failure(reason, finish_report),
     };
     FinishCall { action, children: report.jobs.clone() }
 }

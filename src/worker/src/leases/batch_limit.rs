@@ -13,10 +13,10 @@ pub const REQUEST_CALLS_MAX: usize = 1_000;
 /// The estimated size of a call, excluding its strings.
 const CALL_BYTES: usize = 200;
 
-/// Returns how many of the first calls fit into one request of at most `most` calls. The first call always fits.
-pub fn count_fitting_calls(calls: &[LeaseCall], most: usize) -> usize {
+/// Returns how many of the first calls fit into one request of at most `calls_max` calls. The first call always fits.
+pub fn count_fitting_calls(calls: &[LeaseCall], calls_max: usize) -> usize {
     let mut bytes = 0;
-    let fit = calls.iter().take(most).take_while(|call| {
+    let fit = calls.iter().take(calls_max).take_while(|call| {
         bytes += estimated_bytes(call);
         bytes <= REQUEST_BYTES_MAX
     });
@@ -37,9 +37,9 @@ fn estimated_bytes(call: &LeaseCall) -> usize {
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } if !call.children.is_empty() => {
             REQUEST_BYTES_MAX
         }
-        LeaseAction::Success { result, report: said, .. }
-        | LeaseAction::SuccessKeepingJobs { result, report: said, .. } => json(result) + report(said),
-        LeaseAction::Failure { report: said, .. } => report(said),
+        LeaseAction::Success { result, report: finish_report, .. }
+        | LeaseAction::SuccessKeepingJobs { result, report: finish_report, .. } => json(result) + report(finish_report),
+        LeaseAction::Failure { report: finish_report, .. } => report(finish_report),
         LeaseAction::Release { reason, .. } | LeaseAction::Bury { reason } => text(reason),
         // raftq's own workers make no such calls.
         LeaseAction::With(..) => 0,

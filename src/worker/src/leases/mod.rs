@@ -83,9 +83,9 @@ impl LeaseCall {
 pub struct FinishedTasks {
     pub leases: Vec<LeaseId>,
     /// A slot or memory was freed, so a job that did not fit before may fit now.
-    pub leaves_room: bool,
+    pub frees_capacity: bool,
     /// A warning for the machine's operator.
-    pub complaint: Option<String>,
+    pub warning: Option<String>,
 }
 
 /// The holder warns each time this many consecutive jobs fail to start.
@@ -129,8 +129,8 @@ impl LeaseHolder {
     }
 
     /// Makes the holder check whether another machine has a command's missing files before reporting the failure.
-    pub fn with_peer_file_probe(self, runner: Runner, ask_others: PeerFileProbe) -> Self {
-        Self { runs: LeasedTasks::new(runner, Some(ask_others)), ..self }
+    pub fn with_peer_file_probe(self, runner: Runner, peer_probe: PeerFileProbe) -> Self {
+        Self { runs: LeasedTasks::new(runner, Some(peer_probe)), ..self }
     }
 
     /// Makes touches carry output, for a worker from which the leader cannot request it. A final touch, sent with the
@@ -226,8 +226,8 @@ impl LeaseHolder {
             TaskEvent::StillRunning(lease) => self.report_pid(lease),
             TaskEvent::Updated(lease) => self.schedule_touch(lease),
             TaskEvent::Exited(lease, report, had_elsewhere) => {
-                ended.complaint = self.start_failure_warning(&report).or(ended.complaint.take());
-                ended.leaves_room |= self.handle_exit(lease, &report, had_elsewhere);
+                ended.warning = self.start_failure_warning(&report).or(ended.warning.take());
+                ended.frees_capacity |= self.handle_exit(lease, &report, had_elsewhere);
                 ended.leases.push(lease);
                 self.prefetch.record_finish(lease);
             }

@@ -79,8 +79,8 @@ impl LeaseRejection {
     }
 
     /// Builds a line for the job's log that explains which part was omitted or truncated, and why.
-    fn log_notice(&self, what: &str) -> (Box<str>, Box<str>) {
-        let text = format!("{NOTICE_PREFIX}{what}: {}", self.message);
+    fn log_notice(&self, subject: &str) -> (Box<str>, Box<str>) {
+        let text = format!("{NOTICE_PREFIX}{subject}: {}", self.message);
         (LOG_MESSAGE.into(), limits::truncate_text(&text, limits::LOG_LINE_BYTES_MAX).into())
     }
 }
@@ -177,8 +177,8 @@ fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, refused: 
 
 /// Replaces a rejected outcome with a non-retryable failure that explains the rejection. The attempt has already run,
 /// so it must finish somehow.
-fn rejected_outcome_failure(what: &str, refused: &LeaseRejection, report: FinishReport) -> LeaseAction {
-    let error = format!("{what}: {}", refused.message);
+fn rejected_outcome_failure(subject: &str, refused: &LeaseRejection, report: FinishReport) -> LeaseAction {
+    let error = format!("{subject}: {}", refused.message);
     let error = Some(limits::truncate_text(&error, limits::TEXT_BYTES_MAX).into());
     let fail_reason = FailureReason::InvalidExit.as_str().into();
     LeaseAction::Failure {
@@ -347,8 +347,8 @@ mod tests {
     #[test]
     fn success_with_too_many_child_jobs_fails_with_cause() {
         let many = LeaseCall { children: vec!["{}".into(); limits::JOBS_PER_REQUEST_MAX + 1], ..success() };
-        let told = "invalid_exit: the command's child jobs were rejected: jobs: at most 10000 are allowed";
-        assert_eq!(parts(Some(&many.truncate_to_limits())), told);
+        let expected = "invalid_exit: the command's child jobs were rejected: jobs: at most 10000 are allowed";
+        assert_eq!(parts(Some(&many.truncate_to_limits())), expected);
     }
 
     /// A call that is rejected repeatedly eventually loses all of its parts. An outcome degrades to a form that the

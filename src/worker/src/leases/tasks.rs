@@ -38,7 +38,7 @@ pub type PeerFileProbe = Arc<dyn Fn(JobId, u32, FailureReason) -> BoxFuture<'sta
 
 pub struct LeasedTasks {
     runner: Runner,
-    ask_others: Option<PeerFileProbe>,
+    peer_probe: Option<PeerFileProbe>,
     ops: BTreeMap<LeaseId, (JobId, u32)>,
     handles: BTreeMap<LeaseId, TaskHandle>,
     events: FuturesUnordered<BoxFuture<'static, TaskEvent>>,
@@ -47,10 +47,10 @@ pub struct LeasedTasks {
 }
 
 impl LeasedTasks {
-    pub fn new(runner: Runner, ask_others: Option<PeerFileProbe>) -> Self {
+    pub fn new(runner: Runner, peer_probe: Option<PeerFileProbe>) -> Self {
         Self {
             runner,
-            ask_others,
+            peer_probe,
             ops: BTreeMap::new(),
             handles: BTreeMap::new(),
             events: FuturesUnordered::new(),
@@ -61,7 +61,7 @@ impl LeasedTasks {
     pub fn start(&mut self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
         let (lease, op) = (task.lease, (task.job, task.op));
         let handle = self.runner.run_with(task, assignment);
-        if self.ask_others.is_some() {
+        if self.peer_probe.is_some() {
             self.ops.insert(lease, op);
         }
         self.events.push(self.next_event_of(lease, handle.clone()));
@@ -106,14 +106,14 @@ impl LeasedTasks {
     }
 
     fn next_event_of(&self, lease: LeaseId, handle: TaskHandle) -> BoxFuture<'static, TaskEvent> {
-        let ask_others = self.ask_others.clone().zip(self.ops.get(&lease).copied());
+        let peer_probe = self.peer_probe.clone().zip(self.ops.get(&lease).copied());
         Box::pin(async move {
             tokio::select! {
                 biased;
                 report = handle.wait() => {
-                    let had_elsewhere = match (report.outcome, ask_others) {
-                        (AttemptOutcome::Failure(reason), Some((ask, (job, op)))) if reason.may_be_machine_specific() => {
-                            tokio::time::timeout(PEER_PROBE_TIMEOUT, ask(job, op, reason)).await.unwrap_or(false)
+                    let had_elsewhere = match (report.outcome, peer_probe) {
+                        (AttemptOutcome::Failure(reason), Some((probe, (job, op)))) if reason.may_be_machine_specific() => {
+                            tokio::time::timeout(PEER_PROBE_TIMEOUT, probe(job, op, reason)).await.unwrap_or(false)
                         }
                         _ => false,
                     };

@@ -28,8 +28,8 @@ pub struct StreamCapture {
 
 impl StreamCapture {
     pub fn push(&mut self, bytes: &[u8]) {
-        let room = EXCERPT_BYTES - self.head.len();
-        self.head.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        let free_bytes = EXCERPT_BYTES - self.head.len();
+        self.head.extend_from_slice(&bytes[..bytes.len().min(free_bytes)]);
         self.total += bytes.len() as u64;
         self.tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
         self.tail.drain(..self.tail.len().saturating_sub(TAIL_BYTES));
@@ -69,11 +69,11 @@ impl StreamCapture {
 
     /// Returns the head and tail, separated by the exact number of omitted bytes.
     pub fn head_and_tail(&self) -> CapturedOutput {
-        let kept = 2 * EXCERPT_BYTES as u64;
-        if self.total <= kept {
+        let retained_bytes = 2 * EXCERPT_BYTES as u64;
+        if self.total <= retained_bytes {
             return self.last(2 * EXCERPT_BYTES);
         }
-        let (omitted, end) = (self.total - kept, self.last(EXCERPT_BYTES));
+        let (omitted, end) = (self.total - retained_bytes, self.last(EXCERPT_BYTES));
         CapturedOutput {
             text: format!("{}\n... omitting {omitted} bytes ...\n{}", to_text(&self.head), end.text),
             ..end
@@ -154,8 +154,8 @@ impl DirectiveParser {
         if self.skipping {
             return;
         }
-        let room = PREFIX.len() + LINE_BYTES - self.line.len();
-        self.line.extend_from_slice(&part[..part.len().min(room)]);
+        let free_bytes = PREFIX.len() + LINE_BYTES - self.line.len();
+        self.line.extend_from_slice(&part[..part.len().min(free_bytes)]);
         let compared = self.line.len().min(PREFIX.len());
         if self.line[..compared] != PREFIX[..compared] {
             self.skipping = true;

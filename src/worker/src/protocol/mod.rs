@@ -51,7 +51,7 @@ pub enum ToSupervisor {
         lease: u64,
     },
     /// The node received a stop signal.
-    ToldToStop,
+    StopRequested,
     /// Requests a `Pong`, which shows that the supervisor's loop is responsive.
     Ping,
 }
@@ -155,7 +155,7 @@ pub struct ExitReport {
     pub wall_ms: u64,
     pub cpu_ms: u64,
     pub peak_ram_mb: u64,
-    pub traces: SignalEvidence,
+    pub signal_evidence: SignalEvidence,
 }
 
 impl ExitReport {
@@ -172,7 +172,7 @@ impl ExitReport {
             wall_ms: 0,
             cpu_ms: 0,
             peak_ram_mb: 0,
-            traces: SignalEvidence::default(),
+            signal_evidence: SignalEvidence::default(),
         }
     }
 }

@@ -10,7 +10,7 @@ pub const HEADER_BYTES: usize = 5 * 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     pub run: AttemptId,
-    pub what: FrameKind,
+    pub kind: FrameKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +27,13 @@ const END: u64 = 2;
 
 impl FrameHeader {
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
-        let (kind, offset, bytes) = match self.what {
+        let (tag, offset, bytes) = match self.kind {
             FrameKind::Chunk { stream: Stream::Stdout, offset, bytes } => (STDOUT, offset, bytes),
             FrameKind::Chunk { stream: Stream::Stderr, offset, bytes } => (STDERR, offset, bytes),
             FrameKind::End => (END, 0, 0),
         };
         let mut head = [0; HEADER_BYTES];
-        for (place, number) in head.chunks_exact_mut(8).zip([self.run.job.0, self.run.lease.0, kind, offset, bytes]) {
+        for (place, number) in head.chunks_exact_mut(8).zip([self.run.job.0, self.run.lease.0, tag, offset, bytes]) {
             place.copy_from_slice(&number.to_le_bytes());
         }
         head
@@ -45,15 +45,15 @@ impl FrameHeader {
             head.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("chunks of eight")));
         let mut next = || numbers.next().expect("the head has five numbers");
         let run = AttemptId { job: JobId(next()), lease: LeaseId(next()) };
-        let (kind, offset, bytes) = (next(), next(), next());
-        let piece = |stream| FrameKind::Chunk { stream, offset, bytes };
-        let what = match kind {
-            STDOUT => piece(Stream::Stdout),
-            STDERR => piece(Stream::Stderr),
+        let (tag, offset, bytes) = (next(), next(), next());
+        let chunk = |stream| FrameKind::Chunk { stream, offset, bytes };
+        let kind = match tag {
+            STDOUT => chunk(Stream::Stdout),
+            STDERR => chunk(Stream::Stderr),
             END => FrameKind::End,
             _ => return None,
         };
-        Some(Self { run, what })
+        Some(Self { run, kind })
     }
 }
 
@@ -64,8 +64,8 @@ mod tests {
     #[test]
     fn headers_round_trip() {
         let run = AttemptId { job: JobId(7), lease: LeaseId(1 << 52) };
-        for what in [FrameKind::Chunk { stream: Stream::Stderr, offset: 1 << 40, bytes: 65_536 }, FrameKind::End] {
-            let head = FrameHeader { run, what };
+        for kind in [FrameKind::Chunk { stream: Stream::Stderr, offset: 1 << 40, bytes: 65_536 }, FrameKind::End] {
+            let head = FrameHeader { run, kind };
             assert_eq!(FrameHeader::decode(&head.encode()), Some(head));
         }
         assert_eq!(FrameHeader::decode(&[9; HEADER_BYTES]), None);

@@ -23,8 +23,8 @@ const RESOURCE_CLAIM_WAIT: Duration = Duration::from_millis(250);
 impl RemoteWorker<'_> {
     /// Sends a long poll for free slots.
     pub(super) fn send_claim(&mut self, now: Instant) {
-        let is_asking = self.claiming.is_some() || (self.telling.is_some() && self.telling_claims);
-        if is_asking || now < self.next_request_at() {
+        let is_claiming = self.pending_claim.is_some() || (self.pending_report.is_some() && self.report_has_claim);
+        if is_claiming || now < self.next_request_at() {
             return;
         }
         let wait = if self.holder.uses_resources() { RESOURCE_CLAIM_WAIT } else { CLAIM_WAIT };
@@ -33,28 +33,28 @@ impl RemoteWorker<'_> {
             && self.holder.table().resource_requests().all(|needs| needs == Needs::default());
         let call = Call::write(Method::POST, "/v1/claim", &request, now + CLAIM_TIMEOUT).map(|call| call.waiting(wait));
         let (client, sent) = (self.context.client, Boottime::now());
-        self.claiming = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
+        self.pending_claim = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
     }
 
     /// Builds the next claim. A claim that is sent with a job's result starts the granted jobs immediately and can
     /// prefetch, because the worker is known to be running. A long poll can complete while the worker is frozen, so a
     /// long poll only reserves jobs. The attempt is counted when the worker sends `start`.
     pub(super) fn next_claim(&mut self, wait: Duration) -> Option<ClaimRequest> {
-        let room = match self.config.disk_mb {
-            Some(_) => self.room,
-            None => self.room.with_disk(self.runner.free_disk_mb(), self.holder.table().resource_requests()),
+        let capacity = match self.config.disk_mb {
+            Some(_) => self.capacity,
+            None => self.capacity.with_disk(self.runner.free_disk_mb(), self.holder.table().resource_requests()),
         };
-        self.disk.update(room.disk_mb);
-        let left = room.remaining_after(self.holder.table().resource_requests());
+        self.disk.update(capacity.disk_mb);
+        let left = capacity.remaining_after(self.holder.table().resource_requests());
         let may_prefetch = wait.is_zero() && self.sends_new_fields && self.can_prefetch;
-        let prefetch = if may_prefetch { self.holder.prefetch_capacity(room.slots) } else { 0 };
+        let prefetch = if may_prefetch { self.holder.prefetch_capacity(capacity.slots) } else { 0 };
         let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(left.slots));
         if left.slots + prefetch == 0 || !self.accepts_jobs() {
             return None;
         }
         let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + SHUTDOWN_GRACE).as_secs());
         Some(ClaimRequest {
-            worker: self.me.clone(),
+            worker: self.worker_ref.clone(),
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
             max: Some(left.slots + prefetch),
@@ -70,15 +70,15 @@ impl RemoteWorker<'_> {
     }
 
     pub(super) fn handle_claim_response(&mut self, sent: Boottime, answer: Result<ClaimAnswer, ClientError>) {
-        self.claiming = None;
+        self.pending_claim = None;
         match answer {
             Ok(answer) => {
                 self.idle = answer.jobs.is_empty() && self.offers_everything;
                 self.record_success();
-                self.claims_apart = false;
+                self.claims_separately = false;
                 for grant in self.take_grants(sent, answer.jobs, None) {
-                    match self.ending_since {
-                        None => self.holder.reserve(grant, actions::start(&self.me.host, self.me.pid)),
+                    match self.stopping_since {
+                        None => self.holder.reserve(grant, actions::start(&self.worker_ref.host, self.worker_ref.pid)),
                         Some(_) => self.holder.release(grant, actions::release()),
                     }
                 }

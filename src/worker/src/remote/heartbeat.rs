@@ -29,12 +29,12 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// cluster rescan all waiting jobs.
 pub struct ReportedDiskSpace {
     now_mb: Cell<u64>,
-    told_mb: Cell<u64>,
+    reported_mb: Cell<u64>,
 }
 
 impl ReportedDiskSpace {
     pub fn new(mb: u64) -> Self {
-        Self { now_mb: Cell::new(mb), told_mb: Cell::new(mb) }
+        Self { now_mb: Cell::new(mb), reported_mb: Cell::new(mb) }
     }
 
     /// Records the space available to jobs, including the space that running jobs may have used.
@@ -43,11 +43,11 @@ impl ReportedDiskSpace {
     }
 
     fn value_to_report(&self) -> u64 {
-        let (now_mb, told_mb) = (self.now_mb.get(), self.told_mb.get());
-        if now_mb.abs_diff(told_mb) > told_mb / 10 {
-            self.told_mb.set(now_mb);
+        let (now_mb, reported_mb) = (self.now_mb.get(), self.reported_mb.get());
+        if now_mb.abs_diff(reported_mb) > reported_mb / 10 {
+            self.reported_mb.set(now_mb);
         }
-        self.told_mb.get()
+        self.reported_mb.get()
     }
 }
 
@@ -55,7 +55,7 @@ impl ReportedDiskSpace {
 pub struct OutputLoss {
     outputs: Option<Arc<OutputStore>>,
     /// The number of lost bytes at the last check, and when that number last increased.
-    seen: Cell<(u64, Option<Instant>)>,
+    last_loss: Cell<(u64, Option<Instant>)>,
 }
 
 impl OutputLoss {
@@ -63,15 +63,15 @@ impl OutputLoss {
     const REPORT_DURATION: Duration = Duration::from_secs(15 * 60);
 
     pub fn for_outputs(outputs: Option<&Arc<OutputStore>>) -> Self {
-        Self { outputs: outputs.cloned(), seen: Cell::default() }
+        Self { outputs: outputs.cloned(), last_loss: Cell::default() }
     }
 
     fn is_recent(&self) -> bool {
         let bytes = self.outputs.as_ref().map_or(0, |outputs| outputs.lost_bytes());
-        if bytes > self.seen.get().0 {
-            self.seen.set((bytes, Some(Instant::now())));
+        if bytes > self.last_loss.get().0 {
+            self.last_loss.set((bytes, Some(Instant::now())));
         }
-        self.seen.get().1.is_some_and(|at| at.elapsed() < Self::REPORT_DURATION)
+        self.last_loss.get().1.is_some_and(|at| at.elapsed() < Self::REPORT_DURATION)
     }
 }
 
@@ -81,7 +81,7 @@ pub struct Registration<'a> {
     pub host: String,
     /// Distinguishes this process from an earlier process with the same name, host and process ID.
     pub instance: String,
-    pub room: Capacity,
+    pub capacity: Capacity,
     pub named_resources: Supplies,
     pub disk: &'a ReportedDiskSpace,
     pub loss: OutputLoss,
@@ -112,15 +112,15 @@ impl Registration<'_> {
     }
 
     async fn renew(&self) -> Result<(), ClientError> {
-        let room = Capacity { disk_mb: self.disk.value_to_report(), ..self.room };
+        let capacity = Capacity { disk_mb: self.disk.value_to_report(), ..self.capacity };
         let mut entry = json!({
             "kind": "runner",
             "host": self.host,
             "pid": std::process::id(),
             "instance": self.instance,
             "version": env!("CARGO_PKG_VERSION"),
-            "slots": self.room.slots,
-            "resources": FreeSpec::from(room.to_claim_resources(self.time_s)),
+            "slots": self.capacity.slots,
+            "resources": FreeSpec::from(capacity.to_claim_resources(self.time_s)),
             "metadata": {
                 "queues": self.queues,
                 "kinds": self.kinds,
@@ -140,8 +140,8 @@ impl Registration<'_> {
     /// Removes the entry. An expired entry is treated as removed. An entry of another process with the same name is
     /// kept, because the worker may have been restarted during this shutdown.
     pub async fn remove(&self) -> Result<(), ClientError> {
-        let patience = self.context.client.unserved_since().map_or(HEARTBEAT_TIMEOUT, |_| DEREGISTER_TIMEOUT);
-        let call = Call::read("/v1/workers", Instant::now() + patience);
+        let timeout = self.context.client.unserved_since().map_or(HEARTBEAT_TIMEOUT, |_| DEREGISTER_TIMEOUT);
+        let call = Call::read("/v1/workers", Instant::now() + timeout);
         // A work-only token cannot list workers. In that case, remove the entry anyway: a new process soon registers
         // again.
         let known: WorkerListResponse =
@@ -149,7 +149,7 @@ impl Registration<'_> {
         if known.workers.iter().any(|entry| entry.id == self.name && entry.pid != Some(std::process::id())) {
             return Ok(());
         }
-        let call = Call::write(Method::DELETE, entry_path(&self.name), &json!({}), Instant::now() + patience)?;
+        let call = Call::write(Method::DELETE, entry_path(&self.name), &json!({}), Instant::now() + timeout)?;
         match self.context.client.call(call).await {
             Err(error) if error.code() != Some("not_found") => Err(error),
             _ => Ok(()),
@@ -164,10 +164,11 @@ mod tests {
     #[test]
     fn disk_space_is_reported_again_after_ten_percent_change() {
         let disk = ReportedDiskSpace::new(1_000);
-        for (now_mb, told_mb) in [(1_000, 1_000), (900, 1_000), (899, 899), (980, 899), (1_000, 1_000), (0, 0), (1, 1)]
+        for (now_mb, reported_mb) in
+            [(1_000, 1_000), (900, 1_000), (899, 899), (980, 899), (1_000, 1_000), (0, 0), (1, 1)]
         {
             disk.update(now_mb);
-            assert_eq!(disk.value_to_report(), told_mb, "{now_mb}");
+            assert_eq!(disk.value_to_report(), reported_mb, "{now_mb}");
         }
     }
 }

@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct LiveOutputCollector {
     latest: BTreeMap<LeaseId, LatestOutput>,
-    looks: FuturesUnordered<BoxFuture<'static, (TaskHandle, Option<LiveTail>)>>,
+    polls: FuturesUnordered<BoxFuture<'static, (TaskHandle, Option<LiveTail>)>>,
     /// The total byte counts for each output that was taken, as `LEASE:STDOUT:STDERR`.
     totals: Vec<String>,
 }
@@ -29,17 +29,17 @@ struct LatestOutput {
 impl LiveOutputCollector {
     pub fn insert(&mut self, handle: TaskHandle) {
         self.latest.insert(handle.lease(), LatestOutput::default());
-        self.looks.push(poll_output(handle));
+        self.polls.push(poll_output(handle));
     }
 
     /// Waits for the next run with new output. Stays pending while no command is running.
     pub async fn next(&mut self) -> LeaseId {
         loop {
-            let Some((handle, tail)) = self.looks.next().await else { return std::future::pending().await };
+            let Some((handle, tail)) = self.polls.next().await else { return std::future::pending().await };
             let lease = handle.lease();
             // A missing tail means that the command has exited.
             let (Some(latest), Some(tail)) = (self.latest.get_mut(&lease), tail) else { continue };
-            self.looks.push(poll_output(handle));
+            self.polls.push(poll_output(handle));
             // Memory usage changes constantly and does not justify a touch by itself.
             if (&latest.tail.stdout, &latest.tail.stderr) != (&tail.stdout, &tail.stderr) {
                 *latest = LatestOutput { tail, is_news: true, is_last: false };

@@ -74,21 +74,21 @@ pub enum WorkerError {
 struct RemoteWorker<'a> {
     context: WorkerContext<'a>,
     config: &'a RemoteWorkerConfig,
-    me: WorkerRef,
-    room: Capacity,
+    worker_ref: WorkerRef,
+    capacity: Capacity,
     disk: &'a ReportedDiskSpace,
     runner: Runner,
     holder: LeaseHolder,
     renewals: LeaseRenewals,
     live: LiveOutputCollector,
     granted: BTreeMap<LeaseId, GrantedJob>,
-    telling: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
+    pending_report: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
     /// Whether the request in flight carries a claim.
-    telling_claims: bool,
+    report_has_claim: bool,
     /// Whether claims are sent separately. Set after a combined request was rejected, because the claim may be the
     /// cause.
-    claims_apart: bool,
-    claiming: PendingRequest<'a, Result<ClaimAnswer, ClientError>>,
+    claims_separately: bool,
+    pending_claim: PendingRequest<'a, Result<ClaimAnswer, ClientError>>,
     /// Whether the last long poll offered all resources. Otherwise, an empty response does not show that the worker is
     /// idle, because jobs might be waiting for the resources that were in use.
     offers_everything: bool,
@@ -106,13 +106,13 @@ struct RemoteWorker<'a> {
     // The next four fields describe the shutdown. They are not phases: a stopping worker can still hit a fault or
     // receive a signal.
     /// When the shutdown started. The worker stops claiming and exits after reporting everything.
-    ending_since: Option<Instant>,
+    stopping_since: Option<Instant>,
     /// A permanent error. The worker stops claiming and exits with this error after its jobs finish.
-    fault: Option<ClientError>,
+    fatal_error: Option<ClientError>,
     /// Whether the worker has received a shutdown signal.
-    was_told: bool,
+    was_signaled: bool,
     /// When a second signal came. The worker then kills its commands and waits only briefly.
-    hastened_at: Option<Instant>,
+    forced_at: Option<Instant>,
     /// When a command of this worker last exited.
     last_ended: Instant,
     idle: bool,
@@ -127,21 +127,21 @@ pub async fn run(
     let runner = Runner::new(supervisor);
     let host = crate::host_name();
     let name = config.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
-    let room = config.capacity_on(runner.machine_capacity());
+    let capacity = config.capacity_on(runner.machine_capacity());
     let resources = config.resources.detect().await;
     if resources.found_no_gpu() {
         context.observer.note("--gpus auto found no GPU; this worker runs only jobs that request no GPU");
     }
     let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
     let time_s = config.max_time.map(|time| time.saturating_sub(SHUTDOWN_GRACE).as_secs());
-    let disk = &ReportedDiskSpace::new(room.disk_mb);
+    let disk = &ReportedDiskSpace::new(capacity.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
     let registration = Registration {
         context,
         name: name.clone(),
         host: host.clone(),
         instance: format!("{:016x}", rand::random::<u64>()),
-        room,
+        capacity,
         named_resources: resources.supplies.clone(),
         disk,
         loss,
@@ -149,8 +149,8 @@ pub async fn run(
         kinds,
         time_s,
     };
-    let me = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
-    let station = RemoteWorker::new(context, config, me, (room, disk), resources, runner.clone());
+    let worker_ref = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
+    let remote_worker = RemoteWorker::new(context, config, worker_ref, (capacity, disk), resources, runner.clone());
     let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
     let sending = async {
         match &mut outputs {
@@ -159,7 +159,7 @@ pub async fn run(
         }
     };
     let ended = tokio::select! {
-        ended = station.run() => ended,
+        ended = remote_worker.run() => ended,
         () = registration.run() => unreachable!("it never ends"),
         () = sending => unreachable!("it never ends"),
     };
@@ -177,8 +177,8 @@ impl<'a> RemoteWorker<'a> {
     fn new(
         context: WorkerContext<'a>,
         config: &'a RemoteWorkerConfig,
-        me: WorkerRef,
-        (room, disk): (Capacity, &'a ReportedDiskSpace),
+        worker_ref: WorkerRef,
+        (capacity, disk): (Capacity, &'a ReportedDiskSpace),
         resources: ResourceInventory,
         runner: Runner,
     ) -> Self {
@@ -186,18 +186,18 @@ impl<'a> RemoteWorker<'a> {
         Self {
             context,
             config,
-            me,
-            room,
+            worker_ref,
+            capacity,
             disk,
             holder: LeaseHolder::new(runner.clone(), Duration::ZERO).with_output_in_touches().with_resources(resources),
             runner,
             renewals: LeaseRenewals::default(),
             live: LiveOutputCollector::default(),
             granted: BTreeMap::new(),
-            telling: None,
-            telling_claims: false,
-            claims_apart: false,
-            claiming: None,
+            pending_report: None,
+            report_has_claim: false,
+            claims_separately: false,
+            pending_claim: None,
             offers_everything: true,
             largest_first: config.largest_first,
             can_prefetch: true,
@@ -206,10 +206,10 @@ impl<'a> RemoteWorker<'a> {
             reported_at: now,
             problem: None,
             ends_at: config.max_time.map(|time| now + time),
-            ending_since: None,
-            fault: None,
-            was_told: false,
-            hastened_at: None,
+            stopping_since: None,
+            fatal_error: None,
+            was_signaled: false,
+            forced_at: None,
             last_ended: now,
             idle: false,
         }
@@ -218,7 +218,7 @@ impl<'a> RemoteWorker<'a> {
     async fn run(mut self) -> Result<(), WorkerError> {
         let mut signals = StopSignals::listen()?;
         systemd::notify("READY=1\nSTATUS=accepting jobs");
-        self.context.observer.worker_started(&self.config.queues, self.room.slots);
+        self.context.observer.worker_started(&self.config.queues, self.capacity.slots);
         loop {
             self.start_prefetched();
             let now = Instant::now();
@@ -229,8 +229,8 @@ impl<'a> RemoteWorker<'a> {
             self.send_claim(now);
             let wake = self.wake_at(now);
             tokio::select! {
-                (sent, (request, answer)) = await_response(&mut self.telling) => self.handle_report_response(sent, &request, answer),
-                (sent, answer) = await_response(&mut self.claiming) => self.handle_claim_response(sent, answer),
+                (sent, (request, answer)) = await_response(&mut self.pending_report) => self.handle_report_response(sent, &request, answer),
+                (sent, answer) = await_response(&mut self.pending_claim) => self.handle_claim_response(sent, answer),
                 event = self.holder.next_event() => {
                     let ended = self.holder.handle_event(event).await;
                     self.handle_exit(&ended);
@@ -253,18 +253,18 @@ impl<'a> RemoteWorker<'a> {
             StopSignal::Terminate => {}
         }
         // Track signals separately, because the worker may have started to shut down without a signal.
-        if !std::mem::replace(&mut self.was_told, true) {
+        if !std::mem::replace(&mut self.was_signaled, true) {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
             return self.begin_shutdown();
         }
         self.context.observer.note("killing running jobs");
-        self.hastened_at.get_or_insert_with(Instant::now);
+        self.forced_at.get_or_insert_with(Instant::now);
         self.interrupt_all(Duration::ZERO);
     }
 
     /// Shuts down at the end of the worker's lifetime. An earlier shutdown remains the cause of its interruptions.
     fn expire(&mut self) {
-        if self.ending_since.is_none() {
+        if self.stopping_since.is_none() {
             self.holder.mark_expired();
         }
         self.begin_shutdown();
@@ -272,9 +272,9 @@ impl<'a> RemoteWorker<'a> {
 
     /// Stops claiming, interrupts the running jobs and releases them.
     fn begin_shutdown(&mut self) {
-        if self.ending_since.is_none() {
+        if self.stopping_since.is_none() {
             systemd::notify("STOPPING=1\nSTATUS=stopping commands and releasing their jobs");
-            self.ending_since = Some(Instant::now());
+            self.stopping_since = Some(Instant::now());
             self.interrupt_all(SHUTDOWN_GRACE);
         }
     }
@@ -286,20 +286,20 @@ impl<'a> RemoteWorker<'a> {
     /// Returns when a stopping worker gives up waiting for responses. Unreported jobs and grants in lost responses then
     /// wait until their leases expire.
     fn shutdown_deadline(&self) -> Option<Instant> {
-        let since = self.ending_since?;
-        let told_by = since + SHUTDOWN_GRACE + SHUTDOWN_TIMEOUT;
+        let since = self.stopping_since?;
+        let report_deadline = since + SHUTDOWN_GRACE + SHUTDOWN_TIMEOUT;
         let unserved_since = self.context.client.unserved_since().filter(|_| self.runner.running() == 0);
-        let unserved_by = unserved_since.map(|at| at.max(since).max(self.last_ended) + UNREACHABLE_TIMEOUT);
-        let hastened_by = self.hastened_at.map(|at| at + FORCED_SHUTDOWN_TIMEOUT);
-        [Some(told_by), unserved_by, hastened_by].into_iter().flatten().min()
+        let unserved_deadline = unserved_since.map(|at| at.max(since).max(self.last_ended) + UNREACHABLE_TIMEOUT);
+        let forced_deadline = self.forced_at.map(|at| at + FORCED_SHUTDOWN_TIMEOUT);
+        [Some(report_deadline), unserved_deadline, forced_deadline].into_iter().flatten().min()
     }
 
     fn accepts_jobs(&self) -> bool {
-        self.ending_since.is_none() && self.fault.is_none()
+        self.stopping_since.is_none() && self.fatal_error.is_none()
     }
 
     fn is_done(&self) -> bool {
-        let quiet = self.holder.table().is_idle() && self.telling.is_none() && self.claiming.is_none();
+        let quiet = self.holder.table().is_idle() && self.pending_report.is_none() && self.pending_claim.is_none();
         quiet && (!self.accepts_jobs() || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
     }
 
@@ -312,8 +312,8 @@ impl<'a> RemoteWorker<'a> {
     }
 
     fn finish(self) -> Result<(), WorkerError> {
-        match self.fault {
-            Some(fault) => Err(fault.into()),
+        match self.fatal_error {
+            Some(fatal_error) => Err(fatal_error.into()),
             None if self.holder.table().is_idle() => Ok(()),
             None => Err(WorkerError::UnreportedResults),
         }
@@ -321,28 +321,28 @@ impl<'a> RemoteWorker<'a> {
 
     /// The earliest time for the next report or claim.
     fn next_request_at(&self) -> Instant {
-        self.not_before.max(self.reported_at + self.holder.table().request_interval(self.room.cores_milli))
+        self.not_before.max(self.reported_at + self.holder.table().request_interval(self.capacity.cores_milli))
     }
 
     fn wake_at(&self, now: Instant) -> Instant {
         let request_at = self.next_request_at();
         let touch = self.renewals.next_due().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
-        let news = self.holder.next_touch_at().map(Instant::from_std);
-        let told = [touch, news].into_iter().flatten().min().filter(|_| self.telling.is_none());
-        let end = self.ends_at.filter(|_| self.ending_since.is_none()).map(|at| at - SHUTDOWN_GRACE.min(at - now));
+        let update_at = self.holder.next_touch_at().map(Instant::from_std);
+        let report_at = [touch, update_at].into_iter().flatten().min().filter(|_| self.pending_report.is_none());
+        let end = self.ends_at.filter(|_| self.stopping_since.is_none()).map(|at| at - SHUTDOWN_GRACE.min(at - now));
         let pause = Some(request_at).filter(|at| *at > now);
         // Node availability can change without an event, so a stopping worker polls.
-        let look = if self.ending_since.is_some() { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
+        let sleep_max = if self.stopping_since.is_some() { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
         // No report is sent before the pause is over.
-        let told = told.map(|at| at.max(request_at));
+        let report_at = report_at.map(|at| at.max(request_at));
         let release = self.holder.prefetch_deadline().map(Instant::from_std);
-        let soonest = [told, end, pause, release].into_iter().flatten().min();
-        soonest.unwrap_or(now + look).min(now + look)
+        let soonest = [report_at, end, pause, release].into_iter().flatten().min();
+        soonest.unwrap_or(now + sleep_max).min(now + sleep_max)
     }
 
     /// Sends all pending reports in one request. Adds a claim if a job has finished and no other claim is in flight.
     fn send_reports(&mut self, now: Instant) {
-        if self.telling.is_some() || now < self.next_request_at() {
+        if self.pending_report.is_some() || now < self.next_request_at() {
             return;
         }
         self.renewals.take_due(Boottime::now()).into_iter().for_each(|lease| self.holder.renew(lease));
@@ -353,15 +353,15 @@ impl<'a> RemoteWorker<'a> {
         let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live));
         let items: Vec<_> = items.map(|item| if self.sends_new_fields { item } else { item.without_facts() }).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
-        let may_claim = finishes && self.claiming.is_none() && !self.claims_apart;
+        let may_claim = finishes && self.pending_claim.is_none() && !self.claims_separately;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };
-        (self.telling_claims, self.reported_at) = (claim.is_some(), now);
+        (self.report_has_claim, self.reported_at) = (claim.is_some(), now);
         let request = LeasesRequest { items, claim };
         let totals = self.live.take_totals();
         let call = Call::write(Method::POST, "/v1/leases", &request, now + REPORT_TIMEOUT)
             .map(|call| call.with_output_bytes(totals).keeping_jobs());
         let (client, sent) = (self.context.client, Boottime::now());
-        self.telling = Some(Box::pin(async move {
+        self.pending_report = Some(Box::pin(async move {
             let answer = async { client.call(call?).await?.json() }.await;
             (sent, (request, answer))
         }));
@@ -373,8 +373,8 @@ impl<'a> RemoteWorker<'a> {
             self.renewals.remove(*lease);
             self.live.mark_finished(*lease, self.runner.last_tail(*lease));
         }
-        if let Some(complaint) = &ended.complaint {
-            self.context.observer.note(complaint);
+        if let Some(warning) = &ended.warning {
+            self.context.observer.note(warning);
         }
     }
 
@@ -384,7 +384,7 @@ impl<'a> RemoteWorker<'a> {
         request: &LeasesRequest,
         answer: Result<LeasesAnswer, ClientError>,
     ) {
-        self.telling = None;
+        self.pending_report = None;
         let instructions = match answer {
             Ok(answer) => {
                 self.record_success();
@@ -418,15 +418,15 @@ impl<'a> RemoteWorker<'a> {
             self.holder.handle_no_response();
             self.handle_error(ClientError::Refused(error));
             // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted.
-            if self.fault.is_some() && !self.telling_claims {
+            if self.fatal_error.is_some() && !self.report_has_claim {
                 // The cluster will accept no reports about these jobs.
                 self.begin_shutdown();
             }
             return Vec::new();
         }
         self.context.observer.note(&error.message);
-        if self.telling_claims && refused.item_index().is_none() {
-            self.claims_apart = true;
+        if self.report_has_claim && refused.item_index().is_none() {
+            self.claims_separately = true;
             self.holder.handle_no_response();
             return Vec::new();
         }
@@ -480,11 +480,11 @@ impl<'a> RemoteWorker<'a> {
         if is_revoked(&error) {
             // The cluster no longer accepts this worker's reports, and other workers may already be running its jobs.
             self.begin_shutdown();
-            self.hastened_at.get_or_insert_with(Instant::now);
+            self.forced_at.get_or_insert_with(Instant::now);
             self.interrupt_all(Duration::ZERO);
         }
         if is_fatal(&error) {
-            self.fault = Some(error);
+            self.fatal_error = Some(error);
         }
     }
 }

@@ -107,16 +107,16 @@ impl<'a> OutputUploader<'a> {
         let EvictionStats { runs, bytes } = self.outputs.take_evicted();
         if runs > 0 {
             self.outputs.record_lost_bytes(bytes);
-            let why = "no node accepts uploads, and the local buffer is full";
+            let reason = "no node accepts uploads, and the local buffer is full";
             self.context.observer.note(&format!(
-                "lost the output of {runs} finished commands, except for the excerpts in their reports: {why}"
+                "lost the output of {runs} finished commands, except for the excerpts in their reports: {reason}"
             ));
         }
     }
 
     async fn send(&mut self, run: AttemptId, is_open: bool) -> Result<(), ClientError> {
         let mut next = self.next.get(&run).copied().unwrap_or_default();
-        let sent = self.outputs.send((run, is_open), &mut next, |parcel| upload_chunk(&self.client, parcel)).await;
+        let sent = self.outputs.send((run, is_open), &mut next, |chunk| upload_chunk(&self.client, chunk)).await;
         self.next.insert(run, next);
         if sent? {
             self.remove_run(run).await;
@@ -155,8 +155,8 @@ fn starting_after(mut runs: Vec<(AttemptId, bool)>, last: Option<AttemptId>) -> 
 }
 
 /// Uploads a piece and returns the next offset that the node expects.
-async fn upload_chunk(client: &Client, parcel: UploadChunk) -> Result<u64, ClientError> {
-    let UploadChunk { run, stream, from, skip, last, bytes } = parcel;
+async fn upload_chunk(client: &Client, chunk: UploadChunk) -> Result<u64, ClientError> {
+    let UploadChunk { run, stream, from, skip, last, bytes } = chunk;
     let query = [
         ("lease", run.lease.to_string()),
         ("from", from.to_string()),
@@ -165,7 +165,7 @@ async fn upload_chunk(client: &Client, parcel: UploadChunk) -> Result<u64, Clien
     ];
     let path = path_with_query(&format!("/v1/jobs/{}/output/{}", run.job, stream.name()), &query);
     let call = Call::put_bytes(path, bytes, Instant::now() + SEND_TIMEOUT).of_new_versions();
-    client.call(call).await?.json::<UploadResponse>().map(|kept| kept.next)
+    client.call(call).await?.json::<UploadResponse>().map(|response| response.next)
 }
 
 fn is_gone(error: &ErrorBody) -> bool {

@@ -33,7 +33,7 @@ impl RemoteWorker<'_> {
         if !self.accepts_jobs() {
             return self.holder.release_prefetched();
         }
-        for grant in self.holder.take_prefetched(self.room.slots, |_| true) {
+        for grant in self.holder.take_prefetched(self.capacity.slots, |_| true) {
             self.start(grant);
         }
     }
@@ -45,7 +45,7 @@ impl RemoteWorker<'_> {
         let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
         let handle = self.holder.start(task_input::to_task(claimed, grant, cluster, until));
         self.live.insert(handle);
-        if self.ending_since.is_some() {
+        if self.stopping_since.is_some() {
             self.holder.interrupt(grant.lease, SHUTDOWN_GRACE);
         }
     }

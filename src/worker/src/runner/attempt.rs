@@ -140,7 +140,11 @@ async fn execute(
     let jobs =
         report.jobs.iter().map(|job| inherit_from_parent(job, exec.cwd.path(), exec.run_as.as_deref())).collect();
     let report = AttemptReport { jobs, ..report };
-    if let CommandLine::Shell(_) = exec.what { annotate_with_shell(&shared.options.shell, report) } else { report }
+    if let CommandLine::Shell(_) = exec.command_line {
+        annotate_with_shell(&shared.options.shell, report)
+    } else {
+        report
+    }
 }
 
 /// Adds the shell's name to the report, and explains the shell's lesser-known exit codes.
@@ -394,7 +398,7 @@ fn start_message(
 
 fn argv(shared: &RunnerInner, exec: &ExecOp, scratch: &ScratchDir) -> CStringArray {
     let of_shell = |line: &str| shared.options.shell.argv(line);
-    let words = match &exec.what {
+    let words = match &exec.command_line {
         CommandLine::Argv(words) => words,
         CommandLine::Shell(_) if exec.script().is_some() => &of_shell(&Shell::source_line(&scratch.script_file())),
         CommandLine::Shell(line) => &of_shell(line),

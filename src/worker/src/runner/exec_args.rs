@@ -29,7 +29,7 @@ pub(crate) enum BuiltinOp {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct ExecOp {
-    pub what: CommandLine,
+    pub command_line: CommandLine,
     pub cwd: WorkingDir,
     pub env: BTreeMap<String, String>,
     pub stdin_file: Option<PathBuf>,
@@ -80,7 +80,7 @@ pub(crate) enum CommandLine {
 impl ExecOp {
     /// A `shell` line that is too long for an argument. It is written to a file and run from there.
     pub(crate) fn script(&self) -> Option<&str> {
-        match &self.what {
+        match &self.command_line {
             CommandLine::Shell(line) if line.len() >= STRING_BYTES_MAX => Some(line),
             _ => None,
         }
@@ -118,7 +118,7 @@ impl From<ExecArgs> for ExecOp {
     fn from(args: ExecArgs) -> Self {
         let timeout = args.timeout();
         Self {
-            what: match args.argv {
+            command_line: match args.argv {
                 Some(argv) => CommandLine::Argv(argv),
                 None => CommandLine::Shell(args.shell.unwrap_or_default()),
             },

@@ -54,8 +54,8 @@ mod tests {
             ("{}\nls -l\n", "line 2: this is not JSON: invalid value `ls`"),
             ("{}\n{\"a\"\n", "line 2: this is not JSON: unexpected end of input"),
         ] {
-            let told = split_specs(text).unwrap_err();
-            assert!(told.starts_with(expect), "{told}");
+            let message = split_specs(text).unwrap_err();
+            assert!(message.starts_with(expect), "{message}");
         }
     }
 }

@@ -44,7 +44,7 @@ fn missing_program_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
         true => vec![cwd.join(name)],
         false => path.split(':').map(|directory| cwd.join(directory).join(name)).collect(),
     };
-    let (programs, words): (Vec<&str>, Vec<&str>) = match &exec.what {
+    let (programs, words): (Vec<&str>, Vec<&str>) = match &exec.command_line {
         CommandLine::Argv(argv) => {
             (argv.iter().take(1).map(|word| &**word).collect(), argv.iter().skip(1).map(|word| &**word).collect())
         }

@@ -148,7 +148,7 @@ pub(crate) struct RunnerInner {
     alive_serial: AtomicU64,
     confirmed_serial: AtomicU64,
     /// When this process last got a signal to stop.
-    pub(crate) told_to_stop: watch::Sender<Option<Boottime>>,
+    pub(crate) stop_requested_at: watch::Sender<Option<Boottime>>,
     drivers: TaskTracker,
 }
 
@@ -174,7 +174,7 @@ impl Runner {
             alive_until: watch::Sender::new(Boottime::ZERO),
             alive_serial: AtomicU64::new(0),
             confirmed_serial: AtomicU64::new(0),
-            told_to_stop: watch::Sender::new(None),
+            stop_requested_at: watch::Sender::new(None),
             drivers: TaskTracker::new(),
         });
         shared.drivers.spawn(abort_on_panic(FATAL_MESSAGE, shutdown_detection::watch_stop_signals(shared.clone())));

@@ -47,10 +47,10 @@ fn store_frames(
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             read => read?,
         }
-        let Some(FrameHeader { run, what }) = FrameHeader::decode(&head) else {
+        let Some(FrameHeader { run, kind }) = FrameHeader::decode(&head) else {
             return Err(io::ErrorKind::InvalidData.into());
         };
-        match what {
+        match kind {
             FrameKind::Chunk { stream, offset, bytes: length } if length <= CHUNK_BYTES_MAX => {
                 bytes.resize(length as usize, 0);
                 socket.read_exact(&mut bytes)?;

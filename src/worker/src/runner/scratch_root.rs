@@ -42,7 +42,7 @@ pub struct ScratchRoot {
     /// Held until the process ends.
     lock: File,
     /// systemd-tmpfiles removes files in `/tmp` that have been unused for ten days, but skips locked directories.
-    _kept: Option<File>,
+    _directory_lock: Option<File>,
 }
 
 impl ScratchRoot {
@@ -55,8 +55,8 @@ impl ScratchRoot {
         DirBuilder::new().mode(0o700).create(&path)?;
         let lock = lock(&path)?;
         remove_stale(all, &lock);
-        let kept = File::open(&path).and_then(|kept| kept.lock_shared().map(|()| kept)).ok();
-        Ok(Self { path, lock, _kept: kept })
+        let directory_lock = File::open(&path).and_then(|file| file.lock_shared().map(|()| file)).ok();
+        Ok(Self { path, lock, _directory_lock: directory_lock })
     }
 
     pub fn path(&self) -> &Path {

@@ -42,21 +42,21 @@ pub struct SignalEvidence {
     /// When the command's main process exited.
     pub ended_at: Option<Boottime>,
     /// When the supervisor last received a stop signal, or learned that the node had.
-    pub told_at: Option<Boottime>,
+    pub requested_at: Option<Boottime>,
     /// Whether the command caught or ignored TERM. `None` if `/proc` is unreadable.
     pub handled_term: Option<bool>,
 }
 
 impl SignalEvidence {
-    /// `told_at` is when the node was told to stop.
-    fn is_interrupted(self, end: &ExitKind, told_at: Option<Boottime>) -> bool {
+    /// `requested_at` is when the node was told to stop.
+    fn is_interrupted(self, end: &ExitKind, requested_at: Option<Boottime>) -> bool {
         let Some(ended_at) = self.ended_at else { return false };
-        let is_before = |told: &Boottime| told.ms_since(ended_at) <= SKEW_MS;
-        let mut told = [told_at, self.told_at].into_iter().flatten().filter(is_before);
+        let is_before = |stop_request: &Boottime| stop_request.ms_since(ended_at) <= SKEW_MS;
+        let mut requests = [requested_at, self.requested_at].into_iter().flatten().filter(is_before);
         match end {
-            ExitKind::Signaled(SIGTERM | SIGINT | SIGUSR2) => told.next().is_some(),
+            ExitKind::Signaled(SIGTERM | SIGINT | SIGUSR2) => requests.next().is_some(),
             ExitKind::Exited(_) | ExitKind::Signaled(_) => {
-                self.handled_term != Some(false) && told.any(|told| ended_at.ms_since(told) <= WINDOW_MS)
+                self.handled_term != Some(false) && requests.any(|at| ended_at.ms_since(at) <= WINDOW_MS)
             }
             ExitKind::Refused { .. } | ExitKind::Lost => false,
         }
@@ -100,8 +100,8 @@ pub(super) async fn watch_stop_signals(shared: Arc<RunnerInner>) {
             _ = time_is_over.recv() => {}
             () = shared.shutdown.cancelled() => return,
         }
-        shared.told_to_stop.send_replace(Some(Boottime::now()));
-        shared.outbox.send(&ToSupervisor::ToldToStop);
+        shared.stop_requested_at.send_replace(Some(Boottime::now()));
+        shared.outbox.send(&ToSupervisor::StopRequested);
     }
 }
 
@@ -110,14 +110,14 @@ pub(super) async fn attribute_to_shutdown(shared: &RunnerInner, ended: ExitRepor
     if ended.stopped.is_some() {
         return ended;
     }
-    let doubt = ended.traces.signal_wait(&ended.end, ended.wall_ms);
-    let mut told = shared.told_to_stop.subscribe();
-    if !doubt.is_zero() && ended.traces.told_at.is_none() {
+    let signal_wait = ended.signal_evidence.signal_wait(&ended.end, ended.wall_ms);
+    let mut stop_request = shared.stop_requested_at.subscribe();
+    if !signal_wait.is_zero() && ended.signal_evidence.requested_at.is_none() {
         // Most of the time no signal comes.
-        drop(tokio::time::timeout(doubt, told.wait_for(Option::is_some)).await);
+        drop(tokio::time::timeout(signal_wait, stop_request.wait_for(Option::is_some)).await);
     }
-    let told_at = *told.borrow();
-    let stopped = ended.traces.is_interrupted(&ended.end, told_at).then_some(FailureReason::Interrupted);
+    let requested_at = *stop_request.borrow();
+    let stopped = ended.signal_evidence.is_interrupted(&ended.end, requested_at).then_some(FailureReason::Interrupted);
     ExitReport { stopped, ..ended }
 }
 
@@ -147,8 +147,12 @@ mod tests {
             (ExitKind::Signaled(11), Some(false), at(9_990), None, false),
             (ExitKind::Lost, None, at(9_990), None, false),
         ] {
-            let traces = SignalEvidence { ended_at: at(10_000), told_at: supervisor, handled_term };
-            assert_eq!(traces.is_interrupted(&end, node), is_interrupted, "{end:?} {traces:?}, node told at {node:?}");
+            let signal_evidence = SignalEvidence { ended_at: at(10_000), requested_at: supervisor, handled_term };
+            assert_eq!(
+                signal_evidence.is_interrupted(&end, node),
+                is_interrupted,
+                "{end:?} {signal_evidence:?}, node stopped at {node:?}"
+            );
         }
     }
 }

@@ -61,10 +61,10 @@ impl TaskUpdates {
 }
 
 /// Parses `0.4 text` or `40% text`. The decimal point may be a comma, because `printf` writes one in many languages.
-fn parse_progress(told: &str) -> Option<Progress> {
-    let told = told.trim();
+fn parse_progress(line: &str) -> Option<Progress> {
+    let line = line.trim();
     let (number, rest) =
-        told.split_at(told.find(|char: char| char.is_whitespace() || char == '%').unwrap_or(told.len()));
+        line.split_at(line.find(|char: char| char.is_whitespace() || char == '%').unwrap_or(line.len()));
     let number: f64 = number.replace(',', ".").parse().ok()?;
     let (fraction, text) = match rest.trim_start().strip_prefix('%') {
         Some(text) => (number / 100.0, text),
@@ -240,8 +240,8 @@ impl TaskState {
                 state.tails.clear();
                 let dropped = std::mem::take(&mut state.dropped_bytes);
                 if dropped > 0 {
-                    let why = "this machine could not write them in time";
-                    state.updates.log(format!("{dropped} bytes of output were dropped: {why}"));
+                    let cause = "this machine could not write them in time";
+                    state.updates.log(format!("{dropped} bytes of output were dropped: {cause}"));
                 }
                 if let Some(waiter) = state.ended.take() {
                     let _may_have_gone = waiter.send(*ended);
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn progress_parses_in_common_formats() {
-        for (told, fraction, text) in [
+        for (line, fraction, text) in [
             ("0.5", 0.5, ""),
             (".5 half", 0.5, "half"),
             ("1", 1.0, ""),
@@ -315,10 +315,10 @@ mod tests {
             ("0,25 ein Viertel", 0.25, "ein Viertel"),
             ("1.0000000000000002", 1.0, ""),
         ] {
-            assert_eq!(parse_progress(told), Some(Progress { fraction, text: text.into() }), "{told}");
+            assert_eq!(parse_progress(line), Some(Progress { fraction, text: text.into() }), "{line}");
         }
-        for told in ["", "half", "7", "101%", "-0.1", "NaN", "inf", "1/3 done"] {
-            assert_eq!(parse_progress(told), None, "{told}");
+        for line in ["", "half", "7", "101%", "-0.1", "NaN", "inf", "1/3 done"] {
+            assert_eq!(parse_progress(line), None, "{line}");
         }
     }
 

@@ -68,7 +68,7 @@ pub struct RunningCommand {
     /// When the child was killed, if it had not yet become the command.
     start_killed_at: Option<Boottime>,
     gave_way: bool,
-    pub traces: SignalEvidence,
+    pub signal_evidence: SignalEvidence,
     stdout: OutputPipe,
     stderr: OutputPipe,
     directives: DirectiveParser,
@@ -93,7 +93,7 @@ pub struct Termination {
     /// `None` if the command has already exited and only its leftover processes are being terminated.
     pub reason: Option<FailureReason>,
     pub kill_at: Boottime,
-    pub is_told: bool,
+    pub is_signaled: bool,
 }
 
 /// The error of a command that was killed because the machine ran short of memory.
@@ -134,7 +134,7 @@ impl RunningCommand {
             start_status: spawned.status,
             start_killed_at: None,
             gave_way: false,
-            traces: SignalEvidence::default(),
+            signal_evidence: SignalEvidence::default(),
             stdout: OutputPipe::new(spawned.stdout, run, Name::Stdout),
             stderr: OutputPipe::new(spawned.stderr, run, Name::Stderr),
             directives: DirectiveParser::default(),
@@ -152,7 +152,7 @@ impl RunningCommand {
     /// is recorded if the command has already exited.
     pub fn stop(&mut self, reason: Option<FailureReason>, kill_at: Boottime) {
         let reason = reason.filter(|_| self.main_end.is_none());
-        let stop = self.stop.get_or_insert(Termination { reason, kill_at, is_told: false });
+        let stop = self.stop.get_or_insert(Termination { reason, kill_at, is_signaled: false });
         stop.kill_at = stop.kill_at.min(kill_at);
         stop.reason = stop.reason.or(reason);
         if self.main_end.is_none() && self.start_killed_at.is_none() && self.start_status.is_pending() {
@@ -187,11 +187,11 @@ impl RunningCommand {
     }
 
     /// Starts watching the pipes when that is due, and stops the command if its permit has expired or it has timed out.
-    pub fn check_deadlines(&mut self, now: Boottime, node_deadline: NodeDeadline, plumbing: &Poller) {
+    pub fn check_deadlines(&mut self, now: Boottime, node_deadline: NodeDeadline, poller: &Poller) {
         if !self.is_listened_to && now >= self.watch_pipes_at() {
             self.is_listened_to = true;
-            self.stdout.register(plumbing);
-            self.stderr.register(plumbing);
+            self.stdout.register(poller);
+            self.stderr.register(poller);
         }
         let lapses = node_deadline.expires_at(self.until);
         if now >= lapses {
@@ -220,7 +220,7 @@ impl RunningCommand {
         }
         match self.stop {
             None => lapses.min(self.times_out_at),
-            Some(stop) if !stop.is_told => Boottime::ZERO,
+            Some(stop) if !stop.is_signaled => Boottime::ZERO,
             Some(stop) if stop.kill_at <= lapses.after_ms(node_deadline.loss_grace_ms) => stop.kill_at.max(next_kill),
             Some(_) => lapses,
         }
@@ -258,7 +258,7 @@ impl RunningCommand {
     }
 
     pub fn record_main_exit(&mut self, end: ExitKind) {
-        self.traces.ended_at = Some(Boottime::now());
+        self.signal_evidence.ended_at = Some(Boottime::now());
         self.main_end = Some((end, self.started_at.elapsed()));
     }
 
@@ -267,43 +267,43 @@ impl RunningCommand {
     }
 
     /// Reads standard output. Returns the directive lines and the number of dropped lines.
-    pub fn read_stdout(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
+    pub fn read_stdout(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
         let mut lines = self.start_status.take_log();
         let (stdout, directives) = (&mut self.stdout, &mut self.directives);
-        stdout.read(plumbing, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
+        stdout.read(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         keep_newest_lines(lines)
     }
 
-    pub fn read_stderr(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket) {
-        self.stderr.read(plumbing, outputs, |_| ());
+    pub fn read_stderr(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) {
+        self.stderr.read(poller, outputs, |_| ());
     }
 
     /// Pauses reading if the stream is long and the node cannot accept more output. Returns whether the stream is
     /// paused.
-    pub fn pause_if_backlogged(&mut self, stream: Name, plumbing: &Poller, outputs: &mut OutputSocket) -> bool {
+    pub fn pause_if_backlogged(&mut self, stream: Name, poller: &Poller, outputs: &mut OutputSocket) -> bool {
         match stream {
-            Name::Stdout => self.stdout.pause_if_backlogged(plumbing, outputs),
-            Name::Stderr => self.stderr.pause_if_backlogged(plumbing, outputs),
+            Name::Stdout => self.stdout.pause_if_backlogged(poller, outputs),
+            Name::Stderr => self.stderr.pause_if_backlogged(poller, outputs),
         }
     }
 
     /// Resumes reading paused streams if possible. Returns whether any stream is still paused.
-    pub fn resume_paused_streams(&mut self, plumbing: &Poller, outputs: &mut OutputSocket) -> bool {
+    pub fn resume_paused_streams(&mut self, poller: &Poller, outputs: &mut OutputSocket) -> bool {
         let is_held_back = self.stdout.is_paused() || self.stderr.is_paused();
         if !is_held_back || outputs.should_pause(self.run) {
             return is_held_back;
         }
         let streams = [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.is_paused());
-        streams.for_each(|stream| stream.register(plumbing));
+        streams.for_each(|stream| stream.register(poller));
         false
     }
 
     /// Reads what is left in the pipes once no process can write to them.
-    pub fn drain(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
+    pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
         let mut lines = self.start_status.take_log();
         let directives = &mut self.directives;
-        self.stdout.drain(plumbing, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
-        self.stderr.drain(plumbing, outputs, |_| ());
+        self.stdout.drain(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
+        self.stderr.drain(poller, outputs, |_| ());
         directives.finish_line(&mut |line| lines.push(line));
         keep_newest_lines(lines)
     }
@@ -348,7 +348,7 @@ impl RunningCommand {
             cpu_ms: self.cpu.as_millis() as u64,
             // At least 1 MB, because every process uses memory, however short its life is.
             peak_ram_mb: self.peak_bytes.div_ceil(MIB).max(1),
-            traces: self.traces,
+            signal_evidence: self.signal_evidence,
             end,
         }
     }

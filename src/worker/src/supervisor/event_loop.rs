@@ -45,7 +45,7 @@ pub struct EventLoop {
     holds_back: bool,
     is_waiting_to_keep: bool,
     child_signal: SignalFd,
-    pub plumbing: Poller,
+    pub poller: Poller,
     is_waiting_to_send: bool,
     pub jobs: BTreeMap<u64, RunningCommand>,
     /// Main processes that are not reaped yet, with their leases.
@@ -57,12 +57,12 @@ pub struct EventLoop {
     /// All descendants found by the last scan of /proc, with their leases. This can be stale, because the loop scans
     /// only while there is a job to measure or signal.
     pub seen: HashMap<i32, u64>,
-    pub next_look: Boottime,
+    pub next_scan_at: Boottime,
     pub next_kill: Boottime,
     /// When the supervisor gives up on trees that outlive the node, and kills the cgroup.
     cgroup_kill_at: Boottime,
     /// When this process or the node last received a stop signal.
-    pub told_to_stop: Option<Boottime>,
+    pub stop_requested_at: Option<Boottime>,
     /// The kernel's count of out-of-memory kills at the last read.
     pub oom_kills: u64,
 }
@@ -75,9 +75,9 @@ impl EventLoop {
         child_signal: SignalFd,
     ) -> io::Result<Self> {
         let SupervisorArgs { marker, loss_grace_ms, meminfo, open_files, umask: _ } = orders;
-        let plumbing = Poller::new()?;
-        plumbing.register(&node, PollToken::Node)?;
-        plumbing.register(&child_signal, PollToken::Children)?;
+        let poller = Poller::new()?;
+        poller.register(&node, PollToken::Node)?;
+        poller.register(&child_signal, PollToken::Children)?;
         Ok(Self {
             marker,
             memory: PressureMonitor::new(meminfo),
@@ -89,17 +89,17 @@ impl EventLoop {
             holds_back: false,
             is_waiting_to_keep: false,
             child_signal,
-            plumbing,
+            poller,
             is_waiting_to_send: false,
             jobs: BTreeMap::new(),
             mains: HashMap::new(),
             orphans: HashMap::new(),
             strays: HashMap::new(),
             seen: HashMap::new(),
-            next_look: Boottime::ZERO,
+            next_scan_at: Boottime::ZERO,
             next_kill: Boottime::ZERO,
             cgroup_kill_at: Boottime::NEVER,
-            told_to_stop: None,
+            stop_requested_at: None,
             oom_kills: oom_kills(),
         })
     }
@@ -107,8 +107,8 @@ impl EventLoop {
     /// Runs until the node and all processes of its commands are gone.
     pub fn run(mut self, cgroup: Option<&Cgroup>) -> io::Result<()> {
         while self.node.is_open() || !self.jobs.is_empty() {
-            let news = self.plumbing.wait(self.poll_timeout())?;
-            news.into_iter().for_each(|source| self.handle(source));
+            let events = self.poller.wait(self.poll_timeout())?;
+            events.into_iter().for_each(|source| self.handle(source));
             let now = Boottime::now();
             self.run_due_timers(now);
             self.jobs.values_mut().for_each(|job| job.persist_output_if_old(now, &mut self.outputs));
@@ -151,7 +151,7 @@ impl EventLoop {
     pub fn collect_exits(&mut self) {
         while let Ok(Some(signal)) = self.child_signal.read_signal() {
             if signal.ssi_signo != Signal::SIGCHLD as u32 {
-                self.told_to_stop = Some(Boottime::now());
+                self.stop_requested_at = Some(Boottime::now());
             }
         }
         self.reap();
@@ -165,7 +165,7 @@ impl EventLoop {
             self.handle_message(message);
         }
         if !self.node.is_open() {
-            self.plumbing.deregister(&self.node);
+            self.poller.deregister(&self.node);
             self.stop_all(FailureReason::Interrupted, self.node_deadline.loss_grace_ms);
             self.cgroup_kill_at = Boottime::now().after_ms(self.node_deadline.loss_grace_ms + TREE_KILL_WINDOW_MS);
         }
@@ -190,7 +190,7 @@ impl EventLoop {
                 }
             }
             ToSupervisor::Tail { lease } => self.send_tail(lease),
-            ToSupervisor::ToldToStop => self.told_to_stop = Some(Boottime::now()),
+            ToSupervisor::StopRequested => self.stop_requested_at = Some(Boottime::now()),
             ToSupervisor::Ping => {
                 self.node.send(&FromSupervisor::Pong { alive_serial: self.alive_serial });
             }
@@ -214,7 +214,7 @@ impl EventLoop {
     /// Replaces a job whose direct start gave up.
     pub fn restart_with_fork(&mut self, start: StartRequest) {
         if let Some(mut job) = self.jobs.remove(&start.lease) {
-            job.drain(&mut self.plumbing, &mut self.outputs);
+            job.drain(&mut self.poller, &mut self.outputs);
         }
         self.start(start, SpawnMethod::Fork);
     }
@@ -236,16 +236,16 @@ impl EventLoop {
 
     fn read_output(&mut self, lease: u64, stream: Stream) {
         let Some(job) = self.jobs.get_mut(&lease) else { return };
-        if job.pause_if_backlogged(stream, &self.plumbing, &mut self.outputs) {
+        if job.pause_if_backlogged(stream, &self.poller, &mut self.outputs) {
             self.holds_back = true;
             return;
         }
         match stream {
             Stream::Stdout => {
-                let (lines, dropped) = job.read_stdout(&mut self.plumbing, &mut self.outputs);
+                let (lines, dropped) = job.read_stdout(&mut self.poller, &mut self.outputs);
                 self.send_lines(lease, lines, dropped);
             }
-            Stream::Stderr => job.read_stderr(&mut self.plumbing, &mut self.outputs),
+            Stream::Stderr => job.read_stderr(&mut self.poller, &mut self.outputs),
         }
     }
 
@@ -277,8 +277,8 @@ impl EventLoop {
     /// Sends the report for a job whose process tree is gone, including the output that remained in the pipes.
     pub fn finish(&mut self, lease: u64) {
         let Some(mut job) = self.jobs.remove(&lease) else { return };
-        job.traces.told_at = self.told_to_stop;
-        let (lines, dropped) = job.drain(&mut self.plumbing, &mut self.outputs);
+        job.signal_evidence.requested_at = self.stop_requested_at;
+        let (lines, dropped) = job.drain(&mut self.poller, &mut self.outputs);
         self.send_lines(lease, lines, dropped);
         if job.has_long_output() && !self.node.is_full() {
             let (stdout, stderr) = job.live_tail();
@@ -304,7 +304,7 @@ impl EventLoop {
         self.node.flush();
         if self.node.is_open() && self.node.has_unsent() != self.is_waiting_to_send {
             self.is_waiting_to_send = self.node.has_unsent();
-            self.plumbing.set_write_interest(&self.node, PollToken::Node, self.is_waiting_to_send)?;
+            self.poller.set_write_interest(&self.node, PollToken::Node, self.is_waiting_to_send)?;
         }
         Ok(())
     }
@@ -316,14 +316,14 @@ impl EventLoop {
         {
             // An output problem must not terminate commands. If the watch fails, the next iteration retries the write.
             self.is_waiting_to_keep =
-                self.outputs.has_unsent() && self.plumbing.register_writable(socket, PollToken::Outputs).is_ok();
+                self.outputs.has_unsent() && self.poller.register_writable(socket, PollToken::Outputs).is_ok();
             if !self.is_waiting_to_keep {
-                self.plumbing.deregister(socket);
+                self.poller.deregister(socket);
             }
         }
         if std::mem::take(&mut self.holds_back) {
             for job in self.jobs.values_mut() {
-                self.holds_back |= job.resume_paused_streams(&self.plumbing, &mut self.outputs);
+                self.holds_back |= job.resume_paused_streams(&self.poller, &mut self.outputs);
             }
         }
     }
@@ -358,7 +358,7 @@ mod tests {
         event_loop.outputs.send(AttemptId { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout, 0, &bytes);
         let socket = event_loop.outputs.socket().expect("given");
         // A second watch of the same socket fails.
-        event_loop.plumbing.register_writable(socket, PollToken::Outputs).expect("the first one");
+        event_loop.poller.register_writable(socket, PollToken::Outputs).expect("the first one");
         event_loop.flush().expect("commands go on");
         assert!(event_loop.outputs.has_unsent() && !event_loop.is_waiting_to_keep);
         assert!(event_loop.poll_timeout().is_some(), "it is tried again");

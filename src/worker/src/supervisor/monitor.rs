@@ -46,19 +46,18 @@ impl EventLoop {
         if self.jobs.values().any(|job| job.is_overdue(now, self.node_deadline)) {
             self.collect_exits();
         }
-        self.jobs.values_mut().for_each(|job| job.check_deadlines(now, self.node_deadline, &self.plumbing));
+        self.jobs.values_mut().for_each(|job| job.check_deadlines(now, self.node_deadline, &self.poller));
         self.abandon_unkillable_starts(now);
         if self.strays.values().any(|kill_at| now >= *kill_at) {
             self.adopt_orphans();
             self.finish_jobs_without_children();
         }
-        let is_signal_due = self
-            .jobs
-            .values()
-            .any(|job| job.stop.is_some_and(|stop| !stop.is_told || (now >= stop.kill_at && now >= self.next_kill)));
+        let is_signal_due = self.jobs.values().any(|job| {
+            job.stop.is_some_and(|stop| !stop.is_signaled || (now >= stop.kill_at && now >= self.next_kill))
+        });
         let has_run_short = !self.jobs.is_empty() && self.memory.sample(now);
         if has_run_short {
-            self.next_look = now;
+            self.next_scan_at = now;
         }
         if is_signal_due || has_run_short || now >= self.next_scan_at() {
             self.scan_processes(now, is_signal_due);
@@ -82,7 +81,7 @@ impl EventLoop {
     /// When the oldest job is old enough to be measured.
     pub fn next_scan_at(&self) -> Boottime {
         let oldest = self.jobs.values().map(|job| job.started.after_ms(MEASURE_AFTER_MS)).min();
-        oldest.map_or(Boottime::NEVER, |oldest| oldest.max(self.next_look))
+        oldest.map_or(Boottime::NEVER, |oldest| oldest.max(self.next_scan_at))
     }
 
     fn scan_processes(&mut self, now: Boottime, is_signal_due: bool) {
@@ -103,7 +102,7 @@ impl EventLoop {
         self.seen = trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
         // Signals take priority over measuring, because a tree with thousands of processes leaves the supervisor little
         // CPU time.
-        let measures = now >= self.next_look && !is_signal_due;
+        let measures = now >= self.next_scan_at && !is_signal_due;
         if measures {
             self.send_start_logs();
             let is_short = self.memory.is_under_pressure();
@@ -117,7 +116,7 @@ impl EventLoop {
             // Elapsed time is only doubled, unlike CPU time. On an overloaded machine, this leaves half of the time for
             // the node's messages, and a single stall does not leave commands unmeasured for many times its length.
             let (cpu_ms, passed_ms) = (cpu_ms().saturating_sub(cpu_before_ms), Boottime::now().ms_since(now));
-            self.next_look = now.after_ms(SCAN_INTERVAL_MS.max(SCAN_CPU_DIVISOR * cpu_ms).max(2 * passed_ms));
+            self.next_scan_at = now.after_ms(SCAN_INTERVAL_MS.max(SCAN_CPU_DIVISOR * cpu_ms).max(2 * passed_ms));
         }
         self.oom_kills = oom_kills();
     }
@@ -166,10 +165,10 @@ impl EventLoop {
             if now >= stop.kill_at {
                 kill_tree(tree, job.pid);
                 self.next_kill = now.after_ms(KILL_RETRY_MS);
-            } else if !stop.is_told {
+            } else if !stop.is_signaled {
                 terminate_tree(tree);
             }
-            stop.is_told = true;
+            stop.is_signaled = true;
         }
     }
 }

@@ -81,7 +81,7 @@ impl OutputSocket {
             return;
         }
         if self.is_open && (!self.is_full() || self.may_wait(run)) {
-            self.push(FrameHeader { run, what: FrameKind::Chunk { stream, offset, bytes: bytes.len() as u64 } }, bytes);
+            self.push(FrameHeader { run, kind: FrameKind::Chunk { stream, offset, bytes: bytes.len() as u64 } }, bytes);
         } else {
             *self.dropped.entry(run).or_default() += bytes.len() as u64;
         }
@@ -90,7 +90,7 @@ impl OutputSocket {
     pub fn send_end(&mut self, run: AttemptId) {
         self.waits.remove(&run);
         if self.is_open {
-            self.push(FrameHeader { run, what: FrameKind::End }, &[]);
+            self.push(FrameHeader { run, kind: FrameKind::End }, &[]);
         }
     }
 
@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    const PIECE: &[u8] = &[b'x'; 64 * 1024];
+    const CHUNK: &[u8] = &[b'x'; 64 * 1024];
 
     fn run(lease: u64) -> AttemptId {
         AttemptId { job: JobId(lease), lease: LeaseId(lease) }
@@ -192,7 +192,7 @@ mod tests {
         socket.set_nonblocking(true).expect("set");
         let mut end = OutputSocket::new(Some(socket));
         while !end.is_full() {
-            end.send(run(1), Stream::Stdout, 0, PIECE);
+            end.send(run(1), Stream::Stdout, 0, CHUNK);
             end.flush();
         }
         (end, node)
@@ -213,13 +213,13 @@ mod tests {
         assert!(end.should_pause(run(1)) && end.take_dropped().is_empty());
         end.stuck_since = Some(Boottime::ZERO);
         assert!(!end.should_pause(run(1)));
-        for (lease, bytes) in [(1, PIECE), (2, b"two"), (1, b"one")] {
+        for (lease, bytes) in [(1, CHUNK), (2, b"two"), (1, b"one")] {
             end.send(run(lease), Stream::Stdout, 0, bytes);
         }
         let dropped = end.take_dropped();
-        assert_eq!(dropped, BTreeMap::from([(run(1), PIECE.len() as u64 + 3), (run(2), 3)]));
+        assert_eq!(dropped, BTreeMap::from([(run(1), CHUNK.len() as u64 + 3), (run(2), 3)]));
         take_all(&mut end, &mut node);
-        end.send(run(1), Stream::Stdout, 0, PIECE);
+        end.send(run(1), Stream::Stdout, 0, CHUNK);
         assert!(end.has_unsent() && end.take_dropped().is_empty(), "there is room again");
     }
 
@@ -229,10 +229,10 @@ mod tests {
         assert!(end.should_pause(run(1)) && end.should_pause(run(2)));
         end.waits.get_mut(&run(1)).expect("it waits").waited_ms = u64::MAX / 2;
         assert!(!end.should_pause(run(1)) && end.should_pause(run(2)));
-        end.send(run(1), Stream::Stdout, 0, PIECE);
+        end.send(run(1), Stream::Stdout, 0, CHUNK);
         // The remaining output of a command that has exited.
-        end.send(run(2), Stream::Stdout, 0, PIECE);
-        assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), PIECE.len() as u64)]));
+        end.send(run(2), Stream::Stdout, 0, CHUNK);
+        assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), CHUNK.len() as u64)]));
         take_all(&mut end, &mut node);
         assert!(!end.should_pause(run(2)));
         end.send_end(run(1));
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn without_files_nothing_counts_as_dropped() {
         let mut end = OutputSocket::new(None);
-        end.send(run(1), Stream::Stdout, 0, PIECE);
+        end.send(run(1), Stream::Stdout, 0, CHUNK);
         end.send_end(run(1));
         assert!(end.take_dropped().is_empty() && !end.has_unsent());
     }

@@ -75,8 +75,8 @@ impl Poller {
 
     /// Sets whether epoll also reports that `to` is writable.
     pub fn set_write_interest(&self, to: impl AsFd, source: PollToken, is_wanted: bool) -> nix::Result<()> {
-        let room = if is_wanted { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
-        self.epoll.modify(to, &mut EpollEvent::new(EpollFlags::EPOLLIN | room, source.pack()))
+        let writable = if is_wanted { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
+        self.epoll.modify(to, &mut EpollEvent::new(EpollFlags::EPOLLIN | writable, source.pack()))
     }
 
     /// Registers `to` for writability events.
@@ -86,8 +86,8 @@ impl Poller {
 
     /// Removes a descriptor from epoll. Closing the descriptor is not enough: a newly forked child still holds a copy,
     /// so epoll would keep reporting the end of the closed pipe.
-    pub fn deregister(&self, what: impl AsFd) {
-        let _is_known_to_be_there = self.epoll.delete(what);
+    pub fn deregister(&self, descriptor: impl AsFd) {
+        let _is_known_to_be_there = self.epoll.delete(descriptor);
     }
 
     pub fn wait(&self, timeout: EpollTimeout) -> nix::Result<Vec<PollToken>> {
@@ -125,19 +125,19 @@ impl OutputPipe {
 
     /// Watches the stream. If the kernel has no watches left, the command still runs, but its output waits in the pipe.
     /// A command that fills its pipe then blocks until this process reads it.
-    pub fn register(&mut self, plumbing: &Poller) {
-        self.is_listened_to = self.pipe.as_ref().is_some_and(|pipe| plumbing.register(pipe, self.source).is_ok());
+    pub fn register(&mut self, poller: &Poller) {
+        self.is_listened_to = self.pipe.as_ref().is_some_and(|pipe| poller.register(pipe, self.source).is_ok());
     }
 
     /// Pauses a long stream until [`Self::register`] if the node cannot accept more output. Returns whether the stream
     /// is paused.
-    pub fn pause_if_backlogged(&mut self, plumbing: &Poller, outputs: &mut OutputSocket) -> bool {
+    pub fn pause_if_backlogged(&mut self, poller: &Poller, outputs: &mut OutputSocket) -> bool {
         let holds_back = self.is_long && outputs.should_pause(self.run);
         if holds_back
             && self.is_listened_to
             && let Some(pipe) = &self.pipe
         {
-            plumbing.deregister(pipe);
+            poller.deregister(pipe);
             self.is_listened_to = false;
         }
         holds_back
@@ -172,14 +172,14 @@ impl OutputPipe {
     }
 
     /// Performs a single read, so that one command cannot starve other commands. Returns the number of bytes read.
-    pub fn read(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) -> usize {
+    pub fn read(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) -> usize {
         let Some(pipe) = &mut self.pipe else { return 0 };
-        match pipe.read(&mut plumbing.buffer) {
-            Ok(0) => self.close(plumbing),
+        match pipe.read(&mut poller.buffer) {
+            Ok(0) => self.close(poller),
             Ok(count) => {
-                self.persist_if_long(&plumbing.buffer[..count], outputs);
-                self.capture.push(&plumbing.buffer[..count]);
-                also(&plumbing.buffer[..count]);
+                self.persist_if_long(&poller.buffer[..count], outputs);
+                self.capture.push(&poller.buffer[..count]);
+                also(&poller.buffer[..count]);
                 return count;
             }
             // There was nothing to read, or the read was interrupted. The loop tries again.
@@ -189,20 +189,20 @@ impl OutputPipe {
     }
 
     /// Reads what is left, and closes the pipe.
-    pub fn drain(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) {
+    pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) {
         let mut read = 0;
         while read <= PIPE_BYTES_MAX {
-            match self.read(plumbing, outputs, &mut also) {
+            match self.read(poller, outputs, &mut also) {
                 0 => break,
                 count => read += count,
             }
         }
-        self.close(plumbing);
+        self.close(poller);
     }
 
-    fn close(&mut self, plumbing: &Poller) {
+    fn close(&mut self, poller: &Poller) {
         if let Some(pipe) = self.pipe.take().filter(|_| self.is_listened_to) {
-            plumbing.deregister(&pipe);
+            poller.deregister(&pipe);
         }
     }
 }

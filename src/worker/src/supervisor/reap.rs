@@ -85,7 +85,7 @@ impl EventLoop {
     /// command, because the node can learn of a stop signal between the command's exit and its report.
     fn record_signal_evidence(&mut self, pid: i32, lease: u64) {
         if let Some(job) = self.jobs.get_mut(&lease) {
-            job.traces.handled_term = handles_term(pid);
+            job.signal_evidence.handled_term = handles_term(pid);
         }
     }
 
@@ -109,13 +109,13 @@ impl EventLoop {
 
     /// Returns the lease of the job that an orphan belongs to, if that job is known and has not finished.
     pub fn owning_lease(&self, pid: i32) -> Option<u64> {
-        let by_look = self.seen.get(&pid).copied().filter(|lease| self.jobs.contains_key(lease));
+        let by_scan = self.seen.get(&pid).copied().filter(|lease| self.jobs.contains_key(lease));
         let by_group = || {
             let group = process(pid)?.group;
             self.jobs.values().find(|job| job.pid == group).map(|job| job.lease)
         };
         let by_environment = || lease_in_environment(pid, &self.marker);
-        let lease = by_look.or_else(by_group).or_else(by_environment).or_else(|| self.only_job_of_user(pid))?;
+        let lease = by_scan.or_else(by_group).or_else(by_environment).or_else(|| self.only_job_of_user(pid))?;
         self.jobs.contains_key(&lease).then_some(lease)
     }
 

@@ -19,8 +19,8 @@ const HEADER_BYTES: u64 = 4096;
 /// Returns the arguments for running the program with `sh`, or `None` if the program is not a plain text file (for
 /// example, a binary for another architecture). Like shells, this checks only the first line.
 pub fn argv_for_sh(start: &StartRequest, program: &Path) -> Option<CStringArray> {
-    let beginning = read_header(&start.cwd.join(program))?;
-    if beginning.starts_with(b"#!") || first_line(&beginning).contains(&0) {
+    let header = read_header(&start.cwd.join(program))?;
+    if header.starts_with(b"#!") || first_line(&header).contains(&0) {
         return None;
     }
     let mut argv = CStringArray::default();
@@ -34,8 +34,8 @@ pub fn argv_for_sh(start: &StartRequest, program: &Path) -> Option<CStringArray>
 
 /// Describes the problem with the program's interpreter, if the interpreter is why the program cannot run.
 pub fn describe_interpreter_error(program: &Path) -> Option<String> {
-    let beginning = read_header(program)?;
-    let name = script_interpreter(&beginning).or_else(|| elf_interpreter(&beginning))?;
+    let header = read_header(program)?;
+    let name = script_interpreter(&header).or_else(|| elf_interpreter(&header))?;
     let (path, fault) = match access(name.as_str(), AccessFlags::X_OK) {
         Ok(()) => return None,
         Err(nix::Error::ENOENT) => (name.escape_default(), "not there"),
@@ -49,9 +49,9 @@ fn read_header(program: &Path) -> Option<Vec<u8>> {
     if !program.metadata().ok()?.is_file() {
         return None;
     }
-    let mut beginning = Vec::new();
-    File::open(program).ok()?.take(HEADER_BYTES).read_to_end(&mut beginning).ok()?;
-    Some(beginning)
+    let mut header = Vec::new();
+    File::open(program).ok()?.take(HEADER_BYTES).read_to_end(&mut header).ok()?;
+    Some(header)
 }
 
 fn first_line(text: &[u8]) -> &[u8] {
@@ -59,29 +59,29 @@ fn first_line(text: &[u8]) -> &[u8] {
 }
 
 /// Returns a script's interpreter: `/bin/sh` for `#!/bin/sh -e`. Only a space or a tab terminates the name.
-fn script_interpreter(beginning: &[u8]) -> Option<String> {
-    let line = String::from_utf8_lossy(first_line(beginning.strip_prefix(b"#!")?)).into_owned();
+fn script_interpreter(header: &[u8]) -> Option<String> {
+    let line = String::from_utf8_lossy(first_line(header.strip_prefix(b"#!")?)).into_owned();
     line.trim_start_matches([' ', '\t']).split([' ', '\t']).next().map(str::to_owned).filter(|name| !name.is_empty())
 }
 
 /// Returns the dynamic loader of a 64-bit ELF program (the `PT_INTERP` program header). The loader can be missing if
 /// the program was built for another C library.
-fn elf_interpreter(beginning: &[u8]) -> Option<String> {
+fn elf_interpreter(header: &[u8]) -> Option<String> {
     const PT_INTERP: u64 = 3;
     const ELF_CLASS_64: u8 = 2;
-    if !beginning.starts_with(b"\x7fELF") || beginning.get(4) != Some(&ELF_CLASS_64) {
+    if !header.starts_with(b"\x7fELF") || header.get(4) != Some(&ELF_CLASS_64) {
         return None;
     }
     let number = |at: usize, bytes: usize| {
         let mut number = [0; 8];
-        number[..bytes].copy_from_slice(beginning.get(at..at.checked_add(bytes)?)?);
+        number[..bytes].copy_from_slice(header.get(at..at.checked_add(bytes)?)?);
         usize::try_from(u64::from_le_bytes(number)).ok()
     };
     let (headers, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
-    let header = (0..count).map_while(|header| headers.checked_add(header * size));
-    let header = header.into_iter().find(|at| number(*at, 4) == Some(PT_INTERP as usize))?;
-    let (begins, length) = (number(header.checked_add(8)?, 8)?, number(header.checked_add(32)?, 8)?);
-    let name = beginning.get(begins..begins.checked_add(length)?)?;
+    let mut offsets = (0..count).map_while(|index| headers.checked_add(index * size));
+    let entry = offsets.find(|at| number(*at, 4) == Some(PT_INTERP as usize))?;
+    let (start, length) = (number(entry.checked_add(8)?, 8)?, number(entry.checked_add(32)?, 8)?);
+    let name = header.get(start..start.checked_add(length)?)?;
     Some(String::from_utf8_lossy(name).trim_end_matches('\0').to_owned())
 }
 

@@ -42,11 +42,11 @@ impl Capacity {
 
     /// Returns the capacity that remains while jobs with these requests are running.
     pub fn remaining_after(self, held: impl Iterator<Item = Needs>) -> Self {
-        held.fold(self, |room, needs| Self {
-            slots: room.slots.saturating_sub(1),
-            cores_milli: room.cores_milli.saturating_sub(needs.cores_milli.into()),
-            ram_mb: room.ram_mb.saturating_sub(needs.ram_mb),
-            disk_mb: room.disk_mb.saturating_sub(needs.disk_mb),
+        held.fold(self, |capacity, needs| Self {
+            slots: capacity.slots.saturating_sub(1),
+            cores_milli: capacity.cores_milli.saturating_sub(needs.cores_milli.into()),
+            ram_mb: capacity.ram_mb.saturating_sub(needs.ram_mb),
+            disk_mb: capacity.disk_mb.saturating_sub(needs.disk_mb),
         })
     }
 
@@ -83,23 +83,23 @@ mod tests {
 
     #[test]
     fn free_capacity_subtracts_job_requests() {
-        let room = Capacity { slots: 2, cores_milli: 2000, ram_mb: 1000, disk_mb: 10 };
+        let capacity = Capacity { slots: 2, cores_milli: 2000, ram_mb: 1000, disk_mb: 10 };
         let needs = Needs { cores_milli: 1500, ram_mb: 400, disk_mb: 9, time_s: 60 };
-        let left = room.remaining_after([needs].into_iter());
+        let left = capacity.remaining_after([needs].into_iter());
         assert_eq!(left, Capacity { slots: 1, cores_milli: 500, ram_mb: 600, disk_mb: 1 });
-        let none = room.remaining_after([needs; 3].into_iter());
+        let none = capacity.remaining_after([needs; 3].into_iter());
         assert_eq!(none, Capacity { slots: 0, cores_milli: 0, ram_mb: 0, disk_mb: 0 });
-        assert_eq!(room.remaining_after([Needs::default()].into_iter()), Capacity { slots: 1, ..room });
+        assert_eq!(capacity.remaining_after([Needs::default()].into_iter()), Capacity { slots: 1, ..capacity });
     }
 
     #[test]
     fn disk_capacity_is_free_space_plus_job_usage() {
-        let room = |disk_mb| Capacity { slots: 1, cores_milli: 1000, ram_mb: 1, disk_mb };
+        let capacity = |disk_mb| Capacity { slots: 1, cores_milli: 1000, ram_mb: 1, disk_mb };
         let held = || [Needs { disk_mb: 30, ..Needs::default() }; 2].into_iter();
         for (first, now, jobs, expected) in
             [(5, 90, 0, 90), (90, 5, 0, 5), (90, 50, 2, 90), (90, 5, 2, 65), (5, 90, 2, 90), (90, 90, 2, 90)]
         {
-            assert_eq!(room(first).with_disk(now, held().take(jobs)), room(expected), "{first}, {now}, {jobs}");
+            assert_eq!(capacity(first).with_disk(now, held().take(jobs)), capacity(expected), "{first}, {now}, {jobs}");
         }
     }
 
@@ -114,7 +114,10 @@ mod tests {
 
     #[test]
     fn machine_has_nonzero_capacity() {
-        let room = Capacity::detect(Path::new("/"));
-        assert!(room.slots > 0 && room.cores_milli >= 1000 && room.ram_mb > 0 && room.disk_mb > 0, "{room:?}");
+        let capacity = Capacity::detect(Path::new("/"));
+        assert!(
+            capacity.slots > 0 && capacity.cores_milli >= 1000 && capacity.ram_mb > 0 && capacity.disk_mb > 0,
+            "{capacity:?}"
+        );
     }
 }

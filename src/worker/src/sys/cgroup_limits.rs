@@ -57,12 +57,12 @@ struct MemoryFiles {
     cached: [&'static str; 2],
 }
 
-const FIRST: MemoryFiles = MemoryFiles {
+const CGROUP_V1: MemoryFiles = MemoryFiles {
     limits: &["memory.limit_in_bytes"],
     used: "memory.usage_in_bytes",
     cached: ["total_active_file ", "total_inactive_file "],
 };
-const SECOND: MemoryFiles = MemoryFiles {
+const CGROUP_V2: MemoryFiles = MemoryFiles {
     limits: &["memory.max", "memory.high"],
     used: "memory.current",
     cached: ["active_file ", "inactive_file "],
@@ -73,7 +73,7 @@ pub fn memory_cgroups(mounts: &str, memberships: &str) -> Vec<MemoryCgroup> {
     let groups = |controller, files| {
         cgroups(mounts, memberships, controller).into_iter().map(move |directory| MemoryCgroup { directory, files })
     };
-    let all = groups(None, &SECOND).chain(groups(Some("memory"), &FIRST));
+    let all = groups(None, &CGROUP_V2).chain(groups(Some("memory"), &CGROUP_V1));
     // The root cgroup has neither these files nor a limit.
     all.filter(|group| group.directory.join(group.files.used).exists()).collect()
 }
@@ -81,7 +81,7 @@ pub fn memory_cgroups(mounts: &str, memberships: &str) -> Vec<MemoryCgroup> {
 impl MemoryCgroup {
     #[cfg(test)]
     pub fn v2(directory: PathBuf) -> Self {
-        Self { directory, files: &SECOND }
+        Self { directory, files: &CGROUP_V2 }
     }
 
     /// Returns the limit. All sizes in this type are in bytes.
@@ -177,23 +177,29 @@ mod tests {
         assert_eq!(CgroupLimits::read(&mounts, membership), CgroupLimits { ram_mb, cores_milli }, "{files:?}");
     }
 
-    const SECOND: &str =
+    const CGROUP_V2: &str =
         "25 1 0:5 / / rw - ext4 /dev/sda rw\n36 25 0:30 / MOUNT rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
 
     #[test]
     fn smallest_ancestor_limit_applies() {
         let own = "0::/a.slice/b.service\n";
-        check(SECOND, own, &[("a.slice/b.service/memory.max", "4294967296\n")], Some(4096), None);
+        check(CGROUP_V2, own, &[("a.slice/b.service/memory.max", "4294967296\n")], Some(4096), None);
         check(
-            SECOND,
+            CGROUP_V2,
             own,
             &[("a.slice/b.service/memory.max", "max\n"), ("a.slice/memory.max", "1048576\n")],
             Some(1),
             None,
         );
-        check(SECOND, own, &[("a.slice/memory.high", "2097152\n"), ("a.slice/memory.max", "4194304\n")], Some(2), None);
-        check(SECOND, own, &[("a.slice/cpu.max", "150000 100000\n"), ("cpu.max", "max 100000\n")], None, Some(1500));
-        check(SECOND, own, &[("c.slice/memory.max", "1048576\n")], None, None);
+        check(
+            CGROUP_V2,
+            own,
+            &[("a.slice/memory.high", "2097152\n"), ("a.slice/memory.max", "4194304\n")],
+            Some(2),
+            None,
+        );
+        check(CGROUP_V2, own, &[("a.slice/cpu.max", "150000 100000\n"), ("cpu.max", "max 100000\n")], None, Some(1500));
+        check(CGROUP_V2, own, &[("c.slice/memory.max", "1048576\n")], None, None);
     }
 
     #[test]
@@ -215,7 +221,7 @@ mod tests {
         let part = "36 25 0:30 /docker/17 MOUNT ro - cgroup2 cgroup2 rw\n";
         check(part, "0::/docker/17\n", &limit, Some(1), None);
         check(part, "0::/\n", &limit, Some(1), None);
-        check(SECOND, "0::/../../elsewhere\n", &limit, Some(1), None);
+        check(CGROUP_V2, "0::/../../elsewhere\n", &limit, Some(1), None);
     }
 
     #[test]

@@ -19,10 +19,10 @@ pub static DEFAULT_ACTION: RawSigaction = [libc::SIG_DFL; 8];
 fn is_ignored(signal: c_int) -> bool {
     let mut action: RawSigaction = [0; 8];
     // SAFETY: the call only writes, and at most the size of `RawSigaction`.
-    let asked = unsafe {
+    let status = unsafe {
         libc::syscall(libc::SYS_rt_sigaction, signal, ptr::null::<RawSigaction>(), action.as_mut_ptr(), SET_BYTES)
     };
-    asked == 0 && action[0] == libc::SIG_IGN
+    status == 0 && action[0] == libc::SIG_IGN
 }
 
 /// Sets a signal to its default action.

@@ -27,7 +27,7 @@ pub struct PressureMonitor {
     /// The file that reports the machine's memory.
     meminfo: PathBuf,
     groups: Vec<CgroupSample>,
-    next_glance: Boottime,
+    next_sample_at: Boottime,
 }
 
 struct CgroupSample {
@@ -46,34 +46,34 @@ impl PressureMonitor {
     }
 
     fn from_sources(meminfo: PathBuf, groups: Vec<MemoryCgroup>) -> Self {
-        let seen = |group| CgroupSample { group, used: u64::MAX, at: Boottime::ZERO, is_short: false };
-        Self { meminfo, groups: groups.into_iter().map(seen).collect(), next_glance: Boottime::ZERO }
+        let sample = |group| CgroupSample { group, used: u64::MAX, at: Boottime::ZERO, is_short: false };
+        Self { meminfo, groups: groups.into_iter().map(sample).collect(), next_sample_at: Boottime::ZERO }
     }
 
     /// When [`Self::sample`] is due.
     pub fn next_sample_at(&self) -> Boottime {
-        self.next_glance
+        self.next_sample_at
     }
 
     /// Whether a cgroup has just run short of memory.
     pub fn sample(&mut self, now: Boottime) -> bool {
-        if now < self.next_glance {
+        if now < self.next_sample_at {
             return false;
         }
         let (mut has_run_short, mut least) = (false, u64::MAX);
-        for seen in &mut self.groups {
-            let was_short = seen.is_short;
-            least = least.min(seen.sample(now));
-            has_run_short |= seen.is_short && !was_short;
+        for group in &mut self.groups {
+            let was_short = group.is_short;
+            least = least.min(group.sample(now));
+            has_run_short |= group.is_short && !was_short;
         }
         let pause = (least >> 20) / (FILL_MB_PER_MS_MAX * SAMPLES_BEFORE_FULL);
-        self.next_glance = now.after_ms(pause.clamp(SAMPLE_INTERVAL_MS_MIN, SAMPLE_INTERVAL_MS_MAX));
+        self.next_sample_at = now.after_ms(pause.clamp(SAMPLE_INTERVAL_MS_MIN, SAMPLE_INTERVAL_MS_MAX));
         has_run_short
     }
 
     pub fn is_under_pressure(&self) -> bool {
         let is_machine_short = || MemInfo::read(&self.meminfo).is_some_and(|memory| memory.shortfall_mb() > 0);
-        self.groups.iter().any(|seen| seen.is_short) || is_machine_short()
+        self.groups.iter().any(|group| group.is_short) || is_machine_short()
     }
 }
 

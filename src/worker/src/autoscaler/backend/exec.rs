@@ -71,10 +71,10 @@ fn kill_on_parent_exit() -> io::Result<()> {
 /// Returns the error output, such as `sbatch: error: Memory specification can not be satisfied`, or else the exit
 /// status.
 fn error_summary(program: &str, output: &std::process::Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr);
-    let said = said.lines().map(str::trim).filter(|line| !line.is_empty());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let stderr = stderr.lines().map(str::trim).filter(|line| !line.is_empty());
     // Use the last two lines, because the final line often reports only the failure and not the cause.
-    let lines: Vec<&str> = said.collect();
+    let lines: Vec<&str> = stderr.collect();
     match lines[lines.len().saturating_sub(2)..].join("; ") {
         text if text.is_empty() => format!("{program} failed with {}", output.status),
         text if text.starts_with(program) => text,

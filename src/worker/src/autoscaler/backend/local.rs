@@ -81,7 +81,7 @@ async fn unassigned_gpus(launch: &WorkerTemplate) -> Vec<String> {
 }
 
 fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(), BackendError> {
-    let trouble = |error: std::io::Error| {
+    let spawn_error = |error: std::io::Error| {
         BackendError::OutcomeUnknown(format!("cannot start {}: {error}", launch.program.display()))
     };
     let mut command = Command::new(&launch.program);
@@ -99,7 +99,7 @@ fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(
         );
     }
     // The runtime reaps the process after it exits.
-    command.spawn().map(drop).map_err(trouble)
+    command.spawn().map(drop).map_err(spawn_error)
 }
 
 /// Sends SIGTERM to all workers, which stop and release their jobs. Returns the number of workers.

@@ -217,9 +217,9 @@ mod tests {
         let known = Allocation { partition: "short".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };
         let size: WorkerSize = "c1m1024t5".parse().expect("a size");
         let words = arguments(&launch, size, 3, &known);
-        let place = |word: &str| words.iter().position(|it| it == word);
-        assert!(place("--time=10") < place("--time=5"), "{words:?}");
-        assert!(place("--job-name=mine") < place("--job-name=raftq-1-c1m1024t5"), "{words:?}");
+        let position = |word: &str| words.iter().position(|it| it == word);
+        assert!(position("--time=10") < position("--time=5"), "{words:?}");
+        assert!(position("--job-name=mine") < position("--job-name=raftq-1-c1m1024t5"), "{words:?}");
         assert!(words.contains(&"--mem=1124M".to_owned()));
         let words = arguments(&launch, size, 3, &Allocation { is_ram_known: false, ..known });
         assert!(!words.iter().any(|word| word.starts_with("--mem")), "{words:?}");

@@ -51,31 +51,31 @@ pub fn plan(
     wanted: &[SizeDemand],
     existing: &BTreeMap<WorkerSize, WorkerCounts>,
     before: &BTreeMap<WorkerSize, u64>,
-    bounds: WorkerLimits,
+    limits: WorkerLimits,
 ) -> ScalingPlan {
     let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
-    let mut room = bounds.max.saturating_sub(sum(|one| one.waiting + one.running));
-    let mut waiting_room = bounds.max_waiting.saturating_sub(sum(|one| one.waiting));
+    let mut workers_left = limits.max.saturating_sub(sum(|one| one.waiting + one.running));
+    let mut pending_left = limits.max_waiting.saturating_sub(sum(|one| one.waiting));
     // Busy workers are always needed. The rest of `max` goes to the highest-priority jobs.
-    let mut useful = bounds.max.saturating_sub(sum(|one| one.busy));
+    let mut useful = limits.max.saturating_sub(sum(|one| one.busy));
     let mut plan = ScalingPlan::default();
     let mut needed = BTreeMap::new();
     for one in wanted {
-        let there = existing.get(&one.size).copied().unwrap_or_default();
-        let most = if one.is_refused { there.free().min(useful) } else { useful };
-        let workers = additional_workers(one, there.busy).min(most);
+        let current = existing.get(&one.size).copied().unwrap_or_default();
+        let needed_max = if one.is_refused { current.free().min(useful) } else { useful };
+        let workers = additional_workers(one, current.busy).min(needed_max);
         useful -= workers;
         needed.insert(one.size, workers);
-        let missing = workers.saturating_sub(there.free()).min(room).min(waiting_room);
+        let missing = workers.saturating_sub(current.free()).min(workers_left).min(pending_left);
         if missing > 0 {
             plan.submit.push((one.size, missing));
-            room -= missing;
-            waiting_room -= missing;
+            workers_left -= missing;
+            pending_left -= missing;
         }
     }
-    for (size, there) in existing {
+    for (size, current) in existing {
         let needed = needed.get(size).copied().unwrap_or(0);
-        let surplus = there.free().saturating_sub(needed).min(there.waiting);
+        let surplus = current.free().saturating_sub(needed).min(current.waiting);
         if surplus > 0 {
             plan.surplus.insert(*size, surplus);
         }

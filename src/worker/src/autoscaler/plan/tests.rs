@@ -23,7 +23,7 @@ fn at(waiting: u64, running: u64, busy: u64) -> WorkerCounts {
 
 #[test]
 fn plan_submits_missing_workers() {
-    for (what, wanted, there, submitted) in [
+    for (what, wanted, current, submitted) in [
         ("nothing to do", vec![], vec![], vec![]),
         ("one for each long job", vec![long(1, 3)], vec![], vec![(1, 3)]),
         ("those that wait count", vec![long(1, 3)], vec![(1, 2, 0, 0)], vec![(1, 1)]),
@@ -34,7 +34,7 @@ fn plan_submits_missing_workers() {
         ("the most urgent first", vec![long(2, 9), long(1, 9)], vec![], vec![(2, 9), (1, 1)]),
         ("others take room", vec![long(1, 9)], vec![(2, 0, 15, 15)], vec![(1, 5)]),
     ] {
-        let plan = plan(&wanted, &existing(&there), &BTreeMap::new(), BOUNDS);
+        let plan = plan(&wanted, &existing(&current), &BTreeMap::new(), BOUNDS);
         let submitted: Vec<_> = submitted.into_iter().map(|(cores, count)| (size(cores), count)).collect();
         assert_eq!((plan.submit, plan.withdraw), (submitted, vec![]), "{what}");
     }
@@ -63,36 +63,36 @@ fn plan_shares_one_worker_among_short_jobs() {
 
 #[test]
 fn plan_withdraws_pending_workers_after_two_polls() {
-    let there = existing(&[(1, 5, 7, 0), (2, 3, 0, 0)]);
+    let current = existing(&[(1, 5, 7, 0), (2, 3, 0, 0)]);
     let wanted = [long(2, 2)];
-    let first = plan(&wanted, &there, &BTreeMap::new(), BOUNDS);
+    let first = plan(&wanted, &current, &BTreeMap::new(), BOUNDS);
     assert_eq!((&first.submit, &first.withdraw), (&vec![], &vec![]));
     assert_eq!(first.surplus, BTreeMap::from([(size(1), 5), (size(2), 1)]));
-    let second = plan(&wanted, &there, &first.surplus, BOUNDS);
+    let second = plan(&wanted, &current, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 5), (size(2), 1)], "not those that run");
     // More jobs have arrived since the first round.
-    let second = plan(&[long(2, 3), long(1, 8)], &there, &first.surplus, BOUNDS);
+    let second = plan(&[long(2, 3), long(1, 8)], &current, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 4)]);
 }
 
 #[test]
 fn plan_leaves_rejected_size_unchanged() {
     let wanted = [SizeDemand { is_refused: true, ..long(1, 30) }, long(2, 5)];
-    let there = existing(&[(1, 4, 0, 0)]);
-    let plan = plan(&wanted, &there, &BTreeMap::from([(size(1), 4)]), BOUNDS);
+    let current = existing(&[(1, 4, 0, 0)]);
+    let plan = plan(&wanted, &current, &BTreeMap::from([(size(1), 4)]), BOUNDS);
     assert_eq!((plan.submit, plan.withdraw), (vec![(size(2), 5)], vec![]));
 }
 
 #[test]
 fn plan_frees_capacity_for_higher_priority_jobs() {
-    let there = existing(&[(1, 10, 0, 0)]);
-    let bounds = WorkerLimits { max: 10, max_waiting: 10 };
+    let current = existing(&[(1, 10, 0, 0)]);
+    let limits = WorkerLimits { max: 10, max_waiting: 10 };
     let wanted = [long(2, 4), long(1, 10)];
-    let first = plan(&wanted, &there, &BTreeMap::new(), bounds);
+    let first = plan(&wanted, &current, &BTreeMap::new(), limits);
     assert_eq!((&first.submit, first.surplus[&size(1)]), (&vec![], 4));
-    let second = plan(&wanted, &there, &first.surplus, bounds);
+    let second = plan(&wanted, &current, &first.surplus, limits);
     assert_eq!(second.withdraw, [(size(1), 4)]);
-    let third = plan(&wanted, &existing(&[(1, 6, 0, 0)]), &second.surplus, bounds);
+    let third = plan(&wanted, &existing(&[(1, 6, 0, 0)]), &second.surplus, limits);
     assert_eq!((third.submit, third.withdraw), (vec![(size(2), 4)], vec![]));
 }
 
@@ -111,36 +111,36 @@ prop_compose! {
 proptest! {
     #[test]
     fn plan_respects_bounds_and_converges(
-        there in vec(some_existing(), 0..5),
+        current in vec(some_existing(), 0..5),
         wishes in vec(some_wanted(), 0..5),
         max in 0..60u64,
         max_waiting in 0..30u64,
     ) {
-        let bounds = WorkerLimits { max, max_waiting };
-        let mut there: BTreeMap<WorkerSize, WorkerCounts> = (1..).map(size).zip(there).collect();
+        let limits = WorkerLimits { max, max_waiting };
+        let mut current: BTreeMap<WorkerSize, WorkerCounts> = (1..).map(size).zip(current).collect();
         let wish = |(size, (jobs, work_s, is_refused))| SizeDemand { size, jobs, work_s, is_refused };
         let mut wanted: Vec<SizeDemand> = (1..).map(size).zip(wishes).map(wish).collect();
         // Priority is independent of size.
         wanted.reverse();
-        let count = |there: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { there.values().map(|it| it.waiting + it.running).sum() };
-        let waiting = |there: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { there.values().map(|it| it.waiting).sum() };
+        let count = |current: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { current.values().map(|it| it.waiting + it.running).sum() };
+        let waiting = |current: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { current.values().map(|it| it.waiting).sum() };
         let mut before = BTreeMap::new();
         // Two rounds confirm the surplus, the third submits into the freed capacity, and then the plan is stable.
-        for look in 0..5 {
-            let (all, waited) = (count(&there), waiting(&there));
-            let plan = plan(&wanted, &there, &before, bounds);
+        for round in 0..5 {
+            let (all, waited) = (count(&current), waiting(&current));
+            let plan = plan(&wanted, &current, &before, limits);
             let new: u64 = plan.submit.iter().map(|(_, count)| count).sum();
             prop_assert!(new == 0 || all + new <= max, "{all} and {new} of {max}");
             prop_assert!(new == 0 || waited + new <= max_waiting, "{waited} and {new} of {max_waiting}");
-            prop_assert!(look > 0 || plan.withdraw.is_empty(), "withdrawn at the first look");
-            prop_assert!(look < 4 || (new == 0 && plan.withdraw.is_empty()), "no rest: {plan:?}");
+            prop_assert!(round > 0 || plan.withdraw.is_empty(), "withdrawn in the first round");
+            prop_assert!(round < 4 || (new == 0 && plan.withdraw.is_empty()), "no rest: {plan:?}");
             for (size, count) in &plan.withdraw {
-                let waits = &mut there.get_mut(size).expect("it exists").waiting;
+                let waits = &mut current.get_mut(size).expect("it exists").waiting;
                 prop_assert!(count <= waits, "more than wait");
                 *waits -= count;
             }
             for (size, count) in &plan.submit {
-                there.entry(*size).or_default().waiting += count;
+                current.entry(*size).or_default().waiting += count;
             }
             before = plan.surplus;
         }

@@ -235,15 +235,15 @@ impl LeaseTable {
     /// Returns whether a slot became free.
     pub fn handle_exit(&mut self, lease: LeaseId, outcome: impl FnOnce(u64, LeaseGrant) -> FinishCall) -> bool {
         let Some(held) = self.held.get_mut(&lease) else { return false };
-        let leaves_room = held.grant.needs != Needs::default();
+        let frees_capacity = held.grant.needs != Needs::default();
         if held.stage == LeaseStage::Lost {
             self.held.remove(&lease);
-            return leaves_room;
+            return frees_capacity;
         }
         held.stage = LeaseStage::Reported;
         let FinishCall { action, children } = outcome(held.touches + 1, held.grant);
         self.push(lease, action, children);
-        leaves_room
+        frees_capacity
     }
 
     /// Handles the results of the sent calls, in order, and the leases granted to the claim in the same request.

@@ -297,9 +297,9 @@ fn prefetched_job_uses_no_slot_and_starts_without_response() {
     table.mark_running(LeaseId(2), 7);
     assert_eq!((table.occupied_slots(), table.waiting().count()), (2, 0));
     table.handle_exit(LeaseId(2), |_, _| success());
-    let told = table.take_request();
-    assert!(matches!(told[0].action, LeaseAction::Start { pid: Some(7), .. }), "{told:?}");
-    assert_eq!(leases(&told), [2, 2]);
+    let calls = table.take_request();
+    assert!(matches!(calls[0].action, LeaseAction::Start { pid: Some(7), .. }), "{calls:?}");
+    assert_eq!(leases(&calls), [2, 2]);
 }
 
 #[test]
@@ -310,13 +310,13 @@ fn stopped_or_lost_prefetched_job_never_runs() {
     let canceled = GrantState { stop: Some(CancelSignal::Term), ..state(2) };
     assert_eq!(table.reconcile(&[state(1), canceled]), [], "the state has no third lease");
     table.mark_running(LeaseId(1), 7);
-    let told = table.take_request();
+    let calls = table.take_request();
     let never_ran = |action: &LeaseAction| match action {
         LeaseAction::Failure { fail_reason, .. } => &**fail_reason == "interrupted",
         _ => false,
     };
-    assert!(told.iter().all(|call| never_ran(&call.action)), "{told:?}");
-    assert_eq!((leases(&told), table.waiting().count()), (vec![1, 2], 0));
+    assert!(calls.iter().all(|call| never_ran(&call.action)), "{calls:?}");
+    assert_eq!((leases(&calls), table.waiting().count()), (vec![1, 2], 0));
     table.handle_response(&[OK, OK], &[]);
     assert!(table.is_idle());
 }

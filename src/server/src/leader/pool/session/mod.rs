@@ -285,11 +285,11 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         for lease in &ended.leases {
             self.live.remove(*lease);
         }
-        if ended.leaves_room {
+        if ended.frees_capacity {
             self.supply.record_freed_capacity();
         }
-        if let Some(complaint) = &ended.complaint {
-            tracing::warn!("{complaint}");
+        if let Some(warning) = &ended.warning {
+            tracing::warn!("{warning}");
         }
     }
 

@@ -49,14 +49,14 @@ struct QueueLimit<'a> {
 impl<'a> QueueLimit<'a> {
     /// Finds the limit in the column headed `name`. Each heading has exactly one limit.
     fn find(heading: &str, values: &'a str, name: &str) -> Option<Self> {
-        let place = heading.split_whitespace().position(|word| word == name)?;
+        let column = heading.split_whitespace().position(|word| word == name)?;
         let words: Vec<&str> = values.split_whitespace().collect();
         let limits = words.windows(2).enumerate().filter_map(|(at, pair)| {
             let host = words.get(at + 3).filter(|_| words.get(at + 2) == Some(&"of")).copied();
             let is_unit = pair[1].starts_with(char::is_alphabetic);
             Some(Self { number: pair[0].parse().ok()?, unit: pair[1], host }).filter(|_| is_unit)
         });
-        { limits }.nth(place)
+        { limits }.nth(column)
     }
 
     fn megabytes(self) -> u64 {
@@ -81,7 +81,7 @@ pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, Back
         {
             Ok(Vec::new())
         }
-        Err(trouble) => Err(trouble),
+        Err(error) => Err(error),
     }
 }
 

@@ -32,11 +32,11 @@ enum MemoryUnit {
 impl SiteConfig {
     /// Queries the site settings, falling back to defaults for any command that fails.
     pub async fn query() -> Self {
-        let ask = async |program, words: &[&str]| {
+        let query = async |program, words: &[&str]| {
             run(program, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>(), "").await.ok()
         };
         let (limits, parameters, hosts) =
-            tokio::join!(ask("lsadmin", &["showconf", "lim"]), ask("bparams", &["-a"]), ask("lshosts", &["-w"]));
+            tokio::join!(query("lsadmin", &["showconf", "lim"]), query("bparams", &["-a"]), query("lshosts", &["-w"]));
         Self::parse(limits.as_deref(), &parameters.unwrap_or_default(), &hosts.unwrap_or_default())
     }
 
