@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use raftq_client::{Client, Kind, Worker};
+use raftq_client::{Client, Kind, Worker, api::endpoints::ShowStats};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -76,6 +76,6 @@ async fn measure_with_worker(config: &LoadConfig, mut submitter: Submitter) -> R
 }
 
 async fn count_successes(client: &Client) -> Result<usize> {
-    let stats: serde_json::Value = client.get("/v1/stats").await.context("cannot read the statistics")?;
-    usize::deserialize(&stats["totals"]["success"]).context("cannot read the number of successful jobs")
+    let stats = client.endpoint(ShowStats).send().await.context("cannot read the statistics")?;
+    Ok(usize::try_from(stats.totals.success)?)
 }

@@ -1,9 +1,9 @@
 //! A bridge that serves the beanstalkd protocol to clients and calls the cluster's HTTP API.
 //!
 //! ```text
-//!   connection ─► protocol ─► session ─┬─► backend: batched puts ────────► POST /v1/jobs
-//!                                      ├─► backend: batched lease calls ─► POST /v1/leases
-//!                                      ├─► reserve: waiting sessions ────► POST /v1/claim
+//!   connection ─► protocol ─► session ─┬─► backend: batched puts ────────► SubmitJobs
+//!                                      ├─► backend: batched lease calls ─► UpdateLeases
+//!                                      ├─► reserve: waiting sessions ────► Claim
 //!                                      └─► backend: all other requests
 //! ```
 //!
@@ -91,7 +91,7 @@ async fn mark_ready_on_start(bridge: &BridgeState, started: LifecycleEvent) {
         if let Err(error) = bridge.release_inherited().await {
             tracing::warn!(?error, "jobs that earlier clients reserved are requeued only when their TTR expires");
         }
-        if let Err(error) = bridge.raise_job_limit().await {
+        if let Err(error) = backend::calls::raise_job_limit(&bridge.cluster).await {
             tracing::warn!(?error, "cannot raise the job limit above one million");
         }
     }

@@ -8,6 +8,7 @@ use hyper::{
     Method, Request,
     header::{self, HeaderValue},
 };
+use raftq_api::endpoints::{Endpoint, ShowCluster};
 use raftq_common::{net::Authority, token::Secret};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -191,7 +192,7 @@ impl Call {
     }
 
     pub(super) fn is_membership_change(&self) -> bool {
-        self.path.starts_with("/v1/cluster")
+        self.path.starts_with(ShowCluster::ROUTE.path)
     }
 
     pub(super) fn is_new(&self) -> bool {

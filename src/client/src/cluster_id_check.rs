@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raftq_api::endpoints::{Endpoint, IsAlive};
 use raftq_common::net::Authority;
 use tokio::time::Instant;
 
@@ -40,7 +41,7 @@ impl Client {
     async fn fetch_cluster_id(&self, node: &Authority) -> Option<(String, String)> {
         let end = Instant::now() + TIMEOUT;
         let headers = AttemptHeaders { key: None, user: None, token: None, timeout: TIMEOUT, forwards: false };
-        let request = Call::read("/healthz", end).local().request(node, &headers).ok()?;
+        let request = Call::read(IsAlive.path(), end).local().request(node, &headers).ok()?;
         let answer = self.shared.transport.send(request, end).await.ok()?;
         let (cluster, _) = answer.headers.get("raftq-index")?.to_str().ok()?.rsplit_once('.')?;
         (cluster != NONE).then(|| (cluster.to_owned(), node.to_string()))

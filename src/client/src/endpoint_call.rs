@@ -32,7 +32,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raftq_api::endpoints::{self, Endpoint, OctetStream};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use tokio::time::Instant;
 
 use crate::{Answer, Call, Client, ClientError, Download, Method};
@@ -161,6 +164,17 @@ impl<E: Endpoint> EndpointCall<'_, E> {
     {
         let response = self.send_raw().await?;
         Ok(WithJson { value: response.json()?, json: response.body })
+    }
+
+    /// Sends a request of the typed API, which retries node failures until the deadline. `T` is the endpoint's
+    /// response, or a public type of this crate that decodes the same JSON.
+    pub(crate) async fn fetch<T: DeserializeOwned>(self) -> Result<T, ClientError> {
+        self.client.fetch(self.call?).await
+    }
+
+    /// Like [`Self::fetch`], but ignores the response.
+    pub(crate) async fn execute(self) -> Result<(), ClientError> {
+        self.fetch::<IgnoredAny>().await.map(drop)
     }
 
     /// Sends the request without decoding the response.

@@ -8,10 +8,13 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use raftq_api::ErrorBody;
+use raftq_api::{
+    ErrorBody,
+    endpoints::{EventsQuery, FollowEvents},
+};
 use tokio::time::Instant;
 
-use super::{Call, Client, ClientError, path_with_query};
+use super::{Client, ClientError};
 
 /// One event as the node sent it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,13 +87,13 @@ impl Events {
     /// Opens a stream. A restarted node retains fewer old events than its peers, so the position is treated as too old
     /// only after all nodes have rejected it.
     async fn open(&self) -> Result<Incoming, ClientError> {
-        let query: Vec<_> = self.from.iter().map(|from| ("from", from.clone())).collect();
+        let query = EventsQuery { from: self.from.clone() };
         let nodes = &self.client.shared.nodes;
         let mut gone: Option<ErrorBody> = None;
         for node in nodes.known() {
             nodes.prefer(node);
-            let call = Call::read(path_with_query("/v1/events", &query), Instant::now() + CONNECT_TIMEOUT);
-            match self.client.open(call).await {
+            let call = self.client.endpoint(FollowEvents).query(&query).deadline(Instant::now() + CONNECT_TIMEOUT);
+            match self.client.open(call.into_call()?).await {
                 Err(ClientError::Refused(error)) if error.code == "gone" => {
                     gone = Some(
                         gone.into_iter().chain([error]).min_by_key(oldest_position).expect("the list has this error"),

@@ -101,6 +101,10 @@ pub use {
     RawRequest as LaneRequest,
 };
 
+use raftq_api::{
+    ClusterStatus,
+    endpoints::{Endpoint, ShowCluster},
+};
 use raftq_common::{
     net::{self, Authority, NodeConnection},
     token::Secret,
@@ -431,19 +435,18 @@ impl ClientInner {
 
     async fn leader_seen_by(&self, node: &Authority) -> Option<Authority> {
         let cluster = self.cluster_seen_by(node, Instant::now() + LEADER_PROBE_DELAY).await?;
-        Authority::parse(cluster["leader"]["api"].as_str()?)
+        Authority::parse(&cluster.leader?.api)
     }
 
     async fn members_seen_by(&self, node: &Authority, end: Instant) -> Option<Vec<Authority>> {
         let cluster = self.cluster_seen_by(node, end).await?;
-        let members = cluster["members"].as_array()?.iter();
-        let addresses: Vec<_> = members.filter_map(|member| Authority::parse(member["api"].as_str()?)).collect();
+        let addresses: Vec<_> = cluster.members.iter().filter_map(|member| Authority::parse(&member.api)).collect();
         Some(addresses).filter(|addresses| !addresses.is_empty())
     }
 
     /// Bypasses [`Client::call`], because a node without a leader can serve this request too.
-    async fn cluster_seen_by(&self, node: &Authority, end: Instant) -> Option<serde_json::Value> {
-        let call = Call::read("/v1/cluster", end).local();
+    async fn cluster_seen_by(&self, node: &Authority, end: Instant) -> Option<ClusterStatus> {
+        let call = Call::read(ShowCluster.path(), end).local();
         let timeout = end.saturating_duration_since(Instant::now());
         let headers = AttemptHeaders { key: None, user: None, token: self.security.token(), timeout, forwards: false };
         let answer = self.transport.send(call.request(node, &headers).ok()?, end).await.ok()?;

@@ -1,4 +1,4 @@
-//! JSON requests with the client's default deadline, on which the typed methods are built.
+//! JSON requests with the client's default deadline, for routes that have no typed method.
 
 use std::time::Duration;
 

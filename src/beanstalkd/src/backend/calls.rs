@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use raftq_api::{ClaimRequest, ClaimedJob, JobId, LeaseId, LeaseItem, PauseRequest, Priority};
-use raftq_client::{Method, path_segment};
-use serde_json::Value;
+use raftq_api::{
+    ClaimRequest, ClaimedJob, JobId, LeaseId, LeaseItem, PauseRequest, PolicyRequest, Priority,
+    endpoints::{SetPolicy, SetQueue, ShowPolicy},
+};
 
 use super::{Backend, error::BackendResult};
 use crate::session::reservations::Reservation;
 
 /// The longest delay or pause that the cluster accepts: ten years.
 pub const DELAY_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
+/// The default and maximum values of the cluster's limit on live jobs.
+const LIVE_JOBS_DEFAULT: u64 = 1_000_000;
+const LIVE_JOBS_MAX: u64 = 1_000_000_000;
 
 pub fn lease_item(reservation: &Reservation, verb: &str) -> LeaseItem {
     LeaseItem { job: reservation.id, lease: reservation.lease, verb: verb.into(), ..LeaseItem::default() }
@@ -64,6 +68,63 @@ pub async fn pause(cluster: &Backend, tube: &str, length: Duration) -> BackendRe
         0 => PauseRequest { paused: Some(false), ..PauseRequest::default() },
         _ => PauseRequest { for_ms: Some(for_ms), ..PauseRequest::default() },
     };
-    let _: Value = cluster.write(Method::PUT, &format!("/v1/queues/{}", path_segment(tube)), &request).await?;
+    cluster.request(SetQueue(tube.to_owned())).body(&request).send_raw().await?;
     Ok(())
+}
+
+/// Raises the cluster's job limit to the maximum to match beanstalkd, unless an operator has changed the limit.
+pub async fn raise_job_limit(cluster: &Backend) -> BackendResult<()> {
+    if cluster.request(ShowPolicy).send().await?.live_jobs_max == LIVE_JOBS_DEFAULT {
+        let request = PolicyRequest { live_jobs_max: Some(LIVE_JOBS_MAX), ..PolicyRequest::default() };
+        cluster.request(SetPolicy).body(&request).send_raw().await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftq_api::WorkerRef;
+    use raftq_client::{Client, Options};
+    use serde_json::json;
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Responds to one request with the default policy, and returns the request's body.
+    async fn serve_policy(listener: &TcpListener) -> Vec<u8> {
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
+        }
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+        stream.read_exact(&mut body).await.unwrap();
+        let policy = json!({ "live_jobs_max": LIVE_JOBS_DEFAULT, "bury_impossible": true, "pool_timeout_ms": 0 });
+        let response =
+            format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n{policy}");
+        stream.write_all(response.as_bytes()).await.unwrap();
+        body
+    }
+
+    #[tokio::test]
+    async fn raise_job_limit_leaves_other_settings_unchanged() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = Options {
+            attempt: crate::LEADER_TIMEOUT,
+            ..Options::new(vec![listener.local_addr().unwrap().to_string()])
+        };
+        let cluster = Backend::new(Client::new(options).unwrap(), WorkerRef::default());
+        let node = tokio::spawn(async move {
+            serve_policy(&listener).await;
+            serve_policy(&listener).await
+        });
+        raise_job_limit(&cluster).await.unwrap();
+        let request: PolicyRequest = raftq_api::decode(&node.await.unwrap()).unwrap();
+        assert_eq!(request.live_jobs_max, Some(LIVE_JOBS_MAX));
+        assert_eq!((request.archive_after_ms, request.delete_after_ms, request.on_failure_run), (None, None, None));
+    }
 }

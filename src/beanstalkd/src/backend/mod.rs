@@ -6,16 +6,16 @@
 mod batcher;
 pub mod calls;
 pub mod error;
-pub mod job_view;
+pub mod jobs;
 
 use std::{sync::Arc, time::Duration};
 
 use raftq_api::{
-    ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, JobId, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, Spec,
-    SubmitAnswer, SubmitRequest, SubmitResult, WorkerRef,
+    ClaimRequest, ClaimedJob, ErrorBody, JobId, LeaseItem, LeaseResult, LeasesRequest, Spec, SubmitRequest,
+    SubmitResult, WorkerRef,
+    endpoints::{Claim, Endpoint, SubmitJobs, UpdateLeases},
 };
-use raftq_client::{Call, Client, Method, path_with_query};
-use serde::{Serialize, de::DeserializeOwned};
+use raftq_client::{Client, EndpointCall};
 use tokio::{sync::watch, time::Instant};
 
 use super::backend::{
@@ -89,48 +89,31 @@ impl Backend {
         request.worker = self.worker.clone();
         request.kinds = Some(vec![Arc::from(KIND)]);
         let deadline = Instant::now() + wait + LEADER_TIMEOUT;
-        let call = Call::write(Method::POST, "/v1/claim", &request, deadline)?.waiting(wait);
+        let call = self.client.endpoint(Claim).body(&request).deadline(deadline).waiting(wait);
         // A long poll has no idempotency key, because many other requests may be sent while it waits. If the response
-        // is lost, `strays` recovers the granted jobs.
+        // is lost, `orphaned_claims` recovers the granted jobs.
         let call = if wait.is_zero() { call } else { call.without_key() };
-        Ok(self.client.call(call).await?.json::<ClaimAnswer>()?.jobs)
+        Ok(call.send().await?.jobs)
     }
 
-    pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> BackendResult<T> {
-        let call = Call::read(path_with_query(path, query), Instant::now() + LEADER_TIMEOUT);
-        Ok(self.client.call(call).await?.json()?)
+    /// Starts a request that waits up to [`LEADER_TIMEOUT`] for a leader.
+    pub fn request<E: Endpoint>(&self, endpoint: E) -> EndpointCall<'_, E> {
+        start_request(&self.client, endpoint)
     }
+}
 
-    pub async fn write<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: &impl Serialize,
-    ) -> BackendResult<T> {
-        write(&self.client, method, path, body).await
-    }
+fn start_request<E: Endpoint>(client: &Client, endpoint: E) -> EndpointCall<'_, E> {
+    client.endpoint(endpoint).deadline(Instant::now() + LEADER_TIMEOUT)
 }
 
 async fn submit(client: Client, jobs: Vec<Spec>) -> BackendResult<Vec<SubmitResult>> {
     let request = SubmitRequest { jobs, ..SubmitRequest::default() };
-    let answer: SubmitAnswer = write(&client, Method::POST, "/v1/jobs", &request).await?;
-    Ok(answer.results)
+    Ok(start_request(&client, SubmitJobs).body(&request).send().await?.results)
 }
 
 async fn call_leases(client: Client, items: Vec<LeaseItem>) -> BackendResult<Vec<LeaseResult>> {
     let request = LeasesRequest { items, claim: None };
-    let answer: LeasesAnswer = write(&client, Method::POST, "/v1/leases", &request).await?;
-    Ok(answer.results)
-}
-
-async fn write<T: DeserializeOwned>(
-    client: &Client,
-    method: Method,
-    path: &str,
-    body: &impl Serialize,
-) -> BackendResult<T> {
-    let call = Call::write(method, path, body, Instant::now() + LEADER_TIMEOUT)?;
-    Ok(client.call(call).await?.json()?)
+    Ok(start_request(&client, UpdateLeases).body(&request).send().await?.results)
 }
 
 fn unexpected_response() -> ErrorBody {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_api::{JobId, LeaseId};
+use raftq_api::{JobId, JobStatus, LeaseId};
 use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::{
     sync::Notify,
@@ -76,5 +76,5 @@ async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, poll_cance
 
 /// Jobs that were granted to this process and not started.
 async fn unstarted_grants(cluster: &Backend) -> Vec<(JobId, LeaseId)> {
-    cluster.list_leased("reserved").await.unwrap_or_default()
+    cluster.list_leased(&[JobStatus::Reserved]).await.unwrap_or_default()
 }

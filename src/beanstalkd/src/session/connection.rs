@@ -24,7 +24,7 @@ const TRAILER: &[u8] = b"\r\n";
 pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(bridge: Arc<BridgeState>, stream: S, stop: CancellationToken) {
     let mut session = Session::new(Arc::clone(&bridge));
     let mut wire = FramedStream::new(stream);
-    let ended = stop.run_until_cancelled(serve_commands(&mut wire, &mut session)).await;
+    let ended = Box::pin(stop.run_until_cancelled(serve_commands(&mut wire, &mut session))).await;
     if let Some(Err(error)) = ended {
         tracing::debug!(%error, session = session.number, "connection failed");
     }

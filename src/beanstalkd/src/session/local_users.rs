@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftq_api::ClusterStatus;
+use raftq_api::{ClusterStatus, endpoints::ShowCluster};
 use raftq_common::net::local_users::LocalUsers;
 use tokio::{net::TcpStream, sync::Mutex, time::Instant};
 
@@ -32,7 +32,7 @@ impl BridgeState {
     async fn cluster_local_users(&self) -> Option<LocalUsers> {
         let mut setting = self.local_users.setting.lock().await;
         if setting.as_ref().is_none_or(|(_, fetched_at)| fetched_at.elapsed() >= SETTING_LIFETIME) {
-            let current = self.cluster.read("/v1/cluster", &[]).await.ok().map(|status| admitted_users(&status));
+            let current = self.cluster.request(ShowCluster).send().await.ok().map(|status| admitted_users(&status));
             let users = current.or_else(|| setting.as_ref().map(|(users, _)| users.clone()))?;
             *setting = Some((users, Instant::now()));
         }

@@ -17,14 +17,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftq_api::{Body, ClaimedJob, JobId, Priority, Spec};
+use raftq_api::{Body, ClaimedJob, Field, JobId, JobRecord, Priority, Spec};
 use tokio::time::{Instant, sleep};
 
 use super::{
     backend::{
         KIND, calls,
         error::BackendError,
-        job_view::{BeanstalkState, JobMeta, JobView, PAGE_SIZE, claimed_body, ttr},
+        jobs::{BeanstalkState, JobMeta, PAGE_SIZE, claimed_body, job_body, ttr},
     },
     protocol::{
         command::{Command, PutArgs},
@@ -81,7 +81,7 @@ impl Session {
             Command::ReserveJob(id) => self.reserve_job(id).await,
             Command::Kick { count } => self.kick(count).await,
             Command::KickJob(id) => self.kick_job(id).await,
-            Command::PeekJob(id) => found_response(self.bridge.cluster.job(id, "ops").await?),
+            Command::PeekJob(id) => found_response(self.bridge.cluster.job(id, &[Field::Ops]).await?),
             Command::PeekReady => found_response(self.bridge.cluster.first_ready(&self.used).await?),
             Command::PeekDelayed => self.peek_first(BeanstalkState::Delayed).await,
             Command::PeekBuried => self.peek_first(BeanstalkState::Buried).await,
@@ -196,7 +196,7 @@ impl Session {
     }
 
     async fn reserve_job(&mut self, id: u64) -> CommandResult {
-        if self.bridge.cluster.job(id, "queue").await?.is_none() {
+        if self.bridge.cluster.job(id, &[]).await?.is_none() {
             return Err(NOT_FOUND);
         }
         let since = Instant::now();
@@ -241,12 +241,13 @@ impl Session {
             }
         }
         for _ in 0..LEASE_EXPIRY_RETRIES {
-            let job = self.bridge.cluster.job(id, "queue,ops").await?.ok_or(NOT_FOUND)?;
-            let is_held = job.state() == Some(BeanstalkState::Reserved);
+            let job = self.bridge.cluster.job(id, &[Field::Queue, Field::Ops]).await?.ok_or(NOT_FOUND)?;
+            let is_held = BeanstalkState::of(&job) == Some(BeanstalkState::Reserved);
             if !is_held && self.bridge.cluster.delete(JobId(id)).await? {
                 return Ok(self.record_deletion(&job.queue, true));
             }
-            let is_ending = job.worker() == Some(self.bridge.cluster.worker_name())
+            let worker = job.ops.first().and_then(|op| op.worker.as_deref());
+            let is_ending = worker == Some(self.bridge.cluster.worker_name())
                 && self.bridge.reservations().find(JobId(id)).is_none();
             if is_held && !is_ending {
                 break;
@@ -310,8 +311,8 @@ impl Session {
     }
 
     async fn kick_job(&mut self, id: u64) -> CommandResult {
-        let job = self.bridge.cluster.job(id, "queue").await?.ok_or(NOT_FOUND)?;
-        match job.state() {
+        let job = self.bridge.cluster.job(id, &[]).await?.ok_or(NOT_FOUND)?;
+        match BeanstalkState::of(&job) {
             Some(state @ (BeanstalkState::Buried | BeanstalkState::Delayed))
                 if self.bridge.cluster.kick(&[job.id], state).await? > 0 =>
             {
@@ -323,7 +324,7 @@ impl Session {
 
     async fn peek_first(&self, state: BeanstalkState) -> CommandResult {
         let first = self.bridge.cluster.first_ids(&self.used, state, 1).await?.pop().ok_or(NOT_FOUND)?;
-        found_response(self.bridge.cluster.job(first.0, "ops").await?)
+        found_response(self.bridge.cluster.job(first.0, &[Field::Ops]).await?)
     }
 
     fn use_tube(&mut self, name: &str) -> Bytes {
@@ -384,7 +385,7 @@ fn is_lease_lost(error: &BackendError) -> bool {
     matches!(error.code(), Some("stale_lease" | "not_claimed" | "not_found" | "finished"))
 }
 
-fn found_response(job: Option<JobView>) -> CommandResult {
+fn found_response(job: Option<JobRecord>) -> CommandResult {
     let job = job.ok_or(NOT_FOUND)?;
-    Ok(with_body("FOUND", job.id, &job.body()))
+    Ok(with_body("FOUND", job.id, &job_body(&job)))
 }

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use raftq_api::{PolicyRequest, PolicyView, WorkerRef};
-use raftq_client::{Client, Method};
+use raftq_api::{JobStatus, WorkerRef};
+use raftq_client::Client;
 use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::time::{Instant, sleep};
 
@@ -27,10 +27,6 @@ use crate::{
 
 /// How often to check the leases of jobs whose time to run exceeds `LEASE_MAX`.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The default and maximum values of the cluster's limit on live jobs.
-const LIVE_JOBS_DEFAULT: u64 = 1_000_000;
-const LIVE_JOBS_MAX: u64 = 1_000_000_000;
 
 /// Options from the command line.
 #[derive(Clone, Debug)]
@@ -116,20 +112,10 @@ impl BridgeState {
         self.tubes.lock().expect("nothing panics under this lock")
     }
 
-    /// Raises the cluster's job limit to the maximum to match beanstalkd, unless an operator has changed the limit.
-    pub async fn raise_job_limit(&self) -> BackendResult<()> {
-        let policy: PolicyView = self.cluster.read("/v1/policy", &[]).await?;
-        if policy.live_jobs_max == LIVE_JOBS_DEFAULT {
-            let request = PolicyRequest { live_jobs_max: Some(LIVE_JOBS_MAX), ..PolicyRequest::default() };
-            let _: PolicyView = self.cluster.write(Method::PUT, "/v1/policy", &request).await?;
-        }
-        Ok(())
-    }
-
     /// Releases the jobs that clients held when an earlier process was killed.
     pub async fn release_inherited(&self) -> BackendResult<()> {
         loop {
-            let leased = self.cluster.list_leased("reserved,running").await?;
+            let leased = self.cluster.list_leased(&[JobStatus::Reserved, JobStatus::Running]).await?;
             if leased.is_empty() {
                 return Ok(());
             }

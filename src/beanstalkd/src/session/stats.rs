@@ -10,10 +10,11 @@ use std::{
 
 use bytes::Bytes;
 use nix::sys::resource::{UsageWho, getrusage};
-use raftq_api::{QueueList, QueueView};
+use raftq_api::{
+    Field, JobRecord, QueueList, QueueView,
+    endpoints::{JobListQuery, ListQueues, ShowStats},
+};
 use raftq_common::clock::Clock;
-use serde::Deserialize;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
@@ -23,8 +24,8 @@ use super::{
 };
 use crate::{
     backend::{
-        error::BackendResult,
-        job_view::{BeanstalkState, JobPage, JobView, PAGE_SIZE, ttr},
+        error::{BackendError, BackendResult},
+        jobs::{BeanstalkState, JobMeta, PAGE_SIZE, ready_jobs_query, ttr},
     },
     protocol::{
         command::CommandName,
@@ -39,8 +40,20 @@ const URGENT_BELOW: i64 = 1_024;
 /// The maximum number of pages scanned to compute `current-jobs-urgent`.
 const URGENT_PAGES_MAX: usize = 10;
 /// The job fields needed for `stats-job`.
-const JOB_FIELDS: &str =
-    "queue,priority,lease_ms,meta,received_at,changed_at,ready_at,attempts,lost,releases,buries,kicks";
+const JOB_FIELDS: &[Field] = &[
+    Field::Queue,
+    Field::Priority,
+    Field::LeaseMs,
+    Field::Meta,
+    Field::ReceivedAt,
+    Field::ChangedAt,
+    Field::ReadyAt,
+    Field::Attempts,
+    Field::Lost,
+    Field::Releases,
+    Field::Buries,
+    Field::Kicks,
+];
 
 /// The counted commands, in output order.
 const COUNTED_COMMANDS: [(&str, CommandName); 22] = [
@@ -81,7 +94,7 @@ impl TubeJobCounts {
     fn from_queue(queue: &QueueView) -> Self {
         let mut counts = Self::default();
         for (status, count) in &queue.counts {
-            match BeanstalkState::from_status(status) {
+            match BeanstalkState::from_status(&(&**status).into()) {
                 Some(BeanstalkState::Ready) => counts.ready += count,
                 Some(BeanstalkState::Reserved) => counts.reserved += count,
                 Some(BeanstalkState::Delayed) => counts.delayed += count,
@@ -133,7 +146,7 @@ pub fn list(tubes: &[Arc<str>]) -> Bytes {
 }
 
 async fn queues(bridge: &BridgeState) -> BackendResult<QueueList> {
-    bridge.cluster.read("/v1/queues", &[]).await
+    Ok(bridge.cluster.request(ListQueues).send().await?)
 }
 
 pub async fn list_tubes(bridge: &BridgeState) -> CommandResult {
@@ -184,40 +197,27 @@ fn pause_s(tube: &Tube, queue: &QueueView) -> (u64, u64) {
 
 /// Counts the ready jobs with a priority below `URGENT_BELOW`, in one tube or in all tubes.
 async fn count_urgent(bridge: &BridgeState, counts: TubeJobCounts, tube: Option<&str>) -> BackendResult<u64> {
-    let (mut count, mut after) = (0, None);
+    let fields = Some(Field::join(&[Field::Priority]));
+    let mut query = JobListQuery { fields, limit: Some(PAGE_SIZE), ..ready_jobs_query(tube) };
+    let mut count = 0;
     for _ in 0..URGENT_PAGES_MAX {
         if counts.ready == 0 {
             break;
         }
-        let text = |text: &str| text.to_owned();
-        let mut query = vec![("order", text("priority")), ("status", text("queued")), ("fields", text("priority"))];
-        query.push(("limit", PAGE_SIZE.to_string()));
-        query.extend(tube.map(|tube| ("queue", text(tube))));
-        query.extend(after.map(|after| ("after", after)));
-        let page: JobPage = bridge.cluster.read("/v1/jobs", &query).await?;
+        let page = bridge.cluster.list(&query).await?;
         let found = page.jobs.iter().filter(|job| job.priority < URGENT_BELOW).count();
         count += found as u64;
-        after = page.next.as_ref().and_then(Value::as_str).map(text);
-        if found < page.jobs.len() || after.is_none() {
+        query.after = page.next;
+        if found < page.jobs.len() || query.after.is_none() {
             break;
         }
     }
     Ok(count)
 }
 
-#[derive(Deserialize)]
-struct Stats {
-    totals: Totals,
-}
-
-#[derive(Deserialize)]
-struct Totals {
-    submitted: u64,
-}
-
 pub async fn server_stats(bridge: &BridgeState) -> CommandResult {
     let queues = queues(bridge).await?;
-    let stats: Stats = bridge.cluster.read("/v1/stats", &[]).await?;
+    let stats = bridge.cluster.request(ShowStats).send().await.map_err(BackendError::from)?;
     let counts =
         queues.queues.iter().map(TubeJobCounts::from_queue).fold(TubeJobCounts::default(), |sum, of| TubeJobCounts {
             ready: sum.ready + of.ready,
@@ -286,8 +286,8 @@ fn uname_field(name: &str) -> String {
 
 pub async fn job_stats(bridge: &BridgeState, id: u64) -> CommandResult {
     let job = bridge.cluster.job(id, JOB_FIELDS).await?.ok_or(NOT_FOUND)?;
-    let state = job.state().ok_or(NOT_FOUND)?;
-    let ttr = ttr(job.lease_ms, job.meta());
+    let state = BeanstalkState::of(&job).ok_or(NOT_FOUND)?;
+    let ttr = ttr(job.lease_ms, JobMeta::of(&job));
     let now_ms = Clock::system().wall_ms();
     let (held, note) = {
         let held = bridge.reservations();
@@ -298,12 +298,12 @@ pub async fn job_stats(bridge: &BridgeState, id: u64) -> CommandResult {
     yaml.add_text("tube", &job.queue);
     yaml.add("state", state.name());
     yaml.add("pri", job.priority.clamp(0, u32::MAX.into()));
-    yaml.add("age", now_ms.saturating_sub(job.received_at) / 1_000);
+    yaml.add("age", now_ms.saturating_sub(job.received_at.unwrap_or(0)) / 1_000);
     yaml.add("delay", delay_s(&job, note, state));
     yaml.add("ttr", ttr.as_secs());
     let left_s = match state {
         BeanstalkState::Reserved => {
-            let of_others = (job.changed_at + ttr.as_millis() as u64).saturating_sub(now_ms) / 1_000;
+            let of_others = (job.changed_at.unwrap_or(0) + ttr.as_millis() as u64).saturating_sub(now_ms) / 1_000;
             held.as_ref().map_or(of_others, |held| (held.expires_at() - Instant::now()).as_secs())
         }
         BeanstalkState::Delayed => job.ready_at.unwrap_or(0).saturating_sub(now_ms) / 1_000,
@@ -312,18 +312,20 @@ pub async fn job_stats(bridge: &BridgeState, id: u64) -> CommandResult {
     yaml.add("time-left", left_s);
     yaml.add("file", 0);
     // The cluster may not have received the job's `start` request yet.
-    yaml.add("reserves", held.map_or(0, |held| held.reserves).max(job.attempts));
+    yaml.add("reserves", held.map_or(0, |held| held.reserves).max(job.attempts.into()));
     yaml.add("timeouts", job.lost);
-    yaml.add("releases", job.releases.saturating_sub(note.abandoned));
+    yaml.add("releases", u64::from(job.releases).saturating_sub(note.abandoned));
     yaml.add("buries", job.buries);
     yaml.add("kicks", job.kicks);
     Ok(yaml.into_response())
 }
 
 /// The delay with which the job was put, or last released.
-fn delay_s(job: &JobView, note: JobStats, state: BeanstalkState) -> u64 {
+fn delay_s(job: &JobRecord, note: JobStats, state: BeanstalkState) -> u64 {
     match (state, job.ready_at) {
-        (BeanstalkState::Delayed, Some(ready_at)) => (ready_at.saturating_sub(job.changed_at) + 500) / 1_000,
-        _ => note.delay_s.or(job.meta().delay).unwrap_or(0).into(),
+        (BeanstalkState::Delayed, Some(ready_at)) => {
+            (ready_at.saturating_sub(job.changed_at.unwrap_or(0)) + 500) / 1_000
+        }
+        _ => note.delay_s.or(JobMeta::of(job).delay).unwrap_or(0).into(),
     }
 }

@@ -87,12 +87,14 @@ fn live_jobs(queue: &QueueView) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use raftq_api::JobStatus;
+
     use super::*;
 
     fn queues(names: &[&str]) -> QueueList {
         let queue = |name: &&str| QueueView {
             name: (*name).into(),
-            counts: [("queued".into(), 1)].into(),
+            counts: [(JobStatus::Queued.name().into(), 1)].into(),
             ..QueueView::default()
         };
         QueueList { queues: names.iter().map(queue).collect(), ..QueueList::default() }

@@ -1,10 +1,13 @@
 //! Reads the progress of a group of jobs, and waits for the group.
 
-use raftq_api::{GroupCountsView, WallMs};
+use raftq_api::{
+    GroupCountsView, WallMs,
+    endpoints::{GroupQuery, ShowGroup},
+};
 use serde::{Deserialize, Serialize};
 
 use super::handle::{LONG_POLL, OUTAGE_PAUSE, is_outage};
-use crate::{Call, Client, ClientError, path_segment, request::millis};
+use crate::{Client, ClientError, request::millis};
 
 /// How a group ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,15 +42,15 @@ pub struct GroupInfo {
 impl Client {
     /// Reads a group's progress. An unknown group is rejected with `not_found`.
     pub async fn group(&self, name: &str) -> Result<GroupInfo, ClientError> {
-        self.get(&group_path(name)).await
+        self.endpoint(ShowGroup(name.to_owned())).fetch().await
     }
 
     /// Waits until a group has [settled](GroupInfo::settled). Waiting continues through failovers and outages.
     pub async fn wait_for_group(&self, name: &str) -> Result<GroupInfo, ClientError> {
-        let path = format!("{}?wait_ms={}", group_path(name), millis(LONG_POLL));
+        let query = GroupQuery { wait_ms: millis(LONG_POLL) };
         loop {
-            let call = Call::read(path.clone(), self.deadline() + LONG_POLL).waiting(LONG_POLL);
-            match self.fetch::<GroupInfo>(call).await {
+            let poll = self.endpoint(ShowGroup(name.to_owned())).query(&query).waiting(LONG_POLL);
+            match poll.deadline(self.deadline() + LONG_POLL).fetch::<GroupInfo>().await {
                 Ok(group) if group.settled => return Ok(group),
                 Ok(_) => {}
                 Err(error) if is_outage(&error) => {
@@ -58,8 +61,4 @@ impl Client {
             }
         }
     }
-}
-
-fn group_path(name: &str) -> String {
-    format!("/v1/groups/{}", path_segment(name))
 }

@@ -2,15 +2,17 @@
 
 use std::{fmt, marker::PhantomData, time::Duration};
 
-use raftq_api::{CancelRequest, JobId, LogDoc, SubmitOutcome};
-use serde::{
-    Deserialize,
-    de::{DeserializeOwned, IgnoredAny},
+use raftq_api::{
+    self as api, CancelRequest, Field, JobId, JobRecord, LogDoc, SubmitOutcome,
+    endpoints::{
+        CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, ShowJob, ShowLog, WaitJob, WaitQuery, WaitResponse,
+    },
 };
-use serde_json::{Value, json, value::RawValue};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::{JobInfo, JobStatus};
-use crate::{Call, Client, ClientError, Method, request::millis};
+use crate::{Client, ClientError, request::millis};
 
 /// Short enough for proxies, which close idle connections.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(20);
@@ -55,38 +57,6 @@ pub struct JobFailure {
     pub error: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct WaitResponse {
-    /// Absent if the job did not change.
-    job: Option<AwaitedJob>,
-}
-
-#[derive(Deserialize)]
-struct AwaitedJob {
-    status: JobStatus,
-    version: u64,
-    fail_reason: Option<String>,
-    #[serde(default)]
-    ops: Vec<AwaitedOp>,
-}
-
-#[derive(Deserialize)]
-struct AwaitedOp {
-    result: Option<Box<RawValue>>,
-    #[serde(default)]
-    history: Vec<PastAttempt>,
-}
-
-#[derive(Deserialize)]
-struct PastAttempt {
-    error: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct LogResponse {
-    log: Vec<LogDoc>,
-}
-
 impl Client {
     /// Returns a handle to an existing job, which any process can have submitted. `T` is the type of the result.
     pub fn job<T>(&self, id: JobId) -> JobHandle<T> {
@@ -112,15 +82,15 @@ impl<T> JobHandle<T> {
 
     /// Reads the job's current state.
     pub async fn info(&self) -> Result<JobInfo, ClientError> {
-        self.client.get(&format!("/v1/jobs/{}", self.id)).await
+        self.client.endpoint(ShowJob(self.id)).fetch().await
     }
 
     /// Reads all log lines that the cluster retains.
     pub async fn log(&self) -> Result<Vec<LogDoc>, ClientError> {
         let mut lines: Vec<LogDoc> = Vec::new();
         loop {
-            let after = lines.last().map_or(0, |line| line.serial);
-            let page: LogResponse = self.client.get(&format!("/v1/jobs/{}/log?after={after}", self.id)).await?;
+            let query = LogQuery { after: lines.last().map_or(0, |line| line.serial), limit: None };
+            let page: LogResponse = self.client.endpoint(ShowLog(self.id)).query(&query).fetch().await?;
             if page.log.is_empty() {
                 return Ok(lines);
             }
@@ -131,31 +101,32 @@ impl<T> JobHandle<T> {
     /// Cancels the job. A running handler is interrupted at its next lease renewal.
     pub async fn cancel(&self) -> Result<(), ClientError> {
         let request = CancelRequest { kill: true, ..CancelRequest::default() };
-        let path = format!("/v1/jobs/{}/cancel", self.id);
-        self.client.request::<IgnoredAny>(Method::POST, &path, &request).await.map(drop)
+        self.client.endpoint(CancelJob(self.id)).body(&request).execute().await
     }
 
     /// Retries a buried, failed or canceled job, or queues a delayed job now.
     pub async fn retry(&self) -> Result<(), ClientError> {
-        let path = format!("/v1/jobs/{}/kick", self.id);
-        self.client.request::<IgnoredAny>(Method::POST, &path, &json!({})).await.map(drop)
+        self.client.endpoint(KickJob(self.id)).execute().await
     }
 
     /// Deletes the job, unless a worker holds it.
     pub async fn delete(&self) -> Result<(), ClientError> {
-        let path = format!("/v1/jobs/{}", self.id);
-        self.client.request::<IgnoredAny>(Method::DELETE, &path, &json!({})).await.map(drop)
+        self.client.endpoint(DeleteJob(self.id)).execute().await
     }
 
-    async fn next_change(&self, since: u64) -> Result<Option<AwaitedJob>, ClientError> {
-        let (id, wait_ms) = (self.id, millis(LONG_POLL));
-        let path =
-            format!("/v1/jobs/{id}/wait?since={since}&timeout_ms={wait_ms}&fields=status,version,fail_reason,ops");
-        let call = Call::read(path, self.client.deadline() + LONG_POLL).waiting(LONG_POLL);
-        match self.client.fetch::<WaitResponse>(call).await {
-            Ok(response) => Ok(response.job),
+    async fn next_change(&self, since: u64) -> Result<Option<JobRecord>, ClientError> {
+        let query = WaitQuery {
+            since: Some(since),
+            fields: Some(Field::join(&[Field::Status, Field::Version, Field::FailReason, Field::Ops])),
+            timeout_ms: Some(millis(LONG_POLL)),
+            ..WaitQuery::default()
+        };
+        let poll = self.client.endpoint(WaitJob(self.id)).query(&query).waiting(LONG_POLL);
+        match poll.deadline(self.client.deadline() + LONG_POLL).fetch::<WaitResponse>().await {
+            Ok(WaitResponse::Changed(changed)) => Ok(Some(changed.job)),
+            Ok(WaitResponse::Unchanged(_)) => Ok(None),
             Err(error) if is_outage(&error) => {
-                tracing::warn!(job = id.0, %error, "cannot wait for the job; retrying");
+                tracing::warn!(job = self.id.0, %error, "cannot wait for the job; retrying");
                 tokio::time::sleep(OUTAGE_PAUSE).await;
                 Ok(None)
             }
@@ -171,17 +142,20 @@ impl<T: DeserializeOwned> JobHandle<T> {
     pub async fn wait(&self) -> Result<T, WaitError> {
         let mut since = 0;
         loop {
-            let Some(job) = self.next_change(since).await? else { continue };
-            if job.status == JobStatus::Success {
-                let result = job.ops.last().and_then(|op| op.result.as_deref()).unwrap_or(RawValue::NULL);
-                return serde_json::from_str(result.get()).map_err(|error| WaitError::Decode(self.id, error));
-            }
-            if job.status.is_unsuccessful() {
-                let error = job.ops.into_iter().rev().find_map(|mut op| op.history.pop()?.error);
-                let failure = JobFailure { id: self.id, status: job.status, reason: job.fail_reason, error };
-                return Err(WaitError::Failed(failure));
-            }
+            let Some(mut job) = self.next_change(since).await? else { continue };
             since = job.version;
+            let status = match job.status {
+                api::JobStatus::Success => {
+                    let result = job.ops.pop().unwrap_or_default().result;
+                    return result.decode().map_err(|error| WaitError::Decode(self.id, error));
+                }
+                api::JobStatus::Buried => JobStatus::Buried,
+                api::JobStatus::Error => JobStatus::Error,
+                api::JobStatus::Canceled => JobStatus::Canceled,
+                _ => continue,
+            };
+            let error = job.ops.into_iter().rev().find_map(|mut op| op.history.pop()?.error);
+            return Err(WaitError::Failed(JobFailure { id: self.id, status, reason: job.fail_reason, error }));
         }
     }
 

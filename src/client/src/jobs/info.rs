@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use raftq_api::{JobId, WallMs};
+use raftq_api::{Field, JobId, WallMs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -36,7 +36,8 @@ pub enum JobStatus {
     Unknown,
 }
 
-/// The most useful fields of a job. Use [`Client::get`](crate::Client::get) for the other fields.
+/// The most useful fields of a job. For all fields, read a [`JobRecord`](raftq_api::JobRecord) with
+/// [`Client::get`](crate::Client::get).
 #[derive(Clone, Debug, Deserialize)]
 #[non_exhaustive]
 pub struct JobInfo {
@@ -58,7 +59,18 @@ pub struct JobInfo {
 
 impl JobInfo {
     /// A list contains only the fields that the request names.
-    pub(super) const FIELDS: &str = "id,status,kind,queue,attempts,fail_reason,progress,meta,started_at,ended_at";
+    pub(super) const FIELDS: &[Field] = &[
+        Field::Id,
+        Field::Status,
+        Field::Kind,
+        Field::Queue,
+        Field::Attempts,
+        Field::FailReason,
+        Field::Progress,
+        Field::Meta,
+        Field::StartedAt,
+        Field::EndedAt,
+    ];
 }
 
 impl JobStatus {

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use raftq_api::{JobId, Missed, Overlap, RunAnswer, ScheduleRequest, WallMs};
-use serde::{
-    Deserialize,
-    de::{DeserializeOwned, IgnoredAny},
+use raftq_api::{
+    JobId, Missed, Overlap, RunAnswer, ScheduleRequest, WallMs,
+    endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule},
 };
-use serde_json::json;
+use serde::Deserialize;
 
 use super::{JobHandle, NewJob, submit::basic_outcome};
-use crate::{Call, Client, ClientError, Method, path_segment, request::millis};
+use crate::{Client, ClientError, request::millis};
 
 /// A job that the cluster submits repeatedly.
 #[derive(Clone, Debug)]
@@ -77,41 +76,32 @@ impl Client {
             return Err(ClientError::Usage(message.into()));
         }
         let request = ScheduleRequest { spec: Some(Box::new(schedule.job.into_spec()?)), ..schedule.request };
-        self.request::<IgnoredAny>(Method::PUT, &schedule_path(name), &request).await.map(drop)
+        self.endpoint(AddSchedule(name.to_owned())).body(&request).execute().await
     }
 
     /// Lists the schedules.
     pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, ClientError> {
-        Ok(self.get::<ScheduleList>("/v1/schedules").await?.schedules)
+        Ok(self.endpoint(ListSchedules).fetch::<ScheduleList>().await?.schedules)
     }
 
     /// Submits a schedule's job now.
     pub async fn run_schedule(&self, name: &str) -> Result<JobHandle, ClientError> {
-        let run: RunAnswer = self.act_on_schedule(name, "run").await?;
+        let run: RunAnswer = self.endpoint(RunSchedule(name.to_owned())).fetch().await?;
         Ok(JobHandle { outcome: basic_outcome(run.existed), ..self.job(run.id) })
     }
 
     /// Stops a schedule from submitting jobs.
     pub async fn pause_schedule(&self, name: &str) -> Result<(), ClientError> {
-        self.act_on_schedule::<IgnoredAny>(name, "pause").await.map(drop)
+        self.endpoint(PauseSchedule(name.to_owned())).execute().await
     }
 
     /// Resumes a schedule from the current time.
     pub async fn resume_schedule(&self, name: &str) -> Result<(), ClientError> {
-        self.act_on_schedule::<IgnoredAny>(name, "resume").await.map(drop)
+        self.endpoint(ResumeSchedule(name.to_owned())).execute().await
     }
 
     /// Deletes a schedule, but not the jobs that the schedule submitted.
     pub async fn delete_schedule(&self, name: &str) -> Result<(), ClientError> {
-        let call = Call::write(Method::DELETE, schedule_path(name), &json!({}), self.deadline())?;
-        self.call(call).await.map(drop)
+        self.endpoint(RemoveSchedule(name.to_owned())).send_raw().await.map(drop)
     }
-
-    async fn act_on_schedule<T: DeserializeOwned>(&self, name: &str, action: &str) -> Result<T, ClientError> {
-        self.request(Method::POST, &format!("{}/{action}", schedule_path(name)), &json!({})).await
-    }
-}
-
-fn schedule_path(name: &str) -> String {
-    format!("/v1/schedules/{}", path_segment(name))
 }

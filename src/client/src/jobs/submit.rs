@@ -4,18 +4,16 @@ use std::{marker::PhantomData, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest};
+use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{JobHandle, Kind, NewJob, new_job::encoding_error};
 use crate::{
-    Call, Client, ClientError, Method,
+    Client, ClientError, EndpointCall,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::{ResponseError, unexpected_response},
 };
-
-const PATH: &str = "/v1/jobs";
 
 pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;
 
@@ -130,7 +128,7 @@ impl Client {
         request: &SubmitRequest,
         key: Option<Arc<str>>,
     ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
-        let mut call = Call::write(Method::POST, PATH, request, self.deadline())?;
+        let mut call = self.endpoint(SubmitJobs).body(request);
         if let Some(key) = key {
             call = call.with_key(key);
         }
@@ -141,8 +139,11 @@ impl Client {
         Ok(results)
     }
 
-    async fn send_submission(&self, call: Call) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
-        let response: SubmitResponse = self.fetch(call).await?;
+    async fn send_submission(
+        &self,
+        call: EndpointCall<'_, SubmitJobs>,
+    ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+        let response: SubmitResponse = call.fetch().await?;
         for difference in response.results.iter().flat_map(|result| &result.limit_differences) {
             self.shared.limit_warnings.log(difference);
         }
@@ -165,7 +166,7 @@ impl BatchRoute for Client {
     async fn send(&self, request: BatchRequest<()>) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
         let mut body = batcher::begin_object("jobs", &request.items);
         body.push(b'}');
-        let call = Call::write_bytes(Method::POST, PATH, body.into(), request.deadline);
+        let call = self.endpoint(SubmitJobs).encoded_body(body).deadline(request.deadline);
         self.send_submission(call.with_key(request.key)).await
     }
 }

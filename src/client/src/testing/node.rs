@@ -6,9 +6,17 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request, StatusCode, http::request::Parts};
 use raftq_api::{
-    ClaimRequest, ErrorBody, JobId, LeasesRequest, OnConflict, ScheduleRequest, SubmitOutcome, SubmitRequest, decode,
+    AttemptRecord, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, ErrorBody, ErrorEnvelope, JobId,
+    JobRecord, LeaseResult, LeasesAnswer, LeasesRequest, Nothing, OnConflict, OpRecord, RunAnswer, ScheduleRequest,
+    SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult, UserJson, WallMs, decode,
+    endpoints::{
+        AddSchedule, CancelJob, ChangedJob, Claim, Endpoint, EnterWorker, KickJob, ListSchedules, LogResponse,
+        PauseSchedule, ROUTES, RemoveSchedule, RemoveWorker, ResumeSchedule, Route, RunSchedule, ShowGroup, ShowJob,
+        ShowLog, SubmitJobs, UpdateLeases, WaitJob,
+    },
     status_of,
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -18,7 +26,8 @@ use crate::{Answer, JobStatus, transport::Body};
 /// Long enough that a lease survives a pause in a debugger.
 const LEASE_MS: u64 = 3_600_000;
 
-type Response = Result<Value, ErrorBody>;
+/// The JSON text of a response, or an error.
+type Response = Result<Bytes, ErrorBody>;
 
 #[derive(Default)]
 pub(crate) struct MemoryNode {
@@ -38,10 +47,10 @@ impl MemoryNode {
             Ok(body) => (StatusCode::OK, body),
             Err(error) => (
                 StatusCode::from_u16(status_of(&error.code)).unwrap_or(StatusCode::BAD_REQUEST),
-                json!({ "error": error }),
+                encode(&ErrorEnvelope { error }),
             ),
         };
-        Answer { status, headers: HeaderMap::new(), body: body.to_string().into() }
+        Answer { status, headers: HeaderMap::new(), body }
     }
 
     pub fn inspect<T>(&self, read: impl FnOnce(&Queue) -> T) -> T {
@@ -67,59 +76,58 @@ impl MemoryNode {
     }
 
     async fn route(&self, head: &Parts, body: Bytes) -> Response {
-        let path: Vec<&str> = head.uri.path().split('/').skip(1).collect();
-        match (head.method.as_str(), path.as_slice()) {
-            ("POST", ["v1", "jobs"]) => self.submit(head, body),
-            ("POST", ["v1", "claim"]) => self.claim(&decode(&body)?).await,
-            ("POST", ["v1", "leases"]) => self.apply_lease_calls(decode(&body)?),
-            ("PUT" | "DELETE", ["v1", "workers", _]) => Ok(json!({})),
-            (_, ["v1", "jobs", id, action @ ..]) => {
-                let id = id.parse().map_err(|_| unsupported(head))?;
-                self.route_job(head, JobId(id), action).await
+        let (route, parameter) = find_route(head).ok_or_else(|| unsupported(head))?;
+        match route {
+            SubmitJobs::ROUTE => self.submit(head, body),
+            Claim::ROUTE => Ok(encode(&self.claim(&decode(&body)?).await)),
+            UpdateLeases::ROUTE => Ok(encode(&self.apply_lease_calls(decode(&body)?))),
+            EnterWorker::ROUTE | RemoveWorker::ROUTE => Ok(encode(&Nothing {})),
+            ShowJob::ROUTE | WaitJob::ROUTE | ShowLog::ROUTE | CancelJob::ROUTE | KickJob::ROUTE => {
+                let id = parameter.parse().map_err(|_| unsupported(head))?;
+                self.route_job(route, JobId(id), head).await
             }
-            ("GET", ["v1", "groups", name]) => self.group(head, &decode_segment(name)).await,
-            ("GET", ["v1", "schedules"]) => {
+            ShowGroup::ROUTE => self.group(head, &parameter).await,
+            ListSchedules::ROUTE => {
                 let list: Vec<Value> = self.inspect(|queue| queue.schedules.iter().map(schedule_view).collect());
-                Ok(json!({ "schedules": list }))
+                Ok(encode(&json!({ "schedules": list })))
             }
-            (_, ["v1", "schedules", name, action @ ..]) => {
-                let name = decode_segment(name);
-                self.change(|queue| route_schedule(queue, head, name, action, &body))
+            AddSchedule::ROUTE => self.change(|queue| add_schedule(queue, parameter, decode(&body)?)),
+            PauseSchedule::ROUTE | ResumeSchedule::ROUTE | RemoveSchedule::ROUTE | RunSchedule::ROUTE => {
+                self.change(|queue| route_schedule(queue, route, parameter))
             }
             _ => Err(unsupported(head)),
         }
     }
 
-    async fn route_job(&self, head: &Parts, id: JobId, action: &[&str]) -> Response {
-        if action == ["wait"] {
+    async fn route_job(&self, route: Route, id: JobId, head: &Parts) -> Response {
+        if route == WaitJob::ROUTE {
             let has_ended = |job: &Job| job.status == JobStatus::Success || job.status.is_unsuccessful();
             self.wait_until(|queue| queue.jobs.iter().find(|job| job.id == id).is_none_or(has_ended)).await;
         }
         self.change(|queue| {
             let job = queue.job(id)?;
-            match (head.method.as_str(), action) {
-                ("GET", []) => return Ok(job_view(job)),
-                ("GET", ["wait"]) => {}
-                ("GET", ["log"]) => {
-                    let mut query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
-                    let after = query.find(|(name, _)| name == "after").and_then(|(_, serial)| serial.parse().ok());
-                    return Ok(json!({ "log": job.log.get(after.unwrap_or(0)..).unwrap_or_default() }));
+            match route {
+                ShowJob::ROUTE => return Ok(encode(&job_record(job))),
+                ShowLog::ROUTE => {
+                    let after = query_parameter(head, "after").and_then(|serial| serial.parse().ok());
+                    let log = job.log.iter().skip(after.unwrap_or(0)).cloned().collect();
+                    return Ok(encode(&LogResponse { log, log_serial: job.log.len() as u64, log_dropped: 0 }));
                 }
-                ("POST", ["cancel"]) => job.cancel()?,
-                ("POST", ["kick"]) => job.kick(),
-                _ => return Err(unsupported(head)),
+                CancelJob::ROUTE => job.cancel()?,
+                KickJob::ROUTE => job.kick(),
+                _ => {}
             }
-            Ok(json!({ "job": job_view(job) }))
+            Ok(encode(&ChangedJob { job: job_record(job), log: Vec::new() }))
         })
     }
 
     async fn group(&self, head: &Parts, name: &str) -> Response {
-        if head.uri.query().is_some_and(|query| query.contains("wait_ms=")) {
+        if query_parameter(head, "wait_ms").is_some() {
             self.wait_until(|queue| queue.group(name).is_settled()).await;
         }
         match self.inspect(|queue| queue.group(name)) {
             group if group.total == 0 => Err(ErrorBody::new("not_found", format!("group '{name}' does not exist"))),
-            group => Ok(group.view(name)),
+            group => Ok(encode(&group.view(name))),
         }
     }
 
@@ -127,10 +135,12 @@ impl MemoryNode {
         let request: SubmitRequest = decode(&body)?;
         let apply = || {
             let results = self.change(|queue| queue.submit(&request)).into_iter().map(|result| match result {
-                Ok((id, outcome)) => json!({ "ok": true, "id": id, "outcome": outcome }),
-                Err(error) => json!({ "ok": false, "error": error }),
+                Ok((id, outcome)) => {
+                    SubmitResult { ok: true, id: Some(id), outcome: Some(outcome), ..SubmitResult::default() }
+                }
+                Err(error) => SubmitResult { error: Some(error), ..SubmitResult::default() },
             });
-            Ok(json!({ "results": results.collect::<Vec<_>>() }))
+            Ok(encode(&SubmitAnswer { results: results.collect(), error: None }))
         };
         let Some(key) = head.headers.get("idempotency-key") else { return apply() };
         let mut submissions = self.submissions.lock().expect("nothing panics under this lock");
@@ -142,71 +152,112 @@ impl MemoryNode {
         }
     }
 
-    async fn claim(&self, claim: &ClaimRequest) -> Response {
+    async fn claim(&self, claim: &ClaimRequest) -> ClaimAnswer {
         if claim.wait_ms > 0 {
             self.wait_until(|queue| !queue.claimable(claim).is_empty()).await;
         }
-        Ok(json!({ "jobs": self.change(|queue| grant(queue, claim)) }))
+        ClaimAnswer { jobs: self.change(|queue| grant(queue, claim)) }
     }
 
-    fn apply_lease_calls(&self, request: LeasesRequest) -> Response {
+    fn apply_lease_calls(&self, request: LeasesRequest) -> LeasesAnswer {
         self.change(|queue| {
             let results = request.items.into_iter().map(|call| match queue.apply(call) {
-                Ok(is_canceling) => json!({ "ok": true, "cancel": if is_canceling { "kill" } else { "none" } }),
-                Err(error) => json!({ "ok": false, "error": error }),
+                Ok(is_canceling) => {
+                    let cancel = if is_canceling { "kill" } else { "none" };
+                    LeaseResult { ok: true, cancel: Some(cancel.into()), ..LeaseResult::default() }
+                }
+                Err(error) => LeaseResult { error: Some(error), ..LeaseResult::default() },
             });
-            let results: Vec<Value> = results.collect();
+            let results = results.collect();
             queue.settle();
             let jobs = request.claim.map(|claim| grant(queue, &claim)).unwrap_or_default();
-            Ok(json!({ "results": results, "jobs": jobs }))
+            LeasesAnswer { results, jobs }
         })
     }
 }
 
-fn route_schedule(queue: &mut Queue, head: &Parts, name: String, action: &[&str], body: &[u8]) -> Response {
-    if head.method == "PUT" && action.is_empty() {
-        let mut schedule: ScheduleRequest = decode(body)?;
-        schedule.clone().into_queue()?;
-        queue.warnings.warn("the test cluster ignores a schedule's timing; call run_schedule or use a TestNode");
-        schedule.paused = schedule.paused.or_else(|| queue.schedules.get(&name)?.paused);
-        queue.schedules.insert(name, schedule);
-        return Ok(json!({}));
-    }
+/// Returns the request's route and its decoded path parameter, which is empty if the route has none.
+fn find_route(head: &Parts) -> Option<(Route, String)> {
+    let path = head.uri.path();
+    ROUTES.iter().filter(|route| route.method.as_str() == head.method.as_str()).find_map(|route| {
+        let Some((prefix, rest)) = route.path.split_once('{') else {
+            return (route.path == path).then(|| (*route, String::new()));
+        };
+        let segment = path.strip_prefix(prefix)?.strip_suffix(rest.split_once('}')?.1)?;
+        (!segment.contains('/')).then(|| (*route, decode_segment(segment)))
+    })
+}
+
+fn add_schedule(queue: &mut Queue, name: String, mut schedule: ScheduleRequest) -> Response {
+    schedule.clone().into_queue()?;
+    queue.warnings.warn("the test cluster ignores a schedule's timing; call run_schedule or use a TestNode");
+    schedule.paused = schedule.paused.or_else(|| queue.schedules.get(&name)?.paused);
+    queue.schedules.insert(name, schedule);
+    Ok(encode(&Nothing {}))
+}
+
+fn route_schedule(queue: &mut Queue, route: Route, name: String) -> Response {
     let Some(schedule) = queue.schedules.get_mut(&name) else {
         return Err(ErrorBody::new("not_found", format!("schedule '{name}' does not exist")).with("name", name));
     };
-    match (head.method.as_str(), action) {
-        ("POST", ["pause"]) => schedule.paused = Some(true),
-        ("POST", ["resume"]) => schedule.paused = Some(false),
-        ("DELETE", []) => drop(queue.schedules.remove(&name)),
-        ("POST", ["run"]) => {
+    match route {
+        RemoveSchedule::ROUTE => drop(queue.schedules.remove(&name)),
+        RunSchedule::ROUTE => {
             let mut spec = *schedule.spec.clone().unwrap_or_default();
             spec.on_conflict = spec.on_conflict.or(Some(OnConflict::AddIfFailed));
             let jobs = vec![spec];
             let (id, outcome) = queue.submit(&SubmitRequest { jobs, ..SubmitRequest::default() }).swap_remove(0)?;
-            return Ok(json!({ "id": id, "existed": outcome != SubmitOutcome::Created }));
+            return Ok(encode(&RunAnswer { id, existed: outcome != SubmitOutcome::Created }));
         }
-        _ => return Err(unsupported(head)),
+        _ => schedule.paused = Some(route == PauseSchedule::ROUTE),
     }
-    Ok(json!({}))
+    Ok(encode(&Nothing {}))
 }
 
-fn grant(queue: &mut Queue, claim: &ClaimRequest) -> Vec<Value> {
-    let view = |job: &Job| {
-        let op = json!({ "kind": job.kind(), "args": job.spec.args, "attempts": job.attempts });
-        json!({ "job": job_view(job), "op": op, "lease": job.lease, "lease_ms": LEASE_MS })
+fn grant(queue: &mut Queue, claim: &ClaimRequest) -> Vec<ClaimedJob> {
+    queue.claim(claim).into_iter().map(claimed_job).collect()
+}
+
+fn claimed_job(job: Job) -> ClaimedJob {
+    let (kind, queue) = (job.kind().into(), job.queue().into());
+    let summary = ClaimedSummary {
+        id: job.id,
+        queue: Some(queue),
+        meta: job.spec.meta,
+        checkpoint: job.checkpoint,
+        tenant: job.spec.tenant,
+        failures: Some(job.failures),
+        retries: Some(job.spec.retries.unwrap_or(0)),
+        scheduled_at: Some(WallMs(job.scheduled_at_ms)),
+        ..ClaimedSummary::default()
     };
-    queue.claim(claim).iter().map(view).collect()
+    let op = ClaimedOp { kind, args: job.spec.args, attempts: job.attempts, ..ClaimedOp::default() };
+    ClaimedJob { ok: true, job: summary, op: Some(op), lease: job.lease, lease_ms: Some(LEASE_MS), error: None }
 }
 
-fn job_view(job: &Job) -> Value {
-    json!({
-        "id": job.id, "status": job.status, "version": 1, "kind": job.kind(), "queue": job.queue(),
-        "attempts": job.attempts, "fail_reason": job.fail_reason, "progress": job.progress,
-        "checkpoint": job.checkpoint, "meta": job.spec.meta, "tenant": job.spec.tenant,
-        "failures": job.failures, "retries": job.spec.retries.unwrap_or(0), "scheduled_at": job.scheduled_at_ms,
-        "ops": [{ "args": job.spec.args, "result": job.result, "history": [{ "error": job.error }] }],
-    })
+fn job_record(job: &Job) -> JobRecord {
+    let op = OpRecord {
+        args: UserJson(job.spec.args.clone()),
+        result: UserJson(job.result.clone()),
+        history: vec![AttemptRecord { error: job.error.as_deref().map(str::to_owned), ..AttemptRecord::default() }],
+        ..OpRecord::default()
+    };
+    JobRecord {
+        id: job.id,
+        status: job.status.to_string().as_str().into(),
+        version: 1,
+        kind: job.kind().to_owned(),
+        queue: job.queue().to_owned(),
+        attempts: job.attempts,
+        retries: job.spec.retries.unwrap_or(0),
+        fail_reason: job.fail_reason.as_deref().map(str::to_owned),
+        progress: UserJson(job.progress.clone()),
+        checkpoint: UserJson(job.checkpoint.clone()),
+        meta: UserJson(job.spec.meta.clone()),
+        tenant: job.spec.tenant.as_deref().map(str::to_owned),
+        ops: vec![op],
+        ..JobRecord::default()
+    }
 }
 
 fn schedule_view((name, schedule): (&String, &ScheduleRequest)) -> Value {
@@ -214,6 +265,15 @@ fn schedule_view((name, schedule): (&String, &ScheduleRequest)) -> Value {
         "name": name, "cron": schedule.cron, "time_zone": schedule.time_zone, "every_ms": schedule.every_ms,
         "paused": schedule.paused.unwrap_or_default(),
     })
+}
+
+fn encode(body: &impl Serialize) -> Bytes {
+    serde_json::to_vec(body).expect("a response has only JSON values").into()
+}
+
+fn query_parameter(head: &Parts, name: &str) -> Option<String> {
+    let mut parameters = form_urlencoded::parse(head.uri.query()?.as_bytes());
+    parameters.find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
 
 fn decode_segment(segment: &str) -> String {

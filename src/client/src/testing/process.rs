@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use serde::de::IgnoredAny;
+use raftq_api::endpoints::ListQueues;
 use tokio::time::Instant;
 
 use crate::{Client, Options};
@@ -104,7 +104,7 @@ impl TestNode {
     /// The node creates its data directory after it has bound its ports. Until then, another server might respond.
     async fn is_ready(&self) -> bool {
         self.directory.0.join(DATA_DIRECTORY).exists()
-            && self.client_with_timeout(Duration::from_secs(1)).get::<IgnoredAny>("/v1/queues").await.is_ok()
+            && self.client_with_timeout(Duration::from_secs(1)).endpoint(ListQueues).execute().await.is_ok()
     }
 
     fn client_with_timeout(&self, timeout: Duration) -> Client {

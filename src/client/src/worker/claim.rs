@@ -2,14 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{ClaimRequest, JobId, LeaseId, WallMs};
+use raftq_api::{
+    ClaimRequest, JobId, LeaseId, WallMs,
+    endpoints::{Claim, UpdateLeases},
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{attempt, lease::LeaseStatus, session::Session};
 use crate::{
-    Call, Client, ClientError, Method,
+    Client, ClientError,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::ResponseError,
     request::millis,
@@ -99,8 +102,8 @@ async fn long_poll(session: &Session, count: usize) -> Result<Vec<Grant>, Client
     // The key outlives each call's deadline, because only a retry under this key recovers the jobs of a lost response.
     let key = client.shared.keys.acquire();
     loop {
-        let call = Call::write(Method::POST, "/v1/claim", &claim, client.deadline() + LONG_POLL)?;
-        let error = match client.fetch::<ClaimResponse>(call.with_key(key.text()).waiting(LONG_POLL)).await {
+        let call = client.endpoint(Claim).body(&claim).deadline(client.deadline() + LONG_POLL);
+        let error = match call.with_key(key.text()).waiting(LONG_POLL).fetch::<ClaimResponse>().await {
             Ok(response) => return Ok(response.jobs),
             Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
             Err(error) => error,
@@ -143,8 +146,8 @@ impl BatchRoute for Arc<Session> {
         }
         body.push(b'}');
         let sent_at = Instant::now();
-        let call = Call::write_bytes(Method::POST, "/v1/leases", body.into(), request.deadline);
-        let response: ClaimResponse = self.client.fetch(call.with_key(request.key)).await?;
+        let call = self.client.endpoint(UpdateLeases).encoded_body(body).deadline(request.deadline);
+        let response: ClaimResponse = call.with_key(request.key).fetch().await?;
         start_attempts(self, response.jobs, slots, ClaimOrigin::StartedAt(sent_at));
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
     }

@@ -3,16 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raftq_api::{JobId, LeaseId, LeaseItem};
+use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, endpoints::UpdateLeases};
 use serde::Deserialize;
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
     claim::{Grant, Slot},
     session::Session,
 };
-use crate::{Call, ClientError, Method, batcher, error::ResponseError};
+use crate::{ClientError, batcher, error::ResponseError};
 
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(15);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
@@ -92,9 +91,9 @@ impl Lease {
     pub async fn send_alone(&self, call: LeaseItem) -> Result<(), ClientError> {
         let (client, now) = (&self.session.client, Instant::now());
         let deadline = client.deadline().min(now + self.expiry().saturating_duration_since(now) / 2);
-        let items = [LeaseItem { job: self.job, lease: self.id, ..call }];
-        let request = Call::write(Method::POST, "/v1/leases", &json!({ "items": items }), deadline)?;
-        let SingleResponse { results: [result] } = client.fetch(request).await?;
+        let request = LeasesRequest { items: vec![LeaseItem { job: self.job, lease: self.id, ..call }], claim: None };
+        let SingleResponse { results: [result] } =
+            client.endpoint(UpdateLeases).body(&request).deadline(deadline).fetch().await?;
         result.error.map_or(Ok(()), |error| Err(error.into()))
     }
 

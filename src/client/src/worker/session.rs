@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, ffi::CStr, sync::Arc, time::Duration};
 
-use raftq_api::{ClaimRequest, WorkerRef, WorkerRequest};
-use serde::de::IgnoredAny;
-use serde_json::json;
+use raftq_api::{
+    ClaimRequest, WorkerRef, WorkerRequest,
+    endpoints::{EnterWorker, RemoveWorker},
+};
 use tokio::{
     runtime::Handle,
     sync::Semaphore,
@@ -17,7 +18,7 @@ use super::{
     claim::{self, Slot},
     lease::LeaseStatus,
 };
-use crate::{Call, Client, ClientError, Method, batcher::Batcher, path_segment, request::millis, transport::Transport};
+use crate::{Client, ClientError, batcher::Batcher, request::millis, transport::Transport};
 
 const REGISTRATION_TTL: Duration = Duration::from_secs(60);
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,12 +86,11 @@ impl Session {
     }
 
     pub async fn run(self: Arc<Self>) -> Result<(), ClientError> {
-        let path = format!("/v1/workers/{}", path_segment(&self.claim.worker.id));
         let result = tokio::select! {
             result = self.work() => result,
-            never = self.stay_registered(&path) => match never {},
+            never = self.stay_registered() => match never {},
         };
-        self.unregister(path).await;
+        self.unregister().await;
         result
     }
 
@@ -120,7 +120,7 @@ impl Session {
     }
 
     /// Lists the worker in `raftq workers`. Claims work without a registration, so errors are only logged.
-    async fn stay_registered(&self, path: &str) -> std::convert::Infallible {
+    async fn stay_registered(&self) -> std::convert::Infallible {
         let registration = WorkerRequest {
             kind: Some("rust".into()),
             host: Some(self.claim.worker.host.to_string()),
@@ -131,17 +131,17 @@ impl Session {
             ..WorkerRequest::default()
         };
         loop {
-            if let Err(error) = self.client.request::<IgnoredAny>(Method::PUT, path, &registration).await {
+            let call = self.client.endpoint(EnterWorker(self.claim.worker.id.to_string())).body(&registration);
+            if let Err(error) = call.execute().await {
                 tracing::warn!(%error, "cannot register the worker");
             }
             sleep(REGISTRATION_TTL / 3).await;
         }
     }
 
-    async fn unregister(&self, path: String) {
-        let deadline = Instant::now() + UNREGISTER_TIMEOUT;
-        let result = async { self.client.call(Call::write(Method::DELETE, path, &json!({}), deadline)?).await };
-        if let Err(error) = result.await
+    async fn unregister(&self) {
+        let call = self.client.endpoint(RemoveWorker(self.claim.worker.id.to_string()));
+        if let Err(error) = call.deadline(Instant::now() + UNREGISTER_TIMEOUT).send_raw().await
             && error.code() != Some("not_found")
         {
             tracing::warn!(%error, "cannot unregister the worker; the registration will expire");

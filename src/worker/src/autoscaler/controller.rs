@@ -7,8 +7,12 @@ use std::{
     time::Duration,
 };
 
-use raftq_api::{DemandAnswer, DemandView, WorkerRef, to_requests};
-use raftq_client::{Call, Client, ClientError, path_with_query};
+use raftq_api::{
+    DemandAnswer, DemandView, WorkerRef,
+    endpoints::{DemandQuery, ShowDemand},
+    to_requests,
+};
+use raftq_client::{Client, ClientError};
 use tokio::time::Instant;
 
 use super::{
@@ -309,14 +313,19 @@ impl<'a> Autoscaler<'a> {
     /// Fetches the runnable jobs and our busy workers. If there are no jobs, waits up to `wait` for the first job.
     async fn demand(&self, wait: Duration) -> Result<DemandAnswer, ClientError> {
         let WorkerTemplate { queues, prefix, .. } = &self.system.launch;
-        let query = [
-            ("queues", queues.join(",")),
-            ("kinds", KINDS.join(",")),
-            ("workers", prefix.clone()),
-            ("wait_ms", wait.as_millis().to_string()),
-        ];
-        let call = Call::read(path_with_query("/v1/demand", &query), self.client.deadline() + wait);
-        self.client.call(call.waiting(wait)).await?.json()
+        let query = DemandQuery {
+            queues: Some(queues.join(",")),
+            kinds: Some(KINDS.join(",")),
+            workers: Some(prefix.clone()),
+            wait_ms: Some(wait.as_millis() as u64),
+        };
+        self.client
+            .endpoint(ShowDemand)
+            .query(&query)
+            .waiting(wait)
+            .deadline(self.client.deadline() + wait)
+            .send()
+            .await
     }
 
     /// Reports a message to the operator, suppressing consecutive duplicates.

@@ -6,10 +6,10 @@
 
 use std::{cell::RefCell, time::Duration};
 
-use raftq_api::{Cores, FreeSpec, NamedResources};
+use raftq_api::{Cores, FreeSpec, NamedResources, WorkerRequest};
 use raftq_client::Client;
 use raftq_types::resources::Supplies;
-use serde_json::{Value, json};
+use serde_json::Map;
 use tokio::time::Instant;
 
 use super::{backend::BackendKind, launch::WorkerTemplate, partition::Partition};
@@ -71,20 +71,25 @@ impl StatusHeartbeat {
         }
     }
 
-    fn entry(&self, text: &str, largest: &Partition) -> Value {
+    fn entry(&self, text: &str, largest: &Partition) -> WorkerRequest {
         let cores = largest.cores.map(|cores| Cores { milli: cores * 1000 });
         let resources = FreeSpec { cores, ram_mb: largest.ram_mb, disk_mb: None, time_s: largest.time_s };
         let supplies = with_gpus(self.resources.clone(), largest.gpus.unwrap_or(ASSUMED_GPUS) as usize);
-        json!({
-            "kind": "runners",
-            "host": self.host,
-            "pid": std::process::id(),
-            "version": env!("CARGO_PKG_VERSION"),
-            "slots": 0,
-            "resources": resources,
-            "named_resources": NamedResources::from(supplies),
-            "metadata": { "queues": self.queues, "runners": format!("{}: {text}", self.via) },
-            "ttl_ms": ENTRY_TTL.as_millis() as u64,
-        })
+        let metadata = Map::from_iter([
+            ("queues".to_owned(), self.queues.clone().into()),
+            ("runners".to_owned(), format!("{}: {text}", self.via).into()),
+        ]);
+        WorkerRequest {
+            kind: Some("runners".to_owned()),
+            host: Some(self.host.clone()),
+            pid: Some(std::process::id()),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            slots: Some(0),
+            resources: Some(resources),
+            named_resources: NamedResources::from(supplies),
+            metadata: Some(metadata),
+            ttl_ms: Some(ENTRY_TTL.as_millis() as u64),
+            instance: None,
+        }
     }
 }

@@ -6,12 +6,11 @@
 use std::{cell::Cell, time::Duration};
 
 use raftq_api::{
-    ClaimAnswer, ClaimRequest, ClusterStatus, DrainView, JobId, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest,
-    SubmitAnswer, WorkerRef,
+    Body, ClaimRequest, JobId, LeaseId, LeaseItem, LeasesRequest, Spec, SubmitRequest, WorkerRef,
+    endpoints::{Claim, ShowCluster, ShowDrain, SubmitJobs, UpdateLeases},
 };
-use raftq_client::{Call, Client, ClientError, Method};
+use raftq_client::{Client, ClientError};
 use raftq_common::clock::boottime::Boottime;
-use serde_json::json;
 use tokio::time::Instant;
 
 /// The queue for lock jobs. Workers that run commands do not claim these job kinds.
@@ -62,8 +61,8 @@ impl LeaderLock {
             start: true,
             ..ClaimRequest::default()
         };
-        let call = Call::write(Method::POST, "/v1/claim", &request, Instant::now() + CLAIM_WAIT + TIMEOUT)?;
-        let answer: ClaimAnswer = self.client.call(call.waiting(CLAIM_WAIT)).await?.json()?;
+        let call = self.client.endpoint(Claim).body(&request).waiting(CLAIM_WAIT);
+        let answer = call.deadline(Instant::now() + CLAIM_WAIT + TIMEOUT).send().await?;
         let granted = answer.jobs.first().and_then(|claimed| Some((claimed.job.id, claimed.lease?)));
         self.held.set(granted.map(|(job, lease)| HeldLease { job, lease, until: lease_deadline(sent) }));
         match refusal {
@@ -75,17 +74,18 @@ impl LeaderLock {
     /// Submits the lock job. A rejection is returned as `Ok(Some(_))`, because it is harmless if the job already
     /// exists.
     async fn submit(&self) -> Result<Option<ClientError>, ClientError> {
-        let spec = json!({
-            "queue": QUEUE, "kind": self.kind, "unique": self.kind, "body": "",
-            "comment": "held by the `raftq runners` that starts workers; others stand by", "lost_limit": 100_000,
-        });
-        let call = Call::write(Method::POST, "/v1/jobs", &spec, Instant::now() + TIMEOUT)?;
-        match self.client.call(call).await {
-            Ok(answer) => {
-                let answer: SubmitAnswer = answer.json()?;
-                let refused = answer.results.into_iter().find_map(|result| result.error);
-                Ok(refused.map(ClientError::Refused))
-            }
+        let spec = Spec {
+            queue: Some(QUEUE.into()),
+            kind: Some(self.kind.as_str().into()),
+            unique: Some(self.kind.as_str().into()),
+            body: Some(Body::Text("".into())),
+            comment: Some("held by the `raftq runners` that starts workers; others stand by".into()),
+            lost_limit: Some(100_000),
+            ..Spec::default()
+        };
+        let request = SubmitRequest { jobs: vec![spec], ..SubmitRequest::default() };
+        match self.client.endpoint(SubmitJobs).body(&request).deadline(Instant::now() + TIMEOUT).send().await {
+            Ok(response) => Ok(response.results.into_iter().find_map(|result| result.error).map(ClientError::Refused)),
             Err(ClientError::Refused(error)) => Ok(Some(ClientError::Refused(error))),
             Err(error) => Err(error),
         }
@@ -118,8 +118,7 @@ impl LeaderLock {
     }
 
     async fn is_drained(&self) -> bool {
-        let answer = self.client.call(Call::read("/v1/drain", Instant::now() + TIMEOUT)).await;
-        answer.ok().and_then(|answer| answer.json::<DrainView>().ok()).is_some_and(|drain| drain.drained)
+        self.client.endpoint(ShowDrain).deadline(Instant::now() + TIMEOUT).send().await.is_ok_and(|drain| drain.drained)
     }
 
     /// Performs a lease operation and returns whether to continue. Returns `Some(Err(()))` if this process does not
@@ -129,8 +128,8 @@ impl LeaderLock {
         let item =
             LeaseItem { job, lease, verb: verb.into(), outcome: outcome.map(Into::into), ..LeaseItem::default() };
         let request = LeasesRequest { items: vec![item], ..LeasesRequest::default() };
-        let call = Call::write(Method::POST, "/v1/leases", &request, Instant::now() + TIMEOUT).ok()?;
-        let answer: LeasesAnswer = self.client.call(call).await.ok()?.json().ok()?;
+        let call = self.client.endpoint(UpdateLeases).body(&request).deadline(Instant::now() + TIMEOUT);
+        let answer = call.send().await.ok()?;
         let result = answer.results.first()?;
         let should_continue = result.cancel.as_deref().is_none_or(|cancel| cancel == "none");
         Some(if result.error.is_none() { Ok(should_continue) } else { Err(()) })
@@ -143,7 +142,5 @@ fn lease_deadline(sent: Boottime) -> Boottime {
 
 /// Returns the cluster ID. A restored cluster has a new ID.
 pub async fn cluster_id(client: &Client) -> Result<String, ClientError> {
-    let call = Call::read("/v1/cluster", client.deadline());
-    let status: ClusterStatus = client.call(call).await?.json()?;
-    Ok(status.cluster.unwrap_or_default())
+    Ok(client.endpoint(ShowCluster).send().await?.cluster.unwrap_or_default())
 }

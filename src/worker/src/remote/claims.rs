@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, to_requests};
-use raftq_client::{Call, ClientError, Method};
+use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, endpoints::Claim, to_requests};
+use raftq_client::ClientError;
 use raftq_common::clock::boottime::Boottime;
 use raftq_types::{job::Needs, limits::CLAIM_MAX};
 use tokio::time::Instant;
@@ -31,9 +31,9 @@ impl RemoteWorker<'_> {
         let Some(request) = self.next_claim(wait) else { return };
         self.offers_everything = !self.holder.uses_resources()
             && self.holder.table().resource_requests().all(|needs| needs == Needs::default());
-        let call = Call::write(Method::POST, "/v1/claim", &request, now + CLAIM_TIMEOUT).map(|call| call.waiting(wait));
-        let (client, sent) = (self.context.client, Boottime::now());
-        self.pending_claim = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
+        let call = self.context.client.endpoint(Claim).body(&request).waiting(wait).deadline(now + CLAIM_TIMEOUT);
+        let sent = Boottime::now();
+        self.pending_claim = Some(Box::pin(async move { (sent, call.send().await) }));
     }
 
     /// Builds the next claim. A claim that is sent with a job's result starts the granted jobs immediately and can

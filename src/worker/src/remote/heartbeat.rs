@@ -3,17 +3,17 @@
 use std::{cell::Cell, sync::Arc, time::Duration};
 
 use super::config::WorkerContext;
-use raftq_api::{FreeSpec, LOSES_OUTPUT, NamedResources, WorkerListResponse};
-use raftq_client::{Call, ClientError, Method};
+use raftq_api::{
+    FreeSpec, LOSES_OUTPUT, NamedResources, WorkerRequest,
+    endpoints::{ListWorkers, RemoveWorker},
+};
+use raftq_client::ClientError;
 use raftq_output::OutputStore;
 use raftq_types::resources::Supplies;
-use serde_json::json;
+use serde_json::Map;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::{
-    Capacity,
-    registration::{entry_path, put_entry},
-};
+use crate::{Capacity, registration::put_entry};
 
 /// The web UI marks a worker as silent when a heartbeat is 5 s late. The entry expires about a minute later.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -113,44 +113,41 @@ impl Registration<'_> {
 
     async fn renew(&self) -> Result<(), ClientError> {
         let capacity = Capacity { disk_mb: self.disk.value_to_report(), ..self.capacity };
-        let mut entry = json!({
-            "kind": "runner",
-            "host": self.host,
-            "pid": std::process::id(),
-            "instance": self.instance,
-            "version": env!("CARGO_PKG_VERSION"),
-            "slots": self.capacity.slots,
-            "resources": FreeSpec::from(capacity.to_claim_resources(self.time_s)),
-            "metadata": {
-                "queues": self.queues,
-                "kinds": self.kinds,
-                "heartbeat_ms": HEARTBEAT_INTERVAL.as_millis() as u64,
-            },
-            "ttl_ms": TTL_MS,
-        });
+        let mut metadata = Map::from_iter([
+            ("queues".to_owned(), self.queues.clone().into()),
+            ("kinds".to_owned(), self.kinds.clone().into()),
+            ("heartbeat_ms".to_owned(), (HEARTBEAT_INTERVAL.as_millis() as u64).into()),
+        ]);
         if self.loss.is_recent() {
-            entry["metadata"][LOSES_OUTPUT] = true.into();
+            metadata.insert(LOSES_OUTPUT.to_owned(), true.into());
         }
-        if !self.named_resources.is_empty() {
-            entry["named_resources"] = json!(NamedResources::from(self.named_resources.clone()));
-        }
+        let entry = WorkerRequest {
+            kind: Some("runner".to_owned()),
+            host: Some(self.host.clone()),
+            pid: Some(std::process::id()),
+            instance: Some(self.instance.clone()),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            slots: Some(self.capacity.slots),
+            resources: Some(FreeSpec::from(capacity.to_claim_resources(self.time_s))),
+            named_resources: NamedResources::from(self.named_resources.clone()),
+            metadata: Some(metadata),
+            ttl_ms: Some(TTL_MS),
+        };
         put_entry(self.context.client, &self.name, entry, HEARTBEAT_TIMEOUT).await
     }
 
     /// Removes the entry. An expired entry is treated as removed. An entry of another process with the same name is
     /// kept, because the worker may have been restarted during this shutdown.
     pub async fn remove(&self) -> Result<(), ClientError> {
-        let timeout = self.context.client.unserved_since().map_or(HEARTBEAT_TIMEOUT, |_| DEREGISTER_TIMEOUT);
-        let call = Call::read("/v1/workers", Instant::now() + timeout);
+        let client = self.context.client;
+        let timeout = client.unserved_since().map_or(HEARTBEAT_TIMEOUT, |_| DEREGISTER_TIMEOUT);
         // A work-only token cannot list workers. In that case, remove the entry anyway: a new process soon registers
         // again.
-        let known: WorkerListResponse =
-            self.context.client.call(call).await.and_then(|answer| answer.json()).unwrap_or_default();
+        let known = client.endpoint(ListWorkers).deadline(Instant::now() + timeout).send().await.unwrap_or_default();
         if known.workers.iter().any(|entry| entry.id == self.name && entry.pid != Some(std::process::id())) {
             return Ok(());
         }
-        let call = Call::write(Method::DELETE, entry_path(&self.name), &json!({}), Instant::now() + timeout)?;
-        match self.context.client.call(call).await {
+        match client.endpoint(RemoveWorker(self.name.clone())).deadline(Instant::now() + timeout).send_raw().await {
             Err(error) if error.code() != Some("not_found") => Err(error),
             _ => Ok(()),
         }

@@ -16,8 +16,8 @@ pub use heartbeat::TTL_MS;
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use raftq_api::{ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef};
-use raftq_client::{Call, ClientError, Method};
+use raftq_api::{ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef, endpoints::UpdateLeases};
+use raftq_client::ClientError;
 use raftq_common::{clock::boottime::Boottime, os::systemd};
 use tokio::time::Instant;
 
@@ -358,13 +358,10 @@ impl<'a> RemoteWorker<'a> {
         (self.report_has_claim, self.reported_at) = (claim.is_some(), now);
         let request = LeasesRequest { items, claim };
         let totals = self.live.take_totals();
-        let call = Call::write(Method::POST, "/v1/leases", &request, now + REPORT_TIMEOUT)
-            .map(|call| call.with_output_bytes(totals).keeping_jobs());
-        let (client, sent) = (self.context.client, Boottime::now());
-        self.pending_report = Some(Box::pin(async move {
-            let answer = async { client.call(call?).await?.json() }.await;
-            (sent, (request, answer))
-        }));
+        let call = self.context.client.endpoint(UpdateLeases).body(&request).deadline(now + REPORT_TIMEOUT);
+        let call = call.map_call(|call| call.with_output_bytes(totals).keeping_jobs());
+        let sent = Boottime::now();
+        self.pending_report = Some(Box::pin(async move { (sent, (request, call.send().await)) }));
     }
 
     fn handle_exit(&mut self, ended: &FinishedTasks) {

@@ -5,10 +5,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::config::WorkerContext;
-use raftq_api::{ErrorBody, UploadResponse};
-use raftq_client::{Call, Client, ClientError, path_with_query};
+use raftq_api::{
+    ErrorBody, UploadResponse,
+    endpoints::{KeepStderr, KeepStdout, UploadQuery},
+};
+use raftq_client::{Client, ClientError};
 use raftq_common::clock::Clock;
-use raftq_output::{AttemptId, EvictionStats, IoClass, OutputStore, UploadChunk};
+use raftq_output::{AttemptId, EvictionStats, IoClass, OutputStore, Stream, UploadChunk};
 use tokio::time::Instant;
 
 /// How often to look for new output.
@@ -18,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The retry delay if the cluster's version does not accept output. The cluster may be upgraded later.
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for one piece before trying another node. A link with 30 KB per second is fast enough.
+/// The timeout for one chunk before trying another node. A link with 30 KB per second is fast enough.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct OutputUploader<'a> {
@@ -154,18 +157,20 @@ fn starting_after(mut runs: Vec<(AttemptId, bool)>, last: Option<AttemptId>) -> 
     runs
 }
 
-/// Uploads a piece and returns the next offset that the node expects.
+/// Uploads a chunk and returns the next offset that the node expects.
 async fn upload_chunk(client: &Client, chunk: UploadChunk) -> Result<u64, ClientError> {
     let UploadChunk { run, stream, from, skip, last, bytes } = chunk;
-    let query = [
-        ("lease", run.lease.to_string()),
-        ("from", from.to_string()),
-        ("skip", skip.to_string()),
-        ("last", last.to_string()),
-    ];
-    let path = path_with_query(&format!("/v1/jobs/{}/output/{}", run.job, stream.name()), &query);
-    let call = Call::put_bytes(path, bytes, Instant::now() + SEND_TIMEOUT).of_new_versions();
-    client.call(call).await?.json::<UploadResponse>().map(|response| response.next)
+    let query = UploadQuery { lease: run.lease.0, from, skip, last };
+    let deadline = Instant::now() + SEND_TIMEOUT;
+    let call = match stream {
+        Stream::Stdout => {
+            client.endpoint(KeepStdout(run.job)).query(&query).bytes(bytes).deadline(deadline).into_call()
+        }
+        Stream::Stderr => {
+            client.endpoint(KeepStderr(run.job)).query(&query).bytes(bytes).deadline(deadline).into_call()
+        }
+    };
+    Ok(client.call(call?.of_new_versions()).await?.json::<UploadResponse>()?.next)
 }
 
 fn is_gone(error: &ErrorBody) -> bool {

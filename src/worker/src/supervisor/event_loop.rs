@@ -129,8 +129,8 @@ impl EventLoop {
         }
         let deadlines = self.jobs.values().map(|job| job.next_deadline(self.node_deadline, self.next_kill));
         let next = deadlines.chain(self.strays.values().copied()).min().unwrap_or(Boottime::NEVER);
-        let next_glance = if self.jobs.is_empty() { Boottime::NEVER } else { self.memory.next_sample_at() };
-        let next = next.min(self.next_scan_at()).min(next_glance);
+        let next_sample_at = if self.jobs.is_empty() { Boottime::NEVER } else { self.memory.next_sample_at() };
+        let next = next.min(self.next_scan_at()).min(next_sample_at);
         let wait = next.ms_since(Boottime::now()).min(WAIT_MS_MAX);
         EpollTimeout::try_from(wait).expect("at most WAIT_MS_MAX")
     }
