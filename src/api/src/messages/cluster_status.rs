@@ -67,7 +67,7 @@ pub struct ClusterStatus {
     /// The nodes that pin the feature level, or null. Only the leader reports other nodes.
     pub feature_level_hold: Option<LevelPinView>,
     /// The disk space of a majority of the voters. Submissions are rejected at `low`, and finishes at `full`.
-    #[cfg_attr(test, schemars(extend("enum" = ["plenty", "low", "full", null])))]
+    #[cfg_attr(test, schemars(with = "serde_json::Value", extend("enum" = ["plenty", "low", "full", null])))]
     pub space: Option<String>,
     pub members: Vec<MemberView>,
     /// The wall clocks that are off by more than 10 s. Schedules wait while the leader's clock is off.
