@@ -1,7 +1,7 @@
 //! `raftq runners`: scales `raftq worker` processes in a batch system to match demand.
 //!
 //! ```text
-//!   cluster ── GET /v1/demand ──► what is wanted ─┐
+//!   cluster ──── ShowDemand ────► what is wanted ─┐
 //!                                                 ├─► plan ──► submit, withdraw ──► batch system
 //!   batch system ── squeue, bjobs ► what exists ──┘                                     │ starts
 //!   cluster ◄── claims, touches, finishes ────────────────────────────────── raftq worker, on any node
