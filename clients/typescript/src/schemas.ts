@@ -5,10 +5,10 @@ export type Alive = {
 };
 
 export type Archive = {
+  after?: string;
   age_s?: number | "all";
   all?: boolean;
   limit?: number;
-  after?: string;
 };
 
 export type ArchiveAnswer = {
@@ -19,30 +19,30 @@ export type ArchiveAnswer = {
 
 export type Attempt = {
   attempt: number;
-  lease: number | null;
-  worker: string | null;
-  host: string | null;
-  pid: number | null;
-  started_at: number | null;
+  cpu_ms: number | null;
   ended_at: number | null;
+  error: string | null;
   exit_code: number | null;
   fail_reason: string | null;
-  error: string | null;
-  wall_ms: number | null;
-  cpu_ms: number | null;
+  host: string | null;
+  lease: number | null;
   peak_ram_mb: number | null;
-  stdout: string | null;
-  stderr: string | null;
+  pid: number | null;
+  process_started?: boolean | null;
   shell: string | null;
   signal?: number | null;
-  process_started?: boolean | null;
+  started_at: number | null;
+  stderr: string | null;
+  stdout: string | null;
+  wall_ms: number | null;
+  worker: string | null;
 };
 
 export type Auth = {
   mode: AuthMode;
-  you: TokenUser | null;
-  refused: RefusedRequests[] | null;
   reachable?: string | null;
+  refused: RefusedRequests[] | null;
+  you: TokenUser | null;
 };
 
 export type AuthMode = "off" | "observe" | "require";
@@ -53,24 +53,24 @@ export type Backoff = {
 };
 
 export type Backup = {
-  cluster: string;
-  index: number;
-  taken_at: number;
-  live_jobs: number;
-  ended_jobs: number;
   archived_jobs: number;
-  last_job: number;
-  drained: boolean;
   bytes: number;
+  cluster: string;
+  drained: boolean;
+  ended_jobs: number;
+  index: number;
+  last_job: number;
+  live_jobs: number;
+  taken_at: number;
 };
 
 export type Batch = {
-  jobs: Spec[];
   atomic?: boolean;
-  environment?: Record<string, string>;
-  once?: boolean;
   earlier?: number;
+  environment?: Record<string, string>;
+  jobs: Spec[];
   on_conflict?: OnConflict;
+  once?: boolean;
 };
 
 export type Blocker = {
@@ -83,27 +83,27 @@ export type Body = string | {
 };
 
 export type Bulk = {
-  do: BulkVerb | Verb;
-  select: Selection;
-  limit?: number;
   after?: string;
+  after_op?: boolean;
+  do: BulkVerb | Verb;
   dry_run?: boolean;
   kill?: boolean;
-  after_op?: boolean;
-  reason?: Text;
+  limit?: number;
   priority?: Priority;
+  reason?: Text;
+  select: Selection;
 };
 
 export type BulkAnswer = {
-  matched: number;
   changed: number;
-  unchanged: number;
-  refused: number;
-  refusals: Refusal[];
+  dependents?: number[];
+  matched: number;
   next: string | null;
+  refusals: Refusal[];
+  refused: number;
   results?: Record<string, unknown>[];
   skipped_on_hold?: number;
-  dependents?: number[];
+  unchanged: number;
 };
 
 export type BulkVerb = "cancel" | "kick" | "bury" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold";
@@ -113,8 +113,8 @@ export type Bury = {
 };
 
 export type Cancel = {
-  kill?: boolean;
   after_op?: boolean;
+  kill?: boolean;
   reason?: Text;
 };
 
@@ -123,33 +123,33 @@ export type ChangedAuth = {
 };
 
 export type ChangedPolicy = {
-  live_jobs_max?: number;
   archive_after_ms?: number | null;
-  delete_after_ms?: number | null;
-  pool_timeout_ms?: number;
   bury_impossible?: boolean;
-  on_failure_run?: string | null;
+  delete_after_ms?: number | null;
+  live_jobs_max?: number;
   notice?: {
     code: string;
     message: string;
   };
+  on_failure_run?: string | null;
+  pool_timeout_ms?: number;
 };
 
 export type Claim = {
-  worker: Claimer;
-  queues?: QueueName[];
   any_state?: boolean;
+  free?: Free;
   ids?: number[];
   kinds?: string[];
-  resource_groups?: string[];
-  max?: number;
-  prefetch?: number;
-  wait_ms?: number;
-  lease_ms?: number;
-  start?: boolean;
-  free?: Free;
-  named_resources?: NamedResources;
   largest_first?: boolean;
+  lease_ms?: number;
+  max?: number;
+  named_resources?: NamedResources;
+  prefetch?: number;
+  queues?: QueueName[];
+  resource_groups?: string[];
+  start?: boolean;
+  wait_ms?: number;
+  worker: Claimer;
 };
 
 export type ClaimAnswer = {
@@ -163,32 +163,32 @@ export type Claimer = {
 };
 
 export type Cluster = {
-  cluster: string | null;
   id: number;
-  role: "leader" | "follower" | "candidate" | "learner" | "pristine" | "stopped";
-  term: number;
+  applied: number;
+  auth: AuthMode;
+  change: VoterChange | null;
+  clock_problem: string | null;
+  cluster: string | null;
+  committed: number;
+  feature_level: number;
+  feature_level_hold: LevelHold | null;
+  feature_level_known: number;
+  hash: StateHash;
+  insecure: string | null;
   leader: Leader | null;
+  local_users?: string | null;
+  mark: StateHash | null;
+  members: Member[];
+  notes?: SecurityNote[];
+  open: string | null;
+  pool: Pool;
   problem: string | null;
   remarks: string[];
-  local_users?: string | null;
-  notes?: SecurityNote[];
-  applied: number;
-  committed: number;
-  hash: StateHash;
-  mark: StateHash | null;
+  role: "leader" | "follower" | "candidate" | "learner" | "pristine" | "stopped";
   rows?: RowsHash | null;
-  insecure: string | null;
-  tls: Tls | null;
-  auth: AuthMode;
-  open: string | null;
-  feature_level: number;
-  feature_level_known: number;
-  feature_level_hold: LevelHold | null;
   space: "plenty" | "low" | "full" | null;
-  change: VoterChange | null;
-  members: Member[];
-  clock_problem: string | null;
-  pool: Pool;
+  term: number;
+  tls: Tls | null;
   version: string;
 };
 
@@ -206,73 +206,73 @@ export type DelayLimit = {
 };
 
 export type Demand = {
-  queue?: string;
+  jobs?: number;
   limits?: string[];
   needs?: Needs;
-  jobs?: number;
-  work_s?: number;
+  queue?: string;
   resources?: Resources;
+  work_s?: number;
 };
 
 export type DemandList = {
-  demand: Demand[];
   busy_workers?: string[];
+  demand: Demand[];
 };
 
 export type Depends = [number | string, ("success" | "error" | "canceled")[]?];
 
 export type Drain = {
+  by: string | null;
   drained: boolean;
   reason: string | null;
-  by: string | null;
   since: number | null;
 };
 
 export type Edit = {
-  version?: number;
-  queue?: QueueName | null;
   name?: Name | null;
+  args?: unknown;
+  argv?: string[] | null;
+  backoff?: EditBackoff | null;
+  body?: Body | null;
+  comment?: Text | null;
+  cwd?: string | null;
+  delay_ms?: number | null;
+  depends?: Depends[] | null;
+  env?: Record<string, string | null> | null;
+  env_file?: string | null;
   groups?: Name[] | null;
-  resource_group?: Name | null;
-  priority?: Priority | null;
-  unique?: Name | null;
+  keep_output?: boolean | null;
+  kind?: Name | null;
+  lease_ms?: number | null;
   limits?: string[] | null;
+  lost_limit?: number | null;
+  max_fails?: number | null;
+  max_ram_mb?: number | null;
+  meta?: Record<string, unknown> | null;
   needs?: EditNeeds | null;
   needs_override?: NeedsOverride | null;
-  lease_ms?: number | null;
+  no_retry_after_ms?: number | null;
   on_failure?: OnFailure | null;
   on_failure_run?: Text | null;
-  rerun_on_loss?: boolean | null;
-  retries?: number | null;
-  lost_limit?: number | null;
-  backoff?: EditBackoff | null;
-  no_retry_after_ms?: number | null;
-  delay_ms?: number | null;
-  run_at_ms?: number | null;
-  meta?: Record<string, unknown> | null;
-  comment?: Text | null;
-  reason?: Text | null;
-  keep_output?: boolean | null;
   ops?: Op[] | null;
-  kind?: Name | null;
-  args?: unknown;
-  body?: Body | null;
-  depends?: Depends[] | null;
-  argv?: string[] | null;
+  priority?: Priority | null;
+  queue?: QueueName | null;
+  reason?: Text | null;
+  rerun_on_loss?: boolean | null;
+  resource_group?: Name | null;
+  resources?: Record<string, number | null> | null;
+  retries?: number | null;
+  run_as?: string | null;
+  run_at_ms?: number | null;
   shell?: string | null;
-  cwd?: string | null;
-  env?: Record<string, string | null> | null;
+  sleep?: number | null;
+  stderr_file?: string | null;
   stdin_file?: string | null;
   stdout_file?: string | null;
-  stderr_file?: string | null;
-  timeout_s?: number | null;
-  max_ram_mb?: number | null;
-  env_file?: string | null;
-  run_as?: string | null;
-  sleep?: number | null;
   tenant?: Name | null;
-  max_fails?: number | null;
-  resources?: Record<string, number | null> | null;
+  timeout_s?: number | null;
+  unique?: Name | null;
+  version?: number;
 };
 
 export type EditBackoff = {
@@ -282,15 +282,15 @@ export type EditBackoff = {
 
 export type EditNeeds = {
   cores?: number | null;
-  ram_mb?: number | null;
   disk_mb?: number | null;
+  ram_mb?: number | null;
   time_s?: number | null;
 };
 
 export type EditToken = {
   name?: string;
-  roles?: Role[];
   queues?: string[];
+  roles?: Role[];
   run_as?: string | null;
 };
 
@@ -304,43 +304,43 @@ export type Error = {
 
 export type ErrorBody = {
   code: string;
-  message: string;
   details: ErrorDetails;
+  message: string;
 };
 
 export type ErrorDetails = {
-  field?: string;
   id?: number;
   name?: string;
-  status?: Status;
-  owner?: string | null;
-  why?: string;
+  attempt?: number;
   by?: string | number;
+  field?: string;
+  held?: number;
+  leader?: Leader;
+  lease?: number;
+  limit?: number;
+  next?: number | null;
+  nodes?: FullDisk[];
+  oldest?: string | number;
+  op?: number;
+  output_mb?: number;
+  owner?: string | null;
+  peer?: string;
+  problem?: string;
   reason?: string | null;
   since?: number;
-  limit?: number;
-  oldest?: string | number;
-  problem?: string;
-  leader?: Leader;
-  peer?: string;
-  nodes?: FullDisk[];
-  op?: number;
-  attempt?: number;
-  lease?: number;
+  status?: Status;
   total?: number | null;
-  next?: number | null;
-  output_mb?: number;
-  held?: number;
   wait_ms?: number;
+  why?: string;
 };
 
 export type Event = {
+  at: number;
   job?: number;
-  was?: Status;
-  status?: Status;
   schedule?: string;
   slot?: Slot;
-  at: number;
+  status?: Status;
+  was?: Status;
 };
 
 export type Evict = {
@@ -349,27 +349,27 @@ export type Evict = {
 
 export type Evicted = {
   id: string;
-  removed: boolean;
   lost: number[];
+  removed: boolean;
 };
 
 export type FailureGroup = {
+  blocks?: number;
   count: number;
-  status: "buried" | "error";
-  fail_reason: string;
-  exit_code: number | null;
-  signal?: string;
   error_line: string | null;
-  queues: string[];
   example: number;
+  exit_code: number | null;
+  fail_reason: string;
   first_at: number;
   last_at: number;
+  queues: string[];
   select: {
-    status: string;
     filter: string;
+    status: string;
   };
-  blocks?: number;
+  signal?: string;
   signal_number?: number;
+  status: "buried" | "error";
 };
 
 export type Failures = {
@@ -401,8 +401,8 @@ export type Forward = "0" | "1";
 
 export type Free = {
   cores?: number | null;
-  ram_mb?: number | null;
   disk_mb?: number | null;
+  ram_mb?: number | null;
   time_s?: number | null;
 };
 
@@ -413,60 +413,60 @@ export type FullDisk = {
 };
 
 export type Grant = {
-  ok?: boolean;
+  error?: ErrorBody;
   job: GrantedJob;
-  op?: GrantedOp;
   lease?: number;
   lease_ms?: number;
-  error?: ErrorBody;
+  ok?: boolean;
+  op?: GrantedOp;
 };
 
 export type GrantedJob = {
   id: number;
-  queue?: string;
   name: string | null;
-  priority?: number;
-  groups: string[];
-  needs?: Needs;
-  meta: unknown;
   checkpoint: unknown;
-  results: unknown[];
-  keep_output?: boolean;
   environment?: Record<string, string>;
-  resources?: Resources;
-  tenant?: string;
   failures?: number;
+  groups: string[];
+  keep_output?: boolean;
+  meta: unknown;
+  needs?: Needs;
+  priority?: number;
+  queue?: string;
+  resources?: Resources;
+  results: unknown[];
   retries?: number;
   scheduled_at?: number;
+  tenant?: string;
 };
 
 export type GrantedOp = {
+  args?: unknown;
+  attempts: number;
+  body?: Body;
   index: number;
   kind: string;
-  args?: unknown;
-  body?: Body;
-  attempts: number;
 };
 
 export type Group = {
   name: string;
-  total: number;
   counts: GroupCounts;
-  progress: number;
   eta_ms: number | null;
-  started_at: number | null;
   last_finished_at: number | null;
   outcome: Status | null;
+  progress: number;
   settled: boolean;
+  started_at: number | null;
+  total: number;
 };
 
 export type GroupCounts = {
-  waiting: number;
-  running: number;
-  succeeded: number;
+  canceled: number;
   failed: number;
   on_hold: number;
-  canceled: number;
+  running: number;
+  succeeded: number;
+  waiting: number;
 };
 
 export type GroupList = {
@@ -476,22 +476,22 @@ export type GroupList = {
 
 export type Health = {
   level: "ok" | "warning" | "critical";
-  text: string;
-  problems: Problem[];
-  notes?: SecurityNote[];
   members: Member[];
+  notes?: SecurityNote[];
+  problems: Problem[];
+  text: string;
 };
 
 export type History = {
+  at: number[];
+  failed: number[];
+  last_job: number[];
+  oldest_ms: number[];
   since: number | null;
   step_ms: number;
-  at: number[];
   submitted: number[];
   succeeded: number[];
-  failed: number[];
   waiting: number[];
-  oldest_ms: number[];
-  last_job: number[];
 };
 
 export type Init = {
@@ -500,77 +500,77 @@ export type Init = {
 
 export type Job = {
   id?: number;
-  queue?: string;
   name?: string | null;
-  status?: Status;
-  kind?: string;
-  priority?: number;
-  groups?: string[];
-  resource_group?: string | null;
-  unique?: string | null;
-  limits?: string[];
-  needs?: Needs | null;
-  effective_needs?: Needs;
-  needs_override?: NeedsOverride;
-  lease_ms?: number;
-  on_failure?: OnFailure;
-  on_failure_run?: string | null;
-  rerun_on_loss?: boolean;
-  retries?: number;
-  lost_limit?: number;
-  backoff?: Backoff;
-  no_retry_after_ms?: number | null;
-  meta?: Record<string, unknown> | null;
-  comment?: string | null;
-  reasons?: Reason[];
-  submitted_by?: string | null;
-  parent?: number | null;
-  keep_output?: boolean;
-  ops?: JobOp[];
+  archived?: boolean;
   attempts?: number;
-  retries_left?: number;
-  lost?: number;
+  backoff?: Backoff;
+  blocked_by?: Blocker[];
+  buries?: number;
+  changed_at?: number;
+  checkpoint?: unknown;
+  comment?: string | null;
+  effective_needs?: Needs;
+  ended_at?: number | null;
+  error_line?: string | null;
   exit_code?: number | null;
   fail_reason?: string | null;
-  error_line?: string | null;
-  worker?: string | null;
-  received_at?: number;
-  started_at?: number | null;
-  run_started_at?: number | null;
-  run_ms?: number | null;
-  peak_ram_mb?: number | null;
-  ended_at?: number | null;
-  changed_at?: number;
-  archived?: boolean;
-  version?: number;
-  log_serial?: number;
-  log_dropped?: number;
-  progress?: unknown;
-  checkpoint?: unknown;
-  blocked_by?: Blocker[];
-  releases?: number;
-  buries?: number;
-  kicks?: number;
-  held_by?: string[];
-  ready_at?: number | null;
-  similar?: number;
-  missing?: boolean;
-  tenant?: string | null;
-  resources?: Resources;
-  max_fails?: number | null;
-  wait_reasons?: WaitReason[];
-  suspended?: Suspension | null;
   failed_at?: number | null;
-  replaced_by?: number | null;
+  groups?: string[];
+  held_by?: string[];
+  keep_output?: boolean;
+  kicks?: number;
+  kind?: string;
+  lease_ms?: number;
   lease_phase?: LeasePhase | null;
-  signal?: number | null;
+  limits?: string[];
+  log_dropped?: number;
+  log_serial?: number;
+  lost?: number;
+  lost_limit?: number;
+  max_fails?: number | null;
+  meta?: Record<string, unknown> | null;
+  missing?: boolean;
+  needs?: Needs | null;
+  needs_override?: NeedsOverride;
+  no_retry_after_ms?: number | null;
+  on_failure?: OnFailure;
+  on_failure_run?: string | null;
+  ops?: JobOp[];
+  parent?: number | null;
+  peak_ram_mb?: number | null;
+  priority?: number;
   process_started?: boolean | null;
+  progress?: unknown;
+  queue?: string;
+  ready_at?: number | null;
+  reasons?: Reason[];
+  received_at?: number;
+  releases?: number;
+  replaced_by?: number | null;
+  rerun_on_loss?: boolean;
+  resource_group?: string | null;
+  resources?: Resources;
+  retries?: number;
+  retries_left?: number;
+  run_ms?: number | null;
+  run_started_at?: number | null;
+  signal?: number | null;
+  similar?: number;
+  started_at?: number | null;
+  status?: Status;
+  submitted_by?: string | null;
+  suspended?: Suspension | null;
+  tenant?: string | null;
+  unique?: string | null;
+  version?: number;
+  wait_reasons?: WaitReason[];
+  worker?: string | null;
 };
 
 export type JobAnswer = {
-  job: JobBrief;
   changed: boolean;
   dependents?: number[];
+  job: JobBrief;
 };
 
 export type JobBrief = {
@@ -585,28 +585,28 @@ export type JobList = {
 };
 
 export type JobOp = {
-  index: number;
-  kind: string;
   args?: unknown;
+  attempts: number;
   body?: Body;
   depends?: Depends[];
-  priority: number;
-  status: Status;
-  result: unknown;
-  attempts: number;
-  retries_left: number;
-  lost: number;
-  started_at: number | null;
-  exec_at: number | null;
   ended_at: number | null;
-  lease?: number;
-  worker?: string;
-  host?: string | null;
-  pid?: number | null;
+  exec_at: number | null;
   heard_at?: number;
   history: Attempt[];
-  signal?: number | null;
+  host?: string | null;
+  index: number;
+  kind: string;
+  lease?: number;
+  lost: number;
+  pid?: number | null;
+  priority: number;
   process_started?: boolean | null;
+  result: unknown;
+  retries_left: number;
+  signal?: number | null;
+  started_at: number | null;
+  status: Status;
+  worker?: string;
 };
 
 export type Kept = {
@@ -620,66 +620,66 @@ export type Leader = {
 
 export type Learned = {
   ram_mb: number;
-  time_s: number;
   runs: number;
+  time_s: number;
 };
 
 export type LeaseItem = {
-  job: number;
-  lease: number;
-  do: "start" | "touch" | "finish" | "release" | "bury";
-  host?: string;
-  pid?: number;
-  log?: LogEntry[];
-  log_seq?: number;
-  progress?: unknown;
-  checkpoint?: unknown;
-  output?: string | {
-    stdout?: string;
-    stderr?: string;
-  };
-  outcome?: "success" | "failure";
-  result?: unknown;
-  jobs?: Spec[];
   atomic_children?: boolean;
-  remove?: boolean;
-  priority?: Priority;
-  fail_reason?: string;
-  retryable?: boolean;
+  checkpoint?: unknown;
+  cpu_ms?: number;
+  delay_limit?: DelayLimit;
   delay_ms?: number;
+  disk_full?: boolean;
+  do: "start" | "touch" | "finish" | "release" | "bury";
   error?: string;
   exit_code?: number;
-  stdout?: string;
-  stderr?: string;
-  wall_ms?: number;
-  cpu_ms?: number;
+  fail_reason?: string;
+  host?: string;
+  job: number;
+  jobs?: Spec[];
+  lease: number;
+  log?: LogEntry[];
+  log_seq?: number;
+  outcome?: "success" | "failure";
+  output?: string | {
+    stderr?: string;
+    stdout?: string;
+  };
   peak_ram_mb?: number;
-  shell?: string;
-  reason?: string;
-  signal?: number;
+  pid?: number;
+  priority?: Priority;
   process_started?: boolean;
-  disk_full?: boolean;
+  progress?: unknown;
+  reason?: string;
+  remove?: boolean;
+  result?: unknown;
+  retryable?: boolean;
+  shell?: string;
+  signal?: number;
+  stderr?: string;
+  stdout?: string;
+  wall_ms?: number;
   worker_expired?: boolean;
-  delay_limit?: DelayLimit;
 };
 
-export type LeasePhase = "prefetched" | "reserved" | "running" | "canceling";
+export type LeasePhase = "reserved" | "running" | "canceling" | "prefetched";
 
 export type LeaseResult = {
-  ok: boolean;
   cancel?: "none" | "term" | "kill";
-  lease_ms?: number;
   error?: ErrorBody;
+  lease_ms?: number;
+  ok: boolean;
 };
 
 export type Leases = {
-  items?: LeaseItem[];
   claim?: Claim;
+  items?: LeaseItem[];
 };
 
 export type LeasesAnswer = {
-  results: LeaseResult[];
   jobs: Grant[];
+  results: LeaseResult[];
 };
 
 export type LevelHold = {
@@ -690,16 +690,16 @@ export type LevelHold = {
 
 export type Limit = {
   name: string;
-  max: number | null;
-  running: number;
-  rate?: string;
   blocked_until?: number;
+  max: number | null;
+  rate?: string;
+  running: number;
 };
 
 export type LimitDifference = {
   name: string;
-  requested: string;
   actual: string | null;
+  requested: string;
 };
 
 export type LimitList = {
@@ -708,8 +708,8 @@ export type LimitList = {
 
 export type Log = {
   log: LogLine[];
-  log_serial: number;
   log_dropped: number;
+  log_serial: number;
 };
 
 export type LogEntry = {
@@ -722,24 +722,24 @@ export type LogIn = {
 };
 
 export type LogLine = {
-  serial: number;
-  op: number;
-  at: number;
   type: string;
+  at: number;
+  op: number;
+  serial: number;
   text: string;
 };
 
 export type Member = {
   id: number;
   api: string;
-  peer: string;
-  role: "voter" | "learner";
-  reachable: boolean | null;
   applied: number | null;
-  lag: number | null;
+  clock_ahead_ms: number | null;
   disk_free_mb: number | null;
   disk_low_mb: number | null;
-  clock_ahead_ms: number | null;
+  lag: number | null;
+  peer: string;
+  reachable: boolean | null;
+  role: "voter" | "learner";
 };
 
 export type MemberAnswer = {
@@ -747,7 +747,7 @@ export type MemberAnswer = {
   output_left?: string;
 };
 
-export type Missed = "once" | "skip";
+export type Missed = "skip" | "once";
 
 export type Name = string;
 
@@ -755,17 +755,17 @@ export type NamedResources = Record<string, boolean | number | number[]>;
 
 export type Needs = {
   cores?: number;
-  ram_mb?: number;
   disk_mb?: number;
+  ram_mb?: number;
   time_s?: number;
 };
 
 export type NeedsOverride = 0 | 1 | 2;
 
 export type NewMember = {
-  peer: string;
   id?: number;
   api?: string;
+  peer: string;
   promote?: boolean;
   replaces?: number;
 };
@@ -773,13 +773,13 @@ export type NewMember = {
 export type NewToken = {
   id: TokenId;
   name: string;
-  user?: string | null;
-  roles: Role[];
+  expires_at?: number | null;
   queues?: string[];
-  speaks_for_others?: boolean;
+  roles: Role[];
   run_as?: string | null;
   sha256: string;
-  expires_at?: number | null;
+  speaks_for_others?: boolean;
+  user?: string | null;
 };
 
 export type News = {
@@ -794,67 +794,67 @@ export type OnConflict = "keep" | "retry_failed" | "skip_succeeded" | "add_if_fa
 export type OnFailure = "bury" | "error";
 
 export type Op = {
-  kind?: Name;
   args?: unknown;
-  body?: Body;
-  priority?: Priority;
-  depends?: Depends[];
   argv?: string[];
-  shell?: string;
+  body?: Body;
   cwd?: string;
+  depends?: Depends[];
   env?: Record<string, string>;
+  env_file?: string;
+  kind?: Name;
+  max_ram_mb?: number;
+  priority?: Priority;
+  run_as?: string;
+  seconds?: number;
+  shell?: string;
+  sleep?: number;
+  stderr_file?: string;
   stdin_file?: string;
   stdout_file?: string;
-  stderr_file?: string;
   timeout_s?: number;
-  max_ram_mb?: number;
-  env_file?: string;
-  run_as?: string;
-  sleep?: number;
-  seconds?: number;
 };
 
 export type Output = {
-  op: number;
   attempt: number;
-  lease?: number;
   complete: boolean;
-  stdout: string | null;
-  stderr: string | null;
-  stdout_bytes?: number;
-  stderr_bytes?: number;
-  ram_mb?: number;
   exit_code: number | null;
+  lease?: number;
+  op: number;
+  ram_mb?: number;
+  stderr: string | null;
+  stderr_bytes?: number;
+  stdout: string | null;
+  stdout_bytes?: number;
 };
 
 export type Overlap = "allow" | "skip";
 
 export type Policy = {
-  live_jobs_max?: number;
   archive_after_ms?: number | null;
-  delete_after_ms?: number | null;
-  pool_timeout_ms?: number;
   bury_impossible?: boolean;
+  delete_after_ms?: number | null;
+  live_jobs_max?: number;
   on_failure_run?: string | null;
+  pool_timeout_ms?: number;
 };
 
 export type Pool = {
   active: boolean;
-  size: number;
   queues: string[];
-  timeout_ms: number;
   running: number;
+  size: number;
+  timeout_ms: number;
 };
 
 export type Priority = number | string;
 
 export type Problem = {
-  level: "warning" | "critical";
   code: string;
-  text: string;
+  job?: number;
+  level: "warning" | "critical";
   node?: number;
   queue?: string;
-  job?: number;
+  text: string;
 };
 
 export type PromotedMember = {
@@ -864,42 +864,42 @@ export type PromotedMember = {
 
 export type Queue = {
   name: string;
-  paused: boolean;
-  until?: number;
-  counts: Counts;
   aside?: number;
-  totals: Totals;
-  waiting_since?: number;
+  counts: Counts;
   ended_per_hour?: number;
   fair?: boolean;
+  paused: boolean;
+  totals: Totals;
+  until?: number;
+  waiting_since?: number;
 };
 
 export type QueueList = {
-  paused: boolean;
-  until?: number;
-  queues: Queue[];
   other_totals?: Totals;
+  paused: boolean;
+  queues: Queue[];
+  until?: number;
 };
 
 export type QueueName = string;
 
 export type QueuePause = {
   name: string;
-  until?: number;
-  paused: boolean;
   fair?: boolean;
+  paused: boolean;
+  until?: number;
 };
 
 export type Ready = {
-  ready: boolean;
   leader: number | null;
   problem: string | null;
+  ready: boolean;
 };
 
 export type Reason = {
+  at_ms: number;
   source: string;
   text: string;
-  at_ms: number;
 };
 
 export type Recover = {
@@ -909,15 +909,15 @@ export type Recover = {
 
 export type Recovered = {
   cluster: string;
-  node: number;
+  former_members: FormerMember[];
   index: number;
   last_job: number;
   last_lease: number;
-  leases_ended: number;
-  paused: boolean;
-  led: boolean;
   last_write_at: number;
-  former_members: FormerMember[];
+  leases_ended: number;
+  led: boolean;
+  node: number;
+  paused: boolean;
 };
 
 export type Refusal = {
@@ -928,11 +928,11 @@ export type Refusal = {
 
 export type RefusedRequests = {
   request: {
-    user: string;
-    token?: TokenId;
     method: string;
     path: string;
     reason: string;
+    token?: TokenId;
+    user: string;
   };
   times: {
     count: number;
@@ -942,8 +942,8 @@ export type RefusedRequests = {
 
 export type RemovedMember = {
   id: number;
-  removed: boolean;
   output_left?: string;
+  removed: boolean;
 };
 
 export type RemovedSchedule = {
@@ -965,10 +965,10 @@ export type RerunJobs = {
 };
 
 export type RerunResult = {
-  of: number;
-  ok: boolean;
   id?: number;
   error?: ErrorBody;
+  of: number;
+  ok: boolean;
 };
 
 export type RerunResults = {
@@ -978,14 +978,14 @@ export type RerunResults = {
 export type Resources = Record<string, number>;
 
 export type Restored = {
+  backup: Backup;
   cluster: string;
   index: number;
   last_job: number;
   last_lease: number;
   leases_ended: number;
-  paused: boolean;
   led: boolean;
-  backup: Backup;
+  paused: boolean;
 };
 
 export type RevokeToken = {
@@ -1015,36 +1015,36 @@ export type RunAnswer = {
 
 export type Schedule = {
   name: string;
+  created_at: number;
+  created_by: string;
   cron?: string;
-  time_zone?: string;
+  defined_at: number;
   every_ms?: number;
-  missed: Missed;
-  overlap: Overlap;
-  paused: boolean;
-  next_at: number | null;
-  next?: number[];
   last: Slot | null;
   last_job: number | null;
-  submitted: number;
-  skipped: number;
-  created_by: string;
-  created_at: number;
-  defined_at: number;
-  version: number;
+  missed: Missed;
+  next?: number[];
+  next_at: number | null;
   notes?: string[];
+  overlap: Overlap;
+  paused: boolean;
   recent_jobs?: number[];
+  skipped: number;
   spec?: Spec;
+  submitted: number;
+  time_zone?: string;
+  version: number;
 };
 
 export type ScheduleEntry = {
   cron?: string;
-  time_zone?: Name;
   every_ms?: number;
+  if_absent?: boolean;
   missed?: Missed;
   overlap?: Overlap;
   paused?: boolean;
-  if_absent?: boolean;
   spec: Spec;
+  time_zone?: Name;
 };
 
 export type ScheduleList = {
@@ -1057,17 +1057,17 @@ export type SecurityNote = {
 };
 
 export type Selection = {
-  ids?: string | number | (number | string)[];
-  status?: string | Status[];
-  queue?: string;
-  group?: string;
   name?: string;
-  worker?: string;
+  archived?: boolean;
+  filter?: string;
+  group?: string;
+  ids?: string | number | (number | string)[];
+  queue?: string;
+  status?: string | Status[];
+  unclaimed?: boolean;
   unique?: string;
   words?: string;
-  filter?: string;
-  archived?: boolean;
-  unclaimed?: boolean;
+  worker?: string;
 };
 
 export type Session = {
@@ -1085,15 +1085,15 @@ export type SetDrain = {
 };
 
 export type SetLimit = {
+  delay_ms?: number;
   max?: number | null;
   rate?: string | null;
-  delay_ms?: number;
 };
 
 export type SetPool = {
   active?: boolean;
-  size?: number;
   queues?: QueueName[];
+  size?: number;
 };
 
 export type SetPriority = {
@@ -1101,17 +1101,17 @@ export type SetPriority = {
 };
 
 export type SetQueue = {
-  paused?: boolean;
-  for_ms?: number;
   fair?: boolean;
+  for_ms?: number;
+  paused?: boolean;
 };
 
 export type Slot = {
+  error?: ErrorBody;
+  job?: number;
+  outcome: "submitted" | "existed" | "overlapped" | "missed" | "refused";
   slot_at: number;
   taken_at: number;
-  outcome: "submitted" | "existed" | "overlapped" | "missed" | "refused";
-  job?: number;
-  error?: ErrorBody;
 };
 
 export type SnapshotAnswer = {
@@ -1119,53 +1119,53 @@ export type SnapshotAnswer = {
 };
 
 export type Spec = {
-  queue?: QueueName;
   name?: Name;
+  args?: unknown;
+  argv?: string[];
+  as?: Name;
+  backoff?: Backoff;
+  body?: Body;
+  comment?: Text;
+  cwd?: string;
+  delay_ms?: number;
+  depends?: Depends[];
+  env?: Record<string, string>;
+  env_file?: string;
+  environment?: Record<string, string>;
   groups?: Name[];
-  resource_group?: Name;
-  priority?: Priority;
-  unique?: Name;
-  unique_until?: "start" | "end";
+  keep_output?: boolean;
+  kind?: Name;
+  lease_ms?: number;
   limits?: string[];
+  lost_limit?: number;
+  max_fails?: number;
+  max_ram_mb?: number;
+  meta?: Record<string, unknown>;
   needs?: Needs;
   needs_override?: NeedsOverride;
-  lease_ms?: number;
+  no_retry_after_ms?: number;
+  on_conflict?: OnConflict;
   on_failure?: OnFailure;
   on_failure_run?: Text;
-  rerun_on_loss?: boolean;
-  retries?: number;
-  lost_limit?: number;
-  backoff?: Backoff;
-  no_retry_after_ms?: number;
-  delay_ms?: number;
-  run_at_ms?: number;
-  meta?: Record<string, unknown>;
-  comment?: Text;
-  reason?: Text;
-  keep_output?: boolean;
-  environment?: Record<string, string>;
-  as?: Name;
   ops?: Op[];
-  kind?: Name;
-  args?: unknown;
-  body?: Body;
-  depends?: Depends[];
-  argv?: string[];
+  priority?: Priority;
+  queue?: QueueName;
+  reason?: Text;
+  rerun_on_loss?: boolean;
+  resource_group?: Name;
+  resources?: Resources;
+  retries?: number;
+  run_as?: string;
+  run_at_ms?: number;
   shell?: string;
-  cwd?: string;
-  env?: Record<string, string>;
+  sleep?: number;
+  stderr_file?: string;
   stdin_file?: string;
   stdout_file?: string;
-  stderr_file?: string;
-  timeout_s?: number;
-  max_ram_mb?: number;
-  env_file?: string;
-  run_as?: string;
-  sleep?: number;
-  on_conflict?: OnConflict;
   tenant?: Name;
-  max_fails?: number;
-  resources?: Resources;
+  timeout_s?: number;
+  unique?: Name;
+  unique_until?: "start" | "end";
 };
 
 export type StateHash = {
@@ -1174,26 +1174,26 @@ export type StateHash = {
 };
 
 export type Stats = {
-  live: Counts;
-  live_jobs: number;
   aside?: number;
   ended: number;
-  totals: {
-    submitted: number;
-    success: number;
-    error: number;
-    canceled: number;
-    archived: number;
-    leases: number;
-  };
-  rates: {
-    submitted_per_s: number;
-    ended_per_s: number;
-  };
   etc_ms: number | null;
   learned: Record<string, Learned>;
-  workers: number;
+  live: Counts;
+  live_jobs: number;
   pool_running: number;
+  rates: {
+    ended_per_s: number;
+    submitted_per_s: number;
+  };
+  totals: {
+    archived: number;
+    canceled: number;
+    error: number;
+    leases: number;
+    submitted: number;
+    success: number;
+  };
+  workers: number;
 };
 
 export type Status = "queued" | "delayed" | "blocked" | "buried" | "reserved" | "running" | "canceling" | "success" | "error" | "canceled";
@@ -1201,8 +1201,8 @@ export type Status = "queued" | "delayed" | "blocked" | "buried" | "reserved" | 
 export type Submission = Spec | Batch;
 
 export type SubmitAnswer = {
-  results: SubmitResult[];
   error?: ErrorBody;
+  results: SubmitResult[];
 };
 
 export type SubmitRefusal = {
@@ -1211,13 +1211,13 @@ export type SubmitRefusal = {
 };
 
 export type SubmitResult = {
-  ok: boolean;
   id?: number;
-  existed?: boolean;
   differs?: string[];
   error?: ErrorBody;
-  outcome?: "created" | "existing" | "retried" | "replaced";
+  existed?: boolean;
   limit_differences?: LimitDifference[];
+  ok: boolean;
+  outcome?: "created" | "existing" | "retried" | "replaced";
 };
 
 export type Suspension = "failed" | "on_hold" | "unschedulable";
@@ -1226,10 +1226,10 @@ export type Text = string;
 
 export type Tls = {
   api: TlsPort;
-  peer: TlsPort;
   certificates_end_at: Record<string, number>;
   certificates_end_soon?: string[];
   host_without_certificate?: string | null;
+  peer: TlsPort;
   reload_failed: boolean;
 };
 
@@ -1241,16 +1241,16 @@ export type TlsPort = {
 export type Token = {
   id: TokenId;
   name: string;
-  user: string;
-  roles: Role[];
-  queues: string[];
-  speaks_for_others: boolean;
-  run_as?: string;
   created_at: number;
   created_by: string;
   expires_at: number | null;
-  revoked_at: number | null;
   last_used_at: number | null;
+  queues: string[];
+  revoked_at: number | null;
+  roles: Role[];
+  run_as?: string;
+  speaks_for_others: boolean;
+  user: string;
 };
 
 export type TokenId = string;
@@ -1264,27 +1264,27 @@ export type TokenRef = {
 };
 
 export type TokenUser = {
+  expires_at: number | null;
+  queues?: string[];
+  roles: Role[];
   token: TokenId;
   user: string;
-  roles: Role[];
-  queues?: string[];
-  expires_at: number | null;
 };
 
 export type Totals = {
-  success: number;
-  error: number;
   canceled: number;
+  error: number;
+  success: number;
 };
 
 export type Transfer = {
-  to?: number;
   now?: boolean;
+  to?: number;
 };
 
 export type Transferred = {
-  leader: number;
   interrupted: number[];
+  leader: number;
 };
 
 export type Unchanged = {
@@ -1292,19 +1292,19 @@ export type Unchanged = {
 };
 
 export type Unhealthy = {
-  jobs: number;
-  job: number;
-  reason: string;
   error: string | null;
+  job: number;
+  jobs: number;
+  reason: string;
   since: number;
 };
 
 export type Verb = {
-  verb: BulkVerb;
-  kill?: boolean;
   after_op?: boolean;
-  reason?: Text;
+  kill?: boolean;
   priority?: Priority;
+  reason?: Text;
+  verb: BulkVerb;
 };
 
 export type VoterChange = {
@@ -1316,66 +1316,66 @@ export type VoterChange = {
 export type WaitAnswer = News | Unchanged;
 
 export type WaitReason = {
+  ahead?: number;
   code: string;
-  message: string;
-  worker?: string;
-  until?: number | null;
-  job?: number;
   group?: string;
+  job?: number;
   limit?: string;
   max?: number;
+  max_fails?: number;
+  message: string;
   rate?: string | null;
-  ahead?: number;
-  tenant?: string | null;
+  resource?: string;
   resources?: string[];
   slots?: number;
-  resource?: string;
-  max_fails?: number;
   status?: string;
+  tenant?: string | null;
+  until?: number | null;
+  worker?: string;
 };
 
 export type Why = {
   id: number;
-  status: Status;
-  why: string[];
   blocked_by: Blocker[];
-  version: number;
-  ready_at: number | null;
   explanation?: string[];
-  wait_reasons?: WaitReason[];
+  ready_at: number | null;
   root_causes?: RootCause[];
+  status: Status;
+  version: number;
+  wait_reasons?: WaitReason[];
+  why: string[];
 };
 
 export type Worker = {
   id: string;
-  kind?: string;
-  host?: string;
-  pid?: number;
-  version?: string;
-  slots?: number;
-  resources: Free | null;
-  metadata?: Record<string, unknown>;
-  last_seen_at: number;
+  type?: "pool" | "remote";
   expires_in_ms: number | null;
   held: number;
-  trouble?: string;
-  type?: "pool" | "remote";
-  paused?: boolean;
+  host?: string;
+  kind?: string;
+  last_seen_at: number;
+  metadata?: Record<string, unknown>;
   named_resources?: NamedResources;
+  paused?: boolean;
+  pid?: number;
+  resources: Free | null;
+  slots?: number;
+  trouble?: string;
   unhealthy?: Unhealthy | null;
+  version?: string;
 };
 
 export type WorkerEntry = {
-  kind?: string;
   host?: string;
-  pid?: number;
-  version?: string;
-  slots?: number;
-  resources?: Free;
-  metadata?: Record<string, unknown>;
-  ttl_ms?: number;
   instance?: string | number;
+  kind?: string;
+  metadata?: Record<string, unknown>;
   named_resources?: NamedResources;
+  pid?: number;
+  resources?: Free;
+  slots?: number;
+  ttl_ms?: number;
+  version?: string;
 };
 
 export type WorkerList = {
