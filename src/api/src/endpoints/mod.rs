@@ -60,6 +60,8 @@ pub struct Route {
     pub path: &'static str,
     pub permission: Permission,
     pub has_query: bool,
+    /// False if the operation has no body, or if an empty body means `{}`.
+    pub requires_body: bool,
 }
 
 /// The HTTP methods that the API uses.
@@ -131,6 +133,7 @@ macro_rules! endpoints {
                     path: concat!($prefix, $path),
                     permission: endpoints!(@permission $permission),
                     has_query: endpoints!(@is_present $($query)?),
+                    requires_body: endpoints!(@is_present $($body)?),
                 };
                 type PathParameter = endpoints!(@or_unit $($parameter)?);
                 type Query = endpoints!(@or_unit $($query)?);

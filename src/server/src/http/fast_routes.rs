@@ -3,12 +3,14 @@
 use raftq_api::endpoints::{self, Endpoint, Route};
 
 use super::{
-    error::ApiError,
     handlers::{
         jobs::submit,
         workers::{claim, leases},
     },
-    request::{ApiRequest, response::JsonResponse},
+    request::{
+        ApiRequest,
+        response::{JsonResponse, JsonResult},
+    },
 };
 
 /// The most frequent calls.
@@ -30,11 +32,16 @@ impl FastRoute {
         }
     }
 
-    pub async fn handle(self, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    pub async fn handle(self, call: ApiRequest) -> JsonResult<()> {
         match self {
-            Self::Submit => submit::submit(call).await,
-            Self::Claim => claim::claim(call).await,
-            Self::Leases => leases::leases(call).await,
+            Self::Submit => submit::submit(call).await.map(untyped::<endpoints::SubmitJobs>),
+            Self::Claim => claim::claim(call).await.map(untyped::<endpoints::Claim>),
+            Self::Leases => leases::leases(call).await.map(untyped::<endpoints::UpdateLeases>),
         }
     }
+}
+
+/// Accepts only the response type that the table declares for `E`.
+fn untyped<E: Endpoint>(response: JsonResponse<E::Response>) -> JsonResponse<()> {
+    response.untyped()
 }

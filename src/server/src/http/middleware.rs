@@ -105,7 +105,7 @@ impl Middleware {
             }));
         };
         let route = fast_route.route();
-        request.extensions_mut().insert(route.permission);
+        request.extensions_mut().insert(route);
         let answer = ApiRequest::read(request, self.http).and_then(move |call| fast_route.handle(call));
         Either::Right(panic_to_response(route.path, answer).map(|answered| match answered {
             Ok(reply) => reply.into_parts(),

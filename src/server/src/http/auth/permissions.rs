@@ -8,10 +8,14 @@ use axum::{
     middleware::from_fn,
     routing::{MethodFilter, MethodRouter, on},
 };
-use raftq_api::endpoints::{Method, Permission, Route};
+use raftq_api::endpoints::{Endpoint, Method, Permission, Route};
 use raftq_types::access::Role;
 
-use crate::http::{HttpState, auth::audit, request::params};
+use crate::http::{
+    HttpState,
+    auth::audit,
+    request::{params, signature::Handles},
+};
 
 type State = Arc<HttpState>;
 
@@ -23,19 +27,24 @@ pub struct GuardedRouter {
 }
 
 impl GuardedRouter {
-    /// Adds a route. Writes that need an operator or an administrator are audited.
-    pub fn route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
-        self.add(route, check_query(route, guard(route, on(filter(route.method), handler))))
+    /// Adds the handler of an endpoint. Writes that need an operator or an administrator are audited.
+    pub fn route<E: Endpoint, T: 'static>(self, handler: impl Handler<T, State> + Handles<E, T>) -> Self {
+        self.unchecked_route(E::ROUTE, handler)
     }
 
     /// Adds a route that is audited although it needs neither an operator nor an administrator.
-    pub fn audited_route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
-        self.add(route, check_query(route, audited(guard(route, on(filter(route.method), handler)))))
+    pub fn audited_route<E: Endpoint, T: 'static>(self, handler: impl Handler<T, State> + Handles<E, T>) -> Self {
+        self.add(E::ROUTE, check_query(E::ROUTE, audited(guard(E::ROUTE, handler))))
     }
 
-    /// Adds a route that ignores query parameters, because browsers and probes may add their own.
+    /// Like [`Self::route`], but does not check the handler's signature.
+    pub fn unchecked_route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
+        self.add(route, check_query(route, guard(route, handler)))
+    }
+
+    /// Adds an unchecked route that ignores query parameters, because browsers and probes may add their own.
     pub fn lenient_route<T: 'static>(self, route: Route, handler: impl Handler<T, State>) -> Self {
-        self.add(route, guard(route, on(filter(route.method), handler)))
+        self.add(route, guard(route, handler))
     }
 
     #[cfg(test)]
@@ -63,9 +72,9 @@ fn filter(method: Method) -> MethodFilter {
     }
 }
 
-/// Attaches the route's permission to each request, for `ApiRequest` to check.
-fn guard(route: Route, handler: MethodRouter<State>) -> MethodRouter<State> {
-    let guarded = handler.layer(Extension(route.permission));
+/// Attaches the route to each request, so that `ApiRequest` can check the permission.
+fn guard<T: 'static>(route: Route, handler: impl Handler<T, State>) -> MethodRouter<State> {
+    let guarded = on(filter(route.method), handler).layer(Extension(route));
     match route.permission {
         Permission::Action(action) if matches!(action.requirement().role, Role::Operate | Role::Admin) => {
             audited(guarded)

@@ -1,8 +1,10 @@
 //! An API request as handlers see it. A handler uses the request either to propose a command or to read the state.
 
+pub mod body;
 pub mod headers;
 pub mod params;
 pub mod response;
+pub mod signature;
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -13,7 +15,7 @@ use axum::{
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use raftq_api::ErrorBody;
+use raftq_api::{ErrorBody, endpoints::Route};
 use raftq_common::encoding;
 use raftq_raft::{CommittedResponse, LeaderInfo, ProposeError, StateView};
 use raftq_types::{
@@ -229,9 +231,9 @@ impl ApiRequest {
         let caller: DisconnectWatcher = parts.extensions.remove().unwrap_or_default();
         let author: Option<Arc<Actor>> = parts.extensions.remove();
         let takes_bytes = parts.extensions.remove::<RawBodyMarker>().is_some();
-        // Every route declares a required permission. If the declaration is missing, only administrators can use the
-        // route.
-        let need = parts.extensions.remove().unwrap_or(Permission::Action(AccessAction::AdministerAll));
+        // The router attaches the route to every request. If it is missing, only administrators are admitted.
+        let route = parts.extensions.get::<Route>();
+        let need = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
         async move {
             let mut context = context?;
             context.take_cookie(&headers, http.cluster_id());

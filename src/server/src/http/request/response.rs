@@ -1,5 +1,7 @@
 //! A JSON response and the log index that the response reflects.
 
+use std::marker::PhantomData;
+
 use axum::{
     body::Body,
     http::{HeaderValue, StatusCode, header},
@@ -7,13 +9,19 @@ use axum::{
 };
 use serde::Serialize;
 
-/// A handler's response, encoded once into a single buffer.
+use crate::http::error::ApiError;
+
+/// The result of a handler whose response body is a `T`.
+pub type JsonResult<T> = Result<JsonResponse<T>, ApiError>;
+
+/// A handler's response, encoded once into a single buffer. Clients can decode it as a `T`.
 #[derive(Debug)]
-pub struct JsonResponse {
+pub struct JsonResponse<T> {
     status: StatusCode,
     /// The log index that the response reflects.
     index: Option<u64>,
     body: Vec<u8>,
+    body_type: PhantomData<fn() -> T>,
 }
 
 /// The log index that a router response reflects. The middleware writes the index to `raftq-index`.
@@ -23,11 +31,20 @@ pub struct ResponseIndex(pub u64);
 /// The initial buffer capacity. A small response fits without reallocation.
 const BODY_BYTES: usize = 256;
 
-impl JsonResponse {
-    pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
+impl<T> JsonResponse<T> {
+    pub fn json(value: &T) -> Self
+    where
+        T: Serialize,
+    {
+        Self::equivalent(value)
+    }
+
+    /// Encodes a value of another type whose JSON is a valid `T`, such as a job that borrows from the state. The
+    /// compiler cannot check that.
+    pub fn equivalent(value: &impl Serialize) -> Self {
         let mut body = Vec::with_capacity(BODY_BYTES);
         serde_json::to_writer(&mut body, value).expect("API types have string keys, and writing to memory succeeds");
-        Self { status: StatusCode::OK, index: None, body }
+        Self { status: StatusCode::OK, index: None, body, body_type: PhantomData }
     }
 
     pub fn at_index(mut self, index: u64) -> Self {
@@ -44,6 +61,11 @@ impl JsonResponse {
         self
     }
 
+    /// Forgets the type of the body, so that responses of different types can share a code path.
+    pub fn untyped(self) -> JsonResponse<()> {
+        JsonResponse { status: self.status, index: self.index, body: self.body, body_type: PhantomData }
+    }
+
     /// Returns the response and the log index that the response reflects.
     pub fn into_parts(self) -> (Response, Option<u64>) {
         let mut response = Response::new(Body::from(self.body));
@@ -53,7 +75,7 @@ impl JsonResponse {
     }
 }
 
-impl IntoResponse for JsonResponse {
+impl<T> IntoResponse for JsonResponse<T> {
     fn into_response(self) -> Response {
         let (mut response, index) = self.into_parts();
         if let Some(index) = index {

@@ -10,24 +10,24 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::TryStreamExt;
-use raftq_api::{BackupView, ConfirmBackupResponse, Nothing, RestoreResponse, endpoints::RestoreQuery};
-use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
-use raftq_types::{
-    access::permissions::AccessAction,
-    ids::{JobId, WallMs},
+use raftq_api::{
+    BackupView, ConfirmBackupResponse, Nothing, RestoreResponse,
+    endpoints::{Endpoint, Restore, RestoreQuery},
 };
+use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
+use raftq_types::ids::{JobId, WallMs};
 use tokio::time::Instant;
 
 use super::cluster::membership_error;
 use crate::http::{
     HttpState,
-    auth::{Permission, audit::Actor},
+    auth::audit::Actor,
     error::ApiError,
     request::{
         ApiRequest, OCTET_STREAM as MEDIA_TYPE, check_encoding,
         headers::RequestOptions,
         params::QueryParams,
-        response::{JsonResponse, ResponseIndex},
+        response::{JsonResponse, JsonResult, ResponseIndex},
     },
 };
 
@@ -53,7 +53,7 @@ pub async fn backup(call: ApiRequest) -> Result<Response, ApiError> {
 }
 
 /// Records on this node that the client has a complete backup.
-pub async fn confirm(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn confirm(call: ApiRequest) -> JsonResult<ConfirmBackupResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let confirmed_at = WallMs(call.http.node.confirm_backup().await);
     Ok(JsonResponse::json(&ConfirmBackupResponse { confirmed_at }))
@@ -74,15 +74,15 @@ fn backup_error(call: &ApiRequest, error: BackupError) -> ApiError {
 /// sending would miss the response. The handler admits the request directly, because [`ApiRequest::read`] would buffer
 /// the entire backup in memory.
 pub async fn restore(
-    QueryParams(params): QueryParams<RestoreQuery>,
     State(http): State<Arc<HttpState>>,
+    QueryParams(params): QueryParams<RestoreQuery>,
     request: Request,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<RestoreResponse> {
     let (mut parts, body) = request.into_parts();
     let mut context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers)?;
     let caller = parts.extensions.remove().unwrap_or_default();
     let author: Option<Arc<Actor>> = parts.extensions.remove();
-    let who = http.admit(&mut context, &caller, Permission::Action(AccessAction::AdministerAll)).await?;
+    let who = http.admit(&mut context, &caller, Restore::ROUTE.permission).await?;
     if let Some(author) = author {
         author.set(&who, &context, &caller);
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    AddMember, AddMemberResponse, ErrorBody, InitCluster, InitClusterResponse, Nothing, PromoteMemberResponse,
-    RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
+    AddMember, AddMemberResponse, ClusterStatus, ErrorBody, InitCluster, InitClusterResponse, Nothing,
+    PromoteMemberResponse, RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
 };
 use raftq_raft::{Consistency, InsecurePolicy, MembershipError};
 use raftq_types::access::Role;
@@ -13,7 +13,12 @@ use tokio::time::Instant;
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, SETTINGS_POLL, params::MemberPath, response::JsonResponse},
+        request::{
+            ApiRequest, SETTINGS_POLL,
+            body::WithBody,
+            params::MemberPath,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::{
         cluster::{self, public_status::redact_status},
@@ -24,7 +29,7 @@ use crate::{
 
 /// Returns this node's local view. A linearizable read would fail in an unhealthy cluster, which must still be able to
 /// report status.
-pub async fn status(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let sight = call.read_scope();
     let seen = query_state(&view, |state| (pool_view(state, sight.as_ref()), state.access().mode));
@@ -38,8 +43,8 @@ pub async fn status(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 /// Initializes the cluster. Responds once the initial settings are applied, so that the client can change the pool
 /// immediately afterward. Without a leader the settings never arrive, but the cluster is still initialized and
 /// `/readyz` shows the progress.
-pub async fn init(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let InitCluster { insecure } = call.decode_or_empty().await?;
+pub async fn init(WithBody(call, request): WithBody<InitCluster>) -> JsonResult<InitClusterResponse> {
+    let InitCluster { insecure } = request;
     let if_open = if insecure { InsecurePolicy::Allow } else { InsecurePolicy::Reject };
     let cluster = check_membership_result(&call, call.http.node.bootstrap(if_open).await).await?;
     let until = call.context.deadline;
@@ -50,8 +55,7 @@ pub async fn init(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 }
 
 /// Adds the pristine node at `peer`, and optionally promotes the node or replaces another member with it.
-pub async fn add(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: AddMember = call.decode().await?;
+pub async fn add(WithBody(call, request): WithBody<AddMember>) -> JsonResult<AddMemberResponse> {
     request.check()?;
     let (node, deadline) = (&call.http.node, call.context.deadline);
     let (id, output_left) = match request.replaces {
@@ -66,7 +70,7 @@ pub async fn add(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&AddMemberResponse { id, output_left }))
 }
 
-pub async fn promote(MemberPath(id): MemberPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn promote(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<PromoteMemberResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     check_membership_result(&call, call.http.node.promote_learner(id, call.context.deadline).await).await?;
     Ok(JsonResponse::json(&PromoteMemberResponse { id, role: "voter".to_owned() }))
@@ -74,7 +78,7 @@ pub async fn promote(MemberPath(id): MemberPath, call: ApiRequest) -> Result<Jso
 
 /// Removes a member. If the member is the leader, it first transfers leadership, and running jobs get time to finish as
 /// in any transfer.
-pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<RemoveMemberResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let (node, pool) = (&call.http.node, &call.http.pool);
     let goes = id == node.id() && node.leader_term().is_some();
@@ -91,8 +95,7 @@ pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> Result<Json
 }
 
 /// Transfers leadership. Running jobs can finish first, within the request's remaining time.
-pub async fn transfer(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: Transfer = call.decode_or_empty().await?;
+pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult<TransferResponse> {
     let (node, pool) = (&call.http.node, &call.http.pool);
     let interrupted = match node.leader_term() {
         Some(_) if request.to != Some(node.id()) => pool.drain(job_drain_timeout(&call, request.now)).await,
@@ -110,7 +113,7 @@ fn job_drain_timeout(call: &ApiRequest, now: bool) -> Duration {
 }
 
 /// Takes a snapshot on the node that receives the request. Snapshots are local to each node.
-pub async fn snapshot(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn snapshot(call: ApiRequest) -> JsonResult<SnapshotResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let index = check_membership_result(&call, call.http.node.snapshot_now(call.context.deadline).await).await?;
     Ok(JsonResponse::json(&SnapshotResponse { index }))

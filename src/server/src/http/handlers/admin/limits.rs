@@ -8,14 +8,16 @@ use raftq_raft::Consistency;
 use raftq_types::command::{Command, LimitChange};
 
 use crate::{
-    http::{
-        error::ApiError,
-        request::{ApiRequest, params::NamePath, response::JsonResponse},
+    http::request::{
+        ApiRequest,
+        body::WithBody,
+        params::NamePath,
+        response::{JsonResponse, JsonResult},
     },
     views::jobs::read::query_state,
 };
 
-pub async fn limits(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn limits(call: ApiRequest) -> JsonResult<LimitListResponse> {
     let view = call.view().await?;
     let seen = query_state(&view, |state| {
         let limits = state.limits().into_iter();
@@ -25,14 +27,16 @@ pub async fn limits(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 }
 
 /// An unknown group is unlimited and has nothing running.
-pub async fn limit(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn limit(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<LimitGroupView> {
     let view = call.view().await?;
     let seen = query_state(&view, |state| limit_view(name.as_str().into(), &state.limit(&name)));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn set_limit(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: EditLimitRequest = call.decode().await?;
+pub async fn set_limit(
+    NamePath(name): NamePath,
+    WithBody(call, request): WithBody<EditLimitRequest>,
+) -> JsonResult<LimitGroupView> {
     let max = request.max;
     let command = request.into_command(name.as_str().into())?;
     let change = match &command {

@@ -11,7 +11,11 @@ use raftq_types::{
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, response::JsonResponse},
+        request::{
+            ApiRequest,
+            body::WithBody,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::jobs::read::query_state,
 };
@@ -32,14 +36,13 @@ struct Notice {
     message: &'static str,
 }
 
-pub async fn policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn policy(call: ApiRequest) -> JsonResult<PolicyView> {
     let view = call.view().await?;
     let seen = query_state(&view, PolicyView::new);
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn set_policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let mut request: PolicyRequest = call.decode().await?;
+pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<PolicyResponse> {
     call.wait_for_initial_settings().await?;
     // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
     let minimum_ms = call.http.node.pool_timeout_min_ms();

@@ -7,11 +7,14 @@ use raftq_types::ids::JobId;
 use super::backup;
 use crate::http::{
     error::ApiError,
-    request::{ApiRequest, response::JsonResponse},
+    request::{
+        body::WithBody,
+        response::{JsonResponse, JsonResult},
+    },
 };
 
-pub async fn recover(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let RecoverRequest { accept_data_loss, after_job } = call.decode_or_empty().await?;
+pub async fn recover(WithBody(call, request): WithBody<RecoverRequest>) -> JsonResult<RecoverResponse> {
+    let RecoverRequest { accept_data_loss, after_job } = request;
     let options = RecoverOptions { accept_data_loss, after_job: after_job.map(JobId) };
     let recovered = call.http.node.recover(options).await.map_err(recover_error)?;
     call.http.refresh_cluster_id();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_api::{
     Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleRequest,
-    endpoints::ScheduleQuery, write_environment,
+    ScheduleView, endpoints::ScheduleQuery, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -21,8 +21,9 @@ use crate::{
         handlers::jobs::submit::store_environment,
         request::{
             ApiRequest,
+            body::WithBody,
             params::{NamePath, QueryParams},
-            response::JsonResponse,
+            response::{JsonResponse, JsonResult},
             run_blocking,
         },
     },
@@ -33,7 +34,7 @@ use crate::{
 };
 use raftq_calendar::{Calendar, definition};
 
-pub async fn schedules(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse> {
     let view = call.view().await?;
     let seen = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
     Ok(JsonResponse::json(&ScheduleListResponse { schedules: seen.value }).at_index(seen.index))
@@ -43,12 +44,12 @@ pub async fn schedule(
     NamePath(name): NamePath,
     QueryParams(params): QueryParams<ScheduleQuery>,
     call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<ScheduleView> {
     let view = call.view().await?;
     reply(&call, &view, &name, params.whole)
 }
 
-fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Result<JsonResponse, ApiError> {
+fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> JsonResult<ScheduleView> {
     let found = ScheduleWithRows::find(view, name)?;
     match call.who.read_scope_if_enforced().filter(|sight| !found.is_in_scope(sight)) {
         Some(sight) if sight.is_enforced() => return Err(Refusal::NoSchedule { name: name.into() }.into()),
@@ -60,8 +61,10 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Res
     Ok(JsonResponse::json(&schedule).at_index(found.index))
 }
 
-pub async fn put(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: ScheduleRequest = call.decode().await?;
+pub async fn put(
+    NamePath(name): NamePath,
+    WithBody(call, request): WithBody<ScheduleRequest>,
+) -> JsonResult<ScheduleView> {
     let if_absent = request.if_absent;
     let ScheduleDefinition { mut definition, environment } = request.into_queue()?;
     if let Timing::Cron { expression, .. } = &mut definition.timing {
@@ -83,32 +86,32 @@ pub async fn put(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonRespo
     propose_change(&call, ScheduleChange::Put { name: name.as_str().into(), definition, if_absent }, &name).await
 }
 
-pub async fn pause(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn pause(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<ScheduleView> {
     set_paused(&name, call, true).await
 }
 
-pub async fn resume(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn resume(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<ScheduleView> {
     set_paused(&name, call, false).await
 }
 
-async fn set_paused(name: &str, call: ApiRequest, paused: bool) -> Result<JsonResponse, ApiError> {
+async fn set_paused(name: &str, call: ApiRequest, paused: bool) -> JsonResult<ScheduleView> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_change(&call, ScheduleChange::Pause { name: name.into(), paused }, name).await
 }
 
-async fn propose_change(call: &ApiRequest, change: ScheduleChange, name: &str) -> Result<JsonResponse, ApiError> {
+async fn propose_change(call: &ApiRequest, change: ScheduleChange, name: &str) -> JsonResult<ScheduleView> {
     let committed = call.propose(Command::Schedule(change)).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
     reply(call, &view, name, false)
 }
 
-pub async fn remove(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn remove(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<ScheduleRemovedResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Schedule(ScheduleChange::Remove { name: name.as_str().into() })).await?;
     Ok(JsonResponse::json(&ScheduleRemovedResponse { name, removed: true }).at_index(committed.index))
 }
 
-pub async fn run(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn run(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<RunAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Schedule(ScheduleChange::Run { name: name.into() })).await?;
     match committed.answer {

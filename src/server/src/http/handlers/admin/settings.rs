@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use raftq_api::{DrainRequest, DrainView, Nothing, PauseRequest, PauseResponse, PoolRequest, PoolView, ResetResponse};
+use raftq_api::{
+    DrainRequest, DrainView, Nothing, PauseRequest, PauseResponse, PoolRequest, PoolView, QueueList, ResetResponse,
+};
 use raftq_raft::Consistency;
 use raftq_types::{
     applied::CommandResponse,
@@ -12,7 +14,12 @@ use raftq_types::{
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::NamePath, response::JsonResponse},
+        request::{
+            ApiRequest,
+            body::WithBody,
+            params::NamePath,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::{
         jobs::read::query_state,
@@ -23,28 +30,28 @@ use crate::{
 /// The wildcard for all queues in `PUT /v1/queues/*`.
 const ALL_QUEUES: &str = "*";
 
-pub async fn drain(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn drain(call: ApiRequest) -> JsonResult<DrainView> {
     let view = call.view().await?;
     let seen = query_state(&view, |state| DrainView::from(state.drain()));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn set_drain(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let DrainRequest { drained, reason } = call.decode().await?;
+pub async fn set_drain(WithBody(call, request): WithBody<DrainRequest>) -> JsonResult<DrainView> {
+    let DrainRequest { drained, reason } = request;
     let committed = call.propose(Command::Drain { drained, reason }).await?;
     let CommandResponse::Drain(drain) = committed.answer else { return Err(ApiError::unexpected_result()) };
     Ok(JsonResponse::json(&DrainView::from(&drain)).at_index(committed.index))
 }
 
-pub async fn pool(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn pool(call: ApiRequest) -> JsonResult<PoolView> {
     let view = call.view().await?;
     let sight = call.read_scope();
     let seen = query_state(&view, |state| pool_view(state, sight.as_ref()));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn set_pool(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let PoolRequest { active, size, queues } = call.decode().await?;
+pub async fn set_pool(WithBody(call, request): WithBody<PoolRequest>) -> JsonResult<PoolView> {
+    let PoolRequest { active, size, queues } = request;
     call.wait_for_initial_settings().await?;
     let committed = call.propose(Command::Pool(PoolChange { active, size, queues })).await?;
     let CommandResponse::Pool(pool) = committed.answer else { return Err(ApiError::unexpected_result()) };
@@ -55,15 +62,17 @@ pub async fn set_pool(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn queues(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn queues(call: ApiRequest) -> JsonResult<QueueList> {
     let view = call.view().await?;
     let (now, sight) = (call.http.node.clock().wall_ms(), call.read_scope());
     let seen = query_state(&view, |state| queue_list(state, &call.http.history, now, sight.as_ref()));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn set_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: PauseRequest = call.decode().await?;
+pub async fn set_queue(
+    NamePath(name): NamePath,
+    WithBody(call, request): WithBody<PauseRequest>,
+) -> JsonResult<PauseResponse> {
     let queue = (name != ALL_QUEUES).then(|| Arc::from(name.as_str()));
     let commands = request.into_commands(queue.clone())?;
     commands.iter().try_for_each(|command| call.check_level(command))?;
@@ -91,7 +100,7 @@ pub async fn set_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<Jso
 }
 
 /// Removes a queue's counters. The totals of the cluster stay; a queue that is used again starts at zero.
-pub async fn reset_queue(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn reset_queue(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<ResetResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::ForgetQueue { queue: name.as_str().into() }).await?;
     Ok(JsonResponse::json(&ResetResponse { name, forgotten: true }).at_index(committed.index))

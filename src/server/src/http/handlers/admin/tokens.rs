@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::{
-    http::{HeaderValue, header},
-    response::{IntoResponse, Response},
-};
+use axum::http::{HeaderName, HeaderValue, header};
 use raftq_api::{
     AuthModeResponse, AuthRequest, AuthResponse, DeleteTokenResponse, EditTokenRequest, LoginRequest, LoginResponse,
     LogoutResponse, Nothing, RevokeRequest, TokenIdResponse, TokenListResponse, TokenRequest, TokenView, UserView,
@@ -24,7 +21,12 @@ use crate::{
     http::{
         auth::{Permission, Principal, cookie_name},
         error::ApiError,
-        request::{ApiRequest, params::NamePath, response::JsonResponse},
+        request::{
+            ApiRequest,
+            body::WithBody,
+            params::NamePath,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::jobs::read::query_state,
 };
@@ -34,8 +36,10 @@ const ADMINISTRATORS_ONLY: &str = "only an administrator can create and revoke t
 /// How long a browser keeps the cookie. The token can expire earlier.
 const SESSION_LIFETIME_S: u64 = 30 * 86_400;
 
+type WithCookie<T> = ([(HeaderName, HeaderValue); 1], JsonResponse<T>);
+
 /// Returns the authentication mode, the identity of the request's token and, for administrators, the denial report.
-pub async fn get_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn get_mode(call: ApiRequest) -> JsonResult<AuthResponse> {
     let view = call.view().await?;
     let mode = query_state(&view, |state| state.access().mode);
     let you = call.who.verified_token().map(|known| UserView::new(&known.id, &known.token));
@@ -49,8 +53,7 @@ pub async fn get_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&response).at_index(mode.index))
 }
 
-pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: AuthRequest = call.decode().await?;
+pub async fn set_mode(WithBody(call, request): WithBody<AuthRequest>) -> JsonResult<AuthModeResponse> {
     let mode = request.mode()?;
     call.wait_for_initial_settings().await?;
     call.require_level(check_tokens)?;
@@ -84,7 +87,7 @@ async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<
     Ok(())
 }
 
-pub async fn list_tokens(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenListResponse> {
     let view = call.view().await?;
     let (door, elsewhere) = (&call.http.door, token_usage::last_used_on_peers(&call).await);
     let last_used = |id: &TokenId| door.last_used(id).max(elsewhere.get(id).copied());
@@ -95,8 +98,7 @@ pub async fn list_tokens(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     Ok(JsonResponse::json(&TokenListResponse { tokens: seen.value }).at_index(seen.index))
 }
 
-pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: TokenRequest = call.decode().await?;
+pub async fn create(WithBody(call, request): WithBody<TokenRequest>) -> JsonResult<TokenIdResponse> {
     let id = Arc::clone(&request.id);
     let (tokens, is_made) = call.http.node.with_state(|reading| {
         let tokens = &reading.state().access().tokens;
@@ -116,16 +118,21 @@ pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
 
 /// Changes a token's permissions. The token's waiting requests and streams are terminated, and are authorized again on
 /// retry.
-pub async fn edit(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: EditTokenRequest = call.decode().await?;
+pub async fn edit(
+    NamePath(id): NamePath,
+    WithBody(call, request): WithBody<EditTokenRequest>,
+) -> JsonResult<TokenIdResponse> {
     call.require_level(check_token_edits)?;
     let edit = TokenChange::Edit { id: id.as_str().into(), edit: Box::new(request.try_into()?) };
     let committed = propose_change(&call, edit).await?;
     Ok(JsonResponse::json(&TokenIdResponse { id }).at_index(committed.index))
 }
 
-pub async fn revoke(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let RevokeRequest { at, release } = call.decode_or_empty().await?;
+pub async fn revoke(
+    NamePath(id): NamePath,
+    WithBody(call, request): WithBody<RevokeRequest>,
+) -> JsonResult<TokenIdResponse> {
+    let RevokeRequest { at, release } = request;
     if release && at.is_some() {
         return Err(ApiError::invalid(
             "release",
@@ -144,7 +151,7 @@ pub async fn revoke(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResp
     Ok(JsonResponse::json(&TokenIdResponse { id: id.to_string() }).at_index(committed.index))
 }
 
-pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<DeleteTokenResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = propose_change(&call, TokenChange::Forget { id: id.as_str().into() }).await?;
     Ok(JsonResponse::json(&DeleteTokenResponse { forgotten: true, id }).at_index(committed.index))
@@ -166,8 +173,10 @@ async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<Commit
 }
 
 /// Validates a token and stores it in a browser cookie that scripts cannot read.
-pub async fn log_in(mut call: ApiRequest) -> Result<Response, ApiError> {
-    let LoginRequest { token } = call.decode().await?;
+pub async fn log_in(
+    WithBody(mut call, request): WithBody<LoginRequest>,
+) -> Result<WithCookie<LoginResponse>, ApiError> {
+    let LoginRequest { token } = request;
     call.context.log_in(&token);
     let who = call.http.admit(&mut call.context, &call.caller, Permission::AnyToken).await?;
     let you = who.verified_token().map(|known| UserView::new(&known.id, &known.token));
@@ -178,18 +187,16 @@ pub async fn log_in(mut call: ApiRequest) -> Result<Response, ApiError> {
     Ok(with_cookie(&call, &value, JsonResponse::json(&LoginResponse { you })))
 }
 
-pub async fn log_out(call: ApiRequest) -> Result<Response, ApiError> {
+pub async fn log_out(call: ApiRequest) -> Result<WithCookie<LogoutResponse>, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     Ok(with_cookie(&call, "; Max-Age=0", JsonResponse::json(&LogoutResponse {})))
 }
 
-fn with_cookie(call: &ApiRequest, value: &str, reply: JsonResponse) -> Response {
+fn with_cookie<T>(call: &ApiRequest, value: &str, response: JsonResponse<T>) -> WithCookie<T> {
     let is_secure = call.caller.scheme() == "https";
     let (name, secure) = (cookie_name(call.http.cluster_id(), is_secure), if is_secure { "; Secure" } else { "" });
-    let mut response = reply.into_response();
     let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict{secure}");
     let mut cookie = HeaderValue::try_from(cookie).expect("a token is plain text");
     cookie.set_sensitive(true);
-    response.headers_mut().insert(header::SET_COOKIE, cookie);
-    response
+    ([(header::SET_COOKIE, cookie)], response)
 }

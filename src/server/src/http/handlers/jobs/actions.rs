@@ -10,11 +10,18 @@ use raftq_types::{
 use super::cascade::Cascade;
 use crate::http::{
     error::ApiError,
-    request::{ApiRequest, params::JobPath, response::JsonResponse},
+    request::{
+        ApiRequest,
+        body::WithBody,
+        params::JobPath,
+        response::{JsonResponse, JsonResult},
+    },
 };
 
-pub async fn cancel(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: CancelRequest = call.decode_or_empty().await?;
+pub async fn cancel(
+    JobPath(id): JobPath,
+    WithBody(call, request): WithBody<CancelRequest>,
+) -> JsonResult<CancelResponse> {
     let how = request.how()?;
     call.leader_only().await?;
     let command = Command::Cancel { ids: vec![id], how, reason: request.reason };
@@ -33,33 +40,34 @@ pub async fn cancel(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonRespon
 }
 
 /// Serves `retry` and `kick`, which differ only when they select jobs in bulk.
-pub async fn kick(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn kick(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Kick { ids: vec![id] }).await
 }
 
-pub async fn archive(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn archive(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Archive { ids: vec![id] }).await
 }
 
-pub async fn priority(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: PriorityRequest = call.decode().await?;
+pub async fn priority(
+    JobPath(id): JobPath,
+    WithBody(call, request): WithBody<PriorityRequest>,
+) -> JsonResult<JobAnswer> {
     propose_for_job(&call, Command::Priority { ids: vec![id], priority: request.priority.into() }).await
 }
 
-pub async fn bury(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: BuryRequest = call.decode_or_empty().await?;
+pub async fn bury(JobPath(id): JobPath, WithBody(call, request): WithBody<BuryRequest>) -> JsonResult<JobAnswer> {
     propose_for_job(&call, Command::Bury { ids: vec![id], reason: request.reason }).await
 }
 
-pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Delete { ids: vec![id] }).await
 }
 
 /// Proposes a command for a single job and returns the result.
-pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> Result<JsonResponse, ApiError> {
+pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> JsonResult<JobAnswer> {
     let committed = call.propose(command).await?;
     let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     Ok(JsonResponse::json(&single_result(call, results)?).at_index(committed.index))

@@ -5,11 +5,13 @@ use raftq_types::{applied::CommandResponse, command::Command};
 
 use crate::http::{
     error::ApiError,
-    request::{ApiRequest, response::JsonResponse},
+    request::{
+        body::WithBody,
+        response::{JsonResponse, JsonResult},
+    },
 };
 
-pub async fn autoarchive(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let request: ArchiveRequest = call.decode().await?;
+pub async fn autoarchive(WithBody(call, request): WithBody<ArchiveRequest>) -> JsonResult<ArchiveAnswer> {
     let committed = call.propose(Command::Autoarchive(request.into_queue()?)).await?;
     let CommandResponse::Archived { archived, left, next } = committed.answer else {
         return Err(ApiError::unexpected_result());

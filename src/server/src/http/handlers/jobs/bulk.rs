@@ -18,7 +18,10 @@ use super::{
 };
 use crate::http::{
     error::ApiError,
-    request::{ApiRequest, response::JsonResponse},
+    request::{
+        ApiRequest,
+        response::{JsonResponse, JsonResult},
+    },
 };
 
 /// The maximum number of rejections that a response lists. All rejections are counted.
@@ -48,7 +51,7 @@ struct BulkOutcome {
     was_exhausted: bool,
 }
 
-pub async fn bulk(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     let request = call.decode_with(|body| Ok(decode_bulk(body)?)).await?;
     // An invalid action is rejected even if no job is selected.
     let verb = request.act.command(Vec::new())?;
@@ -66,7 +69,7 @@ pub async fn bulk(call: ApiRequest) -> Result<JsonResponse, ApiError> {
         results.sort_by_key(|result| result.id);
         return Ok(JsonResponse::json(&NamedAnswer { counts: answer, results }).at_index(index));
     }
-    Ok(JsonResponse::json(&answer).at_index(index))
+    Ok(JsonResponse::equivalent(&answer).at_index(index))
 }
 
 impl BulkCall<'_> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::Patch;
+use raftq_api::{JobAnswer, Patch};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -17,7 +17,7 @@ use super::actions::propose_for_job;
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::JobPath, response::JsonResponse},
+        request::{ApiRequest, params::JobPath, response::JsonResult},
     },
     views::jobs::read,
 };
@@ -25,7 +25,7 @@ use crate::{
 /// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges
 /// again, so that concurrent edits do not overwrite each other. If the body has a `version`, the edit is rejected
 /// instead.
-pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let patch = Arc::new(call.decode_with(|body| Ok(Patch::read(body)?)).await?);
     call.leader_only().await?;
     let level = call.http.node.feature_level();

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raftq_api::{Field, Times, WAIT_MS_MAX, endpoints::JobListQuery};
+use raftq_api::{
+    Field, Times, WAIT_MS_MAX,
+    endpoints::{JobListQuery, JobListResponse},
+};
 use raftq_raft::Consistency;
 use raftq_types::ids::{JobId, Priority};
 use tokio::time::Instant;
@@ -11,7 +14,12 @@ use super::read::{observe_hidden_jobs, parse_fields};
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::QueryParams, response::JsonResponse, run_blocking},
+        request::{
+            ApiRequest,
+            params::QueryParams,
+            response::{JsonResponse, JsonResult},
+            run_blocking,
+        },
     },
     views::jobs::{
         list::{LIMIT_MAX, ListMode, ListRequest},
@@ -25,7 +33,7 @@ const IDS_MAX: usize = LIMIT_MAX;
 /// The minimum interval between state reads while a list request waits.
 const REREAD_INTERVAL: Duration = Duration::from_millis(20);
 
-pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiRequest) -> JsonResult<JobListResponse> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
@@ -45,7 +53,7 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         // Rows come from disk, so they are read on a blocking thread.
         let looking = run_blocking(move || {
             let seen = request.execute(&view);
-            Ok((JsonResponse::json(&seen.value).at_index(seen.index), !seen.value.jobs.is_empty()))
+            Ok((JsonResponse::equivalent(&seen.value).at_index(seen.index), !seen.value.jobs.is_empty()))
         });
         let (reply, found) = looking.await?;
         if found || call.http.waiters.is_shut_down() || !wait_for_change(&call, &mut newest, until).await {

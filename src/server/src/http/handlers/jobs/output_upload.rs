@@ -16,7 +16,7 @@ use crate::{
         request::{
             ApiRequest, UploadRequest,
             params::{JobPath, QueryParams},
-            response::JsonResponse,
+            response::{JsonResponse, JsonResult},
         },
     },
     views::jobs::read::{self, WithRows, query_state},
@@ -32,7 +32,7 @@ pub async fn stdout(
     path: JobPath,
     QueryParams(params): QueryParams<UploadQuery>,
     call: UploadRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<UploadResponse> {
     store_chunk(path.0, Stream::Stdout, params, call.0).await
 }
 
@@ -40,18 +40,13 @@ pub async fn stderr(
     path: JobPath,
     QueryParams(params): QueryParams<UploadQuery>,
     call: UploadRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<UploadResponse> {
     store_chunk(path.0, Stream::Stderr, params, call.0).await
 }
 
 /// Stores a piece and responds with the offset of the first byte that this node is missing. The worker resumes from
 /// that offset, regardless of what it has sent to other nodes.
-async fn store_chunk(
-    job: JobId,
-    stream: Stream,
-    params: UploadQuery,
-    call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiRequest) -> JsonResult<UploadResponse> {
     let run = AttemptId { job, lease: LeaseId(params.lease) };
     check_lease_holder(&call, run).await?;
     let UploadQuery { from, skip, last, .. } = params;

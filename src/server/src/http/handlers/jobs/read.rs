@@ -1,7 +1,7 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
 use raftq_api::{
-    Field, JobDetails, LogDoc, Written,
+    Field, JobDetails, JobRecord, LogDoc, Written,
     endpoints::{JobQuery, LogQuery, LogResponse, OutputQuery, OutputResponse},
 };
 use raftq_raft::StateView;
@@ -17,7 +17,7 @@ use crate::{
         request::{
             ApiRequest,
             params::{JobPath, QueryParams},
-            response::JsonResponse,
+            response::{JsonResponse, JsonResult},
         },
     },
     views::jobs::read::{self, WithRows},
@@ -30,18 +30,18 @@ pub async fn show(
     JobPath(id): JobPath,
     QueryParams(params): QueryParams<JobQuery>,
     call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<JobRecord> {
     match &params.fields {
         Some(names) => show_fields(id, &parse_fields(names)?, &call).await,
         None => show_fields(id, Field::ALL, &call).await,
     }
 }
 
-async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> Result<JsonResponse, ApiError> {
+async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> JsonResult<JobRecord> {
     let view = call.view().await?;
     let mut seen = find(call, &view, id, fields)?;
     call.redaction().load_and_redact(&*seen.rows, &mut seen.value, fields);
-    Ok(JsonResponse::json(&seen.value.to_doc(fields)).at_index(seen.index))
+    Ok(JsonResponse::equivalent(&seen.value.to_doc(fields)).at_index(seen.index))
 }
 
 /// Reads the requested job. A job outside the token's scope appears not to exist.
@@ -94,7 +94,7 @@ pub async fn log(
     JobPath(id): JobPath,
     QueryParams(params): QueryParams<LogQuery>,
     call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<LogResponse> {
     let view = call.view().await?;
     let seen = find(&call, &view, id, &[])?;
     let max = params.limit.unwrap_or(LOG_LINES_MAX).min(LOG_LINES_MAX);
@@ -110,7 +110,7 @@ pub async fn output(
     JobPath(id): JobPath,
     QueryParams(params): QueryParams<OutputQuery>,
     call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<OutputResponse> {
     let view = call.view().await?;
     let mut seen = find(&call, &view, id, &[])?;
     let current = seen.value.job.current() as u32;

@@ -28,14 +28,20 @@ use crate::{
     http::{
         auth::audit,
         error::ApiError,
-        request::{ApiRequest, params::JobPath, response::JsonResponse, run_blocking},
+        request::{
+            ApiRequest,
+            body::WithBody,
+            params::JobPath,
+            response::{JsonResponse, JsonResult},
+            run_blocking,
+        },
     },
     views::jobs::read,
 };
 
 /// Reruns one job. The copy waits only for the request's `depends`, because the original dependencies no longer apply.
-pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let RerunRequest { mut depends } = call.decode_or_empty().await?;
+pub async fn rerun(JobPath(id): JobPath, WithBody(call, request): WithBody<RerunRequest>) -> JsonResult<SubmitResult> {
+    let RerunRequest { mut depends } = request;
     call.leader_only().await?;
     let original = read_original(&call, &call.view().await?, id).map_err(|refusal| api_error(&call, refusal))?;
     let copy = copy_spec(&original, |_| depends.drain(..).map(Into::into).collect());
@@ -46,8 +52,8 @@ pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonRespons
 }
 
 /// Reruns several jobs in one log entry, so that a crash cannot leave a pipeline half resubmitted.
-pub async fn rerun_jobs(call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let RerunJobsRequest { ids } = call.decode().await?;
+pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> JsonResult<RerunJobsResponse> {
+    let RerunJobsRequest { ids } = request;
     if ids.is_empty() {
         return Err(ApiError::invalid("ids", "expected at least one job ID"));
     }

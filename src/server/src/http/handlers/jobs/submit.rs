@@ -10,7 +10,11 @@ use raftq_types::{applied::CommandResponse, command::Command, job::Json, refusal
 use super::{legacy, limit_differences::RequestedLimits, unique_keys};
 use crate::http::{
     error::ApiError,
-    request::{ApiRequest, params, response::JsonResponse, run_blocking},
+    request::{
+        ApiRequest, params,
+        response::{JsonResponse, JsonResult},
+        run_blocking,
+    },
 };
 
 /// Stores the environments before the jobs that refer to them. This step does not use the request's idempotency key,
@@ -85,7 +89,7 @@ pub(crate) async fn store_environment(call: &ApiRequest, digest: u128, value: Js
 
 /// Submits one job or a batch. A rejected single job gets the error's HTTP status. A batch gets status 200, regardless
 /// of the results of the individual jobs.
-pub async fn submit(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     params::reject_any(&call.context.path)?;
     let submitter = Arc::clone(&call.context.principal);
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftq_api::{
     Field, JobDetails, LogDoc, WAIT_MS_MAX,
-    endpoints::{ChangedJob, UnchangedJob, WaitQuery},
+    endpoints::{ChangedJob, UnchangedJob, WaitQuery, WaitResponse},
 };
 use raftq_core::rows::RowReader;
 use raftq_raft::{Consistency, StateView};
@@ -19,7 +19,7 @@ use crate::{
         request::{
             ApiRequest,
             params::{JobPath, QueryParams},
-            response::JsonResponse,
+            response::{JsonResponse, JsonResult},
         },
     },
     views::{jobs::read, redaction::Redaction},
@@ -31,7 +31,7 @@ pub async fn wait(
     JobPath(id): JobPath,
     QueryParams(params): QueryParams<WaitQuery>,
     mut call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<WaitResponse> {
     let timeout_ms = params.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
     if timeout_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("timeout_ms", "expected at most 60000; repeat the request to wait longer"));
@@ -55,7 +55,7 @@ pub async fn wait(
         };
         let is_over = call.wait(until, changed).await.is_none();
         if is_over || call.http.waiters.is_shut_down() {
-            return Ok(JsonResponse::json(&UnchangedJob { unchanged: true }).at_index(index));
+            return Ok(JsonResponse::equivalent(&UnchangedJob { unchanged: true }).at_index(index));
         }
     }
 }
@@ -63,7 +63,7 @@ pub async fn wait(
 /// The result of one read. The result must not pin rows, because they would keep old data on disk while the request
 /// waits.
 enum PollResult {
-    Changed(JsonResponse),
+    Changed(JsonResponse<WaitResponse>),
     Unchanged { index: u64 },
 }
 
@@ -99,12 +99,12 @@ fn response(
     rows: &dyn RowReader,
     mut parts: JobDetails,
     shown: &JobProjection,
-) -> JsonResponse {
+) -> JsonResponse<WaitResponse> {
     shown.redaction.load_and_redact(rows, &mut parts, &shown.fields);
     let log = match params.log_serial {
         Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
         None => Vec::new(),
     };
     let log = log.into_iter().map(LogDoc::from).collect();
-    JsonResponse::json(&ChangedJob { job: parts.to_doc(&shown.fields), log }).at_index(index)
+    JsonResponse::equivalent(&ChangedJob { job: parts.to_doc(&shown.fields), log }).at_index(index)
 }

@@ -1,17 +1,18 @@
 //! GET /v1/jobs/{id}/why: explains why a job is not running, or how the job finished.
 
-use raftq_api::Field;
+use raftq_api::{Field, WhyResponse};
 
 use super::read::find;
 use crate::{
-    http::{
-        error::ApiError,
-        request::{ApiRequest, params::JobPath, response::JsonResponse},
+    http::request::{
+        ApiRequest,
+        params::JobPath,
+        response::{JsonResponse, JsonResult},
     },
     views::jobs::why::{self, WhyContext},
 };
 
-pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WhyResponse> {
     let view = call.view().await?;
     let mut seen = find(&call, &view, id, &[Field::HeldBy])?;
     let redaction = call.redaction();

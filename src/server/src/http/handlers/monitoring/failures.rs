@@ -2,12 +2,17 @@
 
 use std::ops::Range;
 
-use raftq_api::{Times, endpoints::FailuresQuery};
+use raftq_api::{FailuresResponse, Times, endpoints::FailuresQuery};
 
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::QueryParams, response::JsonResponse, run_blocking},
+        request::{
+            ApiRequest,
+            params::QueryParams,
+            response::{JsonResponse, JsonResult},
+            run_blocking,
+        },
     },
     views,
 };
@@ -15,7 +20,7 @@ use crate::{
 pub async fn failures(
     QueryParams(params): QueryParams<FailuresQuery>,
     call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<FailuresResponse> {
     let within = time_range(&params, &call.time_parser())?;
     let (view, scope) = (call.view().await?, call.read_scope());
     run_blocking(move || {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use raftq_api::{
-    WAIT_MS_MAX,
+    GroupListResponse, GroupView, WAIT_MS_MAX,
     endpoints::{GroupListQuery, GroupQuery},
 };
 use raftq_raft::{Consistency, StateView};
@@ -18,7 +18,7 @@ use crate::{
         request::{
             ApiRequest,
             params::{NamePath, QueryParams},
-            response::JsonResponse,
+            response::{JsonResponse, JsonResult},
             run_blocking,
         },
     },
@@ -33,10 +33,7 @@ const LIMIT_MAX: usize = 1_000;
 /// The minimum interval between reads while a request waits for a group to settle.
 const REREAD_INTERVAL: Duration = Duration::from_millis(50);
 
-pub async fn list(
-    QueryParams(params): QueryParams<GroupListQuery>,
-    call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+pub async fn list(QueryParams(params): QueryParams<GroupListQuery>, call: ApiRequest) -> JsonResult<GroupListResponse> {
     let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ApiError::invalid("limit", "expected 1 to 1000 groups per page"));
@@ -50,7 +47,7 @@ pub async fn show(
     NamePath(name): NamePath,
     QueryParams(params): QueryParams<GroupQuery>,
     call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<GroupView> {
     if params.wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }

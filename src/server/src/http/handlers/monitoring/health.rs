@@ -6,14 +6,18 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use raftq_api::HealthProblemView;
+use raftq_api::{HealthProblemView, HealthResponse};
 use raftq_raft::{Consistency, LeaderInfo};
 use raftq_types::ids::WallMs;
 
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, headers::FollowerPolicy, response::JsonResponse},
+        request::{
+            ApiRequest,
+            headers::FollowerPolicy,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::{
         cluster::notes::security_notes,
@@ -25,7 +29,7 @@ use crate::{
 /// A leader that takes longer than this to respond is reported as a problem.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn health_report(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
     let may_ask =
         call.context.if_not_leader != FollowerPolicy::Reject && call.context.consistency != Consistency::Local;
     let unasked = match call.http.other_leader() {

@@ -30,14 +30,14 @@ const UNCONFIRMED: &str = "cannot serve reads: the leader did not confirm its le
                            the members are up, and that this node can reach the leader's peer port";
 
 /// Succeeds whenever the process is running.
-pub async fn liveness() -> JsonResponse {
+pub async fn liveness() -> JsonResponse<LivenessResponse> {
     JsonResponse::json(&LivenessResponse { ok: true })
 }
 
 /// Reports whether reads and writes sent to this node can succeed. The node must belong to a cluster that has a leader
 /// and initial settings. In addition, a leader must have a majority, and a follower must have caught up with the
 /// leader.
-pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> JsonResponse {
+pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> JsonResponse<ReadinessResponse> {
     let is_stranger = is_unauthenticated(&http, &request);
     drop(request);
     let leader = http.leadership().borrow().leader.as_ref().map(|leader| leader.id);

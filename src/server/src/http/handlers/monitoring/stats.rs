@@ -2,7 +2,7 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
-use raftq_api::{HistoryResponse, Nothing, ResetResponse, endpoints::HistoryQuery};
+use raftq_api::{HistoryResponse, Nothing, ResetResponse, StatsResponse, endpoints::HistoryQuery};
 use raftq_types::command::Command;
 
 use crate::{
@@ -13,22 +13,19 @@ use crate::{
         request::{
             ApiRequest,
             params::{NamePath, QueryParams},
-            response::JsonResponse,
+            response::{JsonResponse, JsonResult},
         },
     },
     views::{jobs::read::query_state, queues::stats},
 };
 
-pub async fn stats(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn stats(call: ApiRequest) -> JsonResult<StatsResponse> {
     let view = call.view().await?;
     let seen = query_state(&view, |state| stats::stats(state, &call.http.waiters.events));
     Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn history(
-    QueryParams(params): QueryParams<HistoryQuery>,
-    call: ApiRequest,
-) -> Result<JsonResponse, ApiError> {
+pub async fn history(QueryParams(params): QueryParams<HistoryQuery>, call: ApiRequest) -> JsonResult<HistoryResponse> {
     let range = match params.range.as_deref() {
         None | Some("hour") => HistoryRange::Hour,
         Some("day") => HistoryRange::Day,
@@ -45,7 +42,7 @@ pub async fn history(
 
 /// Resets a resource group. This frees the group's slot if no job refers to the group. If the group's jobs have
 /// changed, raftq learns their resource use again.
-pub async fn reset_resource_group(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn reset_resource_group(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<ResetResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Forget { resource_group: name.as_str().into() }).await?;
     Ok(JsonResponse::json(&ResetResponse { name, forgotten: true }).at_index(committed.index))

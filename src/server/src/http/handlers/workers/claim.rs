@@ -16,7 +16,11 @@ use tokio::time::Instant;
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params, response::JsonResponse, run_blocking},
+        request::{
+            ApiRequest, params,
+            response::{JsonResponse, JsonResult},
+            run_blocking,
+        },
     },
     views::jobs::claimed,
     waiters::{QueuedClaim, WakeReason},
@@ -28,7 +32,7 @@ const INLINE_GRANTS_MAX: usize = 16;
 pub(crate) type Grants = Vec<Result<ClaimGrant, Refusal>>;
 
 /// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again when a job fits.
-pub async fn claim(mut call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     params::reject_any(&call.context.path)?;
     let request: ClaimRequest = call.decode().await?;
     let until = Instant::now() + Duration::from_millis(request.wait_ms);
@@ -50,7 +54,7 @@ pub async fn claim(mut call: ApiRequest) -> Result<JsonResponse, ApiError> {
     }
 }
 
-async fn wait_for_work(call: &ApiRequest, claim: Arc<Claim>, until: Instant) -> Result<JsonResponse, ApiError> {
+async fn wait_for_work(call: &ApiRequest, claim: Arc<Claim>, until: Instant) -> JsonResult<ClaimAnswer> {
     // Register before the first attempt, so that jobs that become ready in between are noticed.
     let key = call.context.idempotency_key(&call.body).map(|key| (key.name, key.number));
     let waiting = call.http.waiters.claims.register(Arc::clone(&claim), key).ok_or_else(ApiError::busy)?;
@@ -100,18 +104,18 @@ fn grants(committed: CommittedResponse) -> Result<(u64, Grants), ApiError> {
     }
 }
 
-async fn reply(call: &ApiRequest, claim: &Claim, index: u64, grants: Grants) -> Result<JsonResponse, ApiError> {
+async fn reply(call: &ApiRequest, claim: &Claim, index: u64, grants: Grants) -> JsonResult<ClaimAnswer> {
     reply_with(call, index, claim.wanted.ids().to_vec(), grants, |jobs| ClaimAnswer { jobs }).await
 }
 
 /// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.
-pub(crate) async fn reply_with<A: Serialize>(
+pub(crate) async fn reply_with<A: Serialize + 'static>(
     call: &ApiRequest,
     index: u64,
     named_ids: Vec<JobId>,
     grants: Grants,
     answer: impl FnOnce(Vec<ClaimedJob>) -> A + Send + 'static,
-) -> Result<JsonResponse, ApiError> {
+) -> JsonResult<A> {
     let reply = move |jobs| JsonResponse::json(&answer(jobs)).at_index(index);
     if grants.is_empty() {
         return Ok(reply(Vec::new()));

@@ -2,14 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{WAIT_MS_MAX, endpoints::DemandQuery};
+use raftq_api::{DemandAnswer, WAIT_MS_MAX, endpoints::DemandQuery};
 use raftq_raft::Consistency;
 use tokio::time::Instant;
 
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::QueryParams, response::JsonResponse},
+        request::{
+            ApiRequest,
+            params::QueryParams,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::{
         jobs::read::query_state,
@@ -20,7 +24,7 @@ use crate::{
 /// The minimum interval between state reads while a call waits for demand.
 const REREAD_INTERVAL: Duration = Duration::from_millis(200);
 
-pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequest) -> JsonResult<DemandAnswer> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));

@@ -19,12 +19,12 @@ use crate::http::{
         ApiRequest,
         headers::{KEEP_JOBS, OUTPUT_BYTES},
         params,
-        response::JsonResponse,
+        response::JsonResult,
     },
 };
 
 /// Proposes the lease actions and the optional claim in a single log entry.
-pub async fn leases(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     params::reject_any(&call.context.path)?;
     let totals = parse_totals(&call.headers);
     let DecodedLeaseCalls { mut items, mut refused, claim, outputs, finished } =

@@ -19,7 +19,12 @@ use serde_json::value::RawValue;
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, params::NamePath, response::JsonResponse},
+        request::{
+            ApiRequest,
+            body::WithBody,
+            params::NamePath,
+            response::{JsonResponse, JsonResult},
+        },
     },
     views::{
         jobs::read::query_state,
@@ -27,7 +32,7 @@ use crate::{
     },
 };
 
-pub async fn workers(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse> {
     let view = call.view().await?;
     let leading = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
     let (now, sight) = (call.http.node.clock().wall_ms(), call.read_scope());
@@ -36,7 +41,7 @@ pub async fn workers(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let answer = serde_json::to_string(&WorkerListResponse { workers: seen.value }).expect("JSON values serialize");
     let answer = big_numbers::restore_numbers(answer);
     let answer = RawValue::from_string(answer).expect("it was JSON, and is again");
-    Ok(JsonResponse::json(&answer).at_index(seen.index))
+    Ok(JsonResponse::equivalent(&answer).at_index(seen.index))
 }
 
 /// Reads the worker's metadata. Its numbers keep all their digits.
@@ -47,7 +52,7 @@ fn decode_request(body: &[u8]) -> Result<WorkerRequest, Refusal> {
     }
 }
 
-pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerRegisteredResponse> {
     let request = call.decode_with(|body| Ok(decode_request(body)?)).await?;
     let committed =
         call.propose(Command::Worker(request.into_queue(id.as_str().into(), call.http.node.feature_level())?)).await?;
@@ -56,22 +61,22 @@ pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonRespons
 
 /// Removes a worker from the registry. A live worker registers again. A remote worker does so with the next heartbeat,
 /// and a pool within a second if its node is the leader, or else when the node next becomes the leader.
-pub async fn remove(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn remove(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerRemovedResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Worker(WorkerChange::Remove { id: id.as_str().into() })).await?;
     Ok(JsonResponse::json(&WorkerRemovedResponse { id, removed: true }).at_index(committed.index))
 }
 
 /// Stops a worker from claiming jobs. Its running jobs continue.
-pub async fn pause(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn pause(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerPauseResponse> {
     set_paused(&call, WorkerPauseResponse { id, paused: true }).await
 }
 
-pub async fn resume(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
+pub async fn resume(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerPauseResponse> {
     set_paused(&call, WorkerPauseResponse { id, paused: false }).await
 }
 
-async fn set_paused(call: &ApiRequest, target: WorkerPauseResponse) -> Result<JsonResponse, ApiError> {
+async fn set_paused(call: &ApiRequest, target: WorkerPauseResponse) -> JsonResult<WorkerPauseResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let command = Command::PauseWorker { id: target.id.as_str().into(), paused: target.paused };
     call.check_level(&command)?;
@@ -80,8 +85,11 @@ async fn set_paused(call: &ApiRequest, target: WorkerPauseResponse) -> Result<Js
 }
 
 /// Removes a dead worker and expires its leases in one log entry.
-pub async fn evict(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
-    let EvictRequest { force } = call.decode_or_empty().await?;
+pub async fn evict(
+    NamePath(id): NamePath,
+    WithBody(call, request): WithBody<EvictRequest>,
+) -> JsonResult<EvictResponse> {
+    let EvictRequest { force } = request;
     let command = Command::Worker(WorkerChange::Evict { id: id.as_str().into(), force });
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
