@@ -83,8 +83,8 @@ mod tests {
         write("10.toml", "feature_level_max = 2\nshell = \"/bin/dash\"\n[raft]\nheartbeat_ms = 300\n");
         write("20.toml", "feature_level_max = 3\n");
         write("25.conf", "[commands]\nuser = \"nobody\"\n");
-        for aside in ["30.toml~", ".40.toml.swp", "50.toml.dpkg-old"] {
-            write(aside, "nonsense");
+        for ignored_name in ["30.toml~", ".40.toml.swp", "50.toml.dpkg-old"] {
+            write(ignored_name, "nonsense");
         }
         let config = load(Overrides::default()).expect("valid");
         assert_eq!(config.feature_level_max.map(|level| level.0), Some(3));
@@ -92,8 +92,8 @@ mod tests {
         assert_eq!((config.timing.heartbeat_ms, config.timing.election_min_ms), (300, 1_000));
         assert_eq!((config.commands.user.as_deref(), config.without_effect.len()), (Some("nobody"), 0));
         write("60.toml.txt", "nonsense");
-        let told = load(Overrides::default()).expect("valid").without_effect;
-        assert!(told.len() == 1 && told[0].contains("60.toml.txt has no effect"), "{told:?}");
+        let warnings = load(Overrides::default()).expect("valid").without_effect;
+        assert!(warnings.len() == 1 && warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");
         let variable = Overrides { feature_level_max: Some(9), ..Overrides::default() };
         assert_eq!(load(variable).expect("valid").feature_level_max.map(|level| level.0), Some(9));
 

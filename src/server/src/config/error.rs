@@ -44,9 +44,10 @@ pub enum ConfigError {
     )]
     NotAMember { id: u64 },
     #[error(
-        "[[member]] {id} has {door} = \"{listed}\", but this node advertises \"{said}\"; make them equal, or set advertise_{door}"
+        "[[member]] {id} has {listener} = \"{listed}\", but this node advertises \"{advertised}\"; make them \
+         equal, or set advertise_{listener}"
     )]
-    MemberAddressMismatch { id: u64, door: &'static str, listed: Address, said: Address },
+    MemberAddressMismatch { id: u64, listener: &'static str, listed: Address, advertised: Address },
     #[error("`api` and `peer` both use port {port}; give each listener a separate port")]
     SamePort { port: u16 },
     #[error("invalid raft.profile '{name}'; use lan, wan or test")]

@@ -367,23 +367,23 @@ fn check_distinct(listen: &Addresses) -> Result<(), ConfigError> {
 /// Returns the advertised address, which defaults to the listen address. If this node is an initial member, its entry
 /// must have the same address.
 fn advertised_address(
-    door: &'static str,
+    listener: &'static str,
     typed: Option<String>,
     listen: &Address,
     id: u64,
     own: Option<&Member>,
 ) -> Result<Address, ConfigError> {
-    let said = match &typed {
-        Some(text) => parse_reachable_address(&format!("advertise_{door}"), text)?,
-        None if own.is_none() => parse_reachable_address(door, listen.as_str())?,
+    let advertised = match &typed {
+        Some(text) => parse_reachable_address(&format!("advertise_{listener}"), text)?,
+        None if own.is_none() => parse_reachable_address(listener, listen.as_str())?,
         None => listen.clone(),
     };
-    let listed = own.map(|own| if door == "api" { &own.addresses.api } else { &own.addresses.peer });
+    let listed = own.map(|own| if listener == "api" { &own.addresses.api } else { &own.addresses.peer });
     match listed {
-        Some(listed) if *listed != said => {
-            Err(ConfigError::MemberAddressMismatch { id, door, listed: listed.clone(), said })
+        Some(listed) if *listed != advertised => {
+            Err(ConfigError::MemberAddressMismatch { id, listener, listed: listed.clone(), advertised })
         }
-        _ => Ok(said),
+        _ => Ok(advertised),
     }
 }
 

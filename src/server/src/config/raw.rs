@@ -234,11 +234,11 @@ impl Overrides {
     /// The names of the variables that [`Self::from_environment`] reads, in lowercase and without `RAFTQ_`.
     pub fn variables() -> Vec<String> {
         let names = RefCell::new(Vec::new());
-        let asked = Self::from_variables(&|name| {
+        let overrides = Self::from_variables(&|name| {
             names.borrow_mut().push(name.trim_start_matches("RAFTQ_").to_lowercase());
             None
         });
-        debug_assert!(asked.is_ok(), "nothing is set");
+        debug_assert!(overrides.is_ok(), "nothing is set");
         names.into_inner()
     }
 }

@@ -257,7 +257,7 @@ fn override_variable_exists_for_every_key() {
         ("RAFTQ_LOG_FORMAT", "json"),
         ("RAFTQ_INIT_IF_NEW", "yes"),
     ] {
-        let variables = Overrides::from_variables(&|asked| (asked == name).then(|| value.into())).expect("valid");
+        let variables = Overrides::from_variables(&|variable| (variable == name).then(|| value.into())).expect("valid");
         let file = if name == "RAFTQ_NODE_ID" {
             FILE.replace("api = \"127.0.0.1:7401\"\npeer = \"127.0.0.1:7501\"\n\n", "")
         } else {
@@ -293,8 +293,8 @@ fn load_accepts_editor_encodings() {
         assert_eq!(read(bytes), Ok(Some(1)));
     }
     let latin = [FILE.as_bytes(), b"# f\xfcr"].concat();
-    let told = read(&latin).expect_err("no UTF-8").to_string();
-    assert!(told.starts_with("node.toml, line 16: byte 0xfc (`\u{fc}` in Latin-1) is not valid UTF-8"), "{told}");
+    let message = read(&latin).expect_err("no UTF-8").to_string();
+    assert!(message.starts_with("node.toml, line 16: byte 0xfc (`\u{fc}` in Latin-1) is not valid UTF-8"), "{message}");
 }
 
 #[test]

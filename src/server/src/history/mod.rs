@@ -219,7 +219,7 @@ impl History {
     /// Writes the history file. While the queue is idle, it writes only every `IDLE_PERSIST_INTERVAL_MS` and at
     /// shutdown.
     async fn persist(&self, is_end: bool) {
-        let kept = {
+        let file = {
             let mut seen = self.lock();
             let Some(last) = seen.hour.points.back().copied() else { return };
             let is_quiet = HistoryPoint { at: seen.written.at, ..last } == seen.written
@@ -239,7 +239,7 @@ impl History {
         };
         let data_dir = self.data_dir.clone();
         // `write` logs its own failures.
-        drop(tokio::task::spawn_blocking(move || kept.write(&data_dir)).await);
+        drop(tokio::task::spawn_blocking(move || file.write(&data_dir)).await);
     }
 
     fn lock(&self) -> MutexGuard<'_, HistoryState> {
@@ -368,9 +368,9 @@ fn oldest_wait_start(state: &State) -> Option<WallMs> {
     queues.into_iter().filter_map(|queue| oldest_wait_start_in(state, queue, each)).min()
 }
 
-/// Returns when the longest-waiting of a queue's first `looked_at` queued jobs began to wait.
-pub fn oldest_wait_start_in(state: &State, queue: &str, looked_at: usize) -> Option<WallMs> {
-    let waiting = state.ids(LiveJobFilter { queue: Some(queue), status: Some(Status::Queued) }, JobId(0), looked_at);
+/// Returns when the longest-waiting of a queue's first `jobs_max` queued jobs began to wait.
+pub fn oldest_wait_start_in(state: &State, queue: &str, jobs_max: usize) -> Option<WallMs> {
+    let waiting = state.ids(LiveJobFilter { queue: Some(queue), status: Some(Status::Queued) }, JobId(0), jobs_max);
     waiting.into_iter().filter_map(|id| state.job(id)).map(|job| job.changed_at).min()
 }
 

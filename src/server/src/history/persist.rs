@@ -33,20 +33,20 @@ impl HistoryFile {
     /// Reads the stored history. Points in the future came from a wrong clock and are dropped.
     pub fn read(data: &Path, now: u64) -> Self {
         let path = data.join(FILE);
-        let kept = match fs::read(&path) {
+        let stored = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::from),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error),
         };
-        let mut kept = kept.unwrap_or_else(|error| {
+        let mut stored = stored.unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "cannot read the chart history; starting with empty charts");
             Self::default()
         });
-        for points in [&mut kept.hour, &mut kept.day, &mut kept.week, &mut kept.year] {
+        for points in [&mut stored.hour, &mut stored.day, &mut stored.week, &mut stored.year] {
             points.retain(|point| point.at <= now);
         }
-        kept.since = kept.since.filter(|_| !kept.hour.is_empty() || !kept.day.is_empty());
-        kept
+        stored.since = stored.since.filter(|_| !stored.hour.is_empty() || !stored.day.is_empty());
+        stored
     }
 
     pub fn write(&self, data: &Path) {

@@ -40,7 +40,7 @@ impl HttpState {
                 }
                 Effect::Removed { job, .. } => self.node.outputs().local_store().schedule_job_cleanup(*job),
                 // The members' reports are merged, so only the leader counts the denial.
-                Effect::Observed(observed) if self.is_leader() => self.door.record_observed_denial(observed),
+                Effect::Observed(observed) if self.is_leader() => self.authenticator.record_observed_denial(observed),
                 _ => {}
             }
         }
@@ -48,6 +48,6 @@ impl HttpState {
 
     /// Reloads the tokens from the state.
     pub fn refresh_authenticator(&self) {
-        self.node.with_state(|reading| self.door.refresh(reading.state()));
+        self.node.with_state(|reading| self.authenticator.refresh(reading.state()));
     }
 }

@@ -66,20 +66,20 @@ impl HttpMetrics {
     /// Writes the counters in the text format of Prometheus.
     pub fn write(&self, text: &mut PrometheusWriter) {
         let routes = self.routes.read().expect("nothing panics under this lock");
-        let mut told: BTreeMap<(&str, u16), RouteSnapshot> = BTreeMap::new();
+        let mut snapshots: BTreeMap<(&str, u16), RouteSnapshot> = BTreeMap::new();
         for (route, statuses) in routes.iter() {
             let route = if route == LIST_ROUTE_LABEL { SUBMIT_ROUTE } else { route };
-            statuses.iter().for_each(|(status, answered)| told.entry((route, *status)).or_default().add(answered));
+            statuses.iter().for_each(|(status, answered)| snapshots.entry((route, *status)).or_default().add(answered));
         }
         text.family("raftq_http_requests_total", "counter", "requests answered, by route and status");
-        for ((route, status), counted) in &told {
+        for ((route, status), counted) in &snapshots {
             let labels = format!("route=\"{route}\",status=\"{status}\"");
             text.sample("raftq_http_requests_total", &labels, counted.total as f64);
         }
         // Released metrics stay, so that existing queries keep returning a series.
         text.single("raftq_http_plain_requests_total", "counter", "deprecated, always 0", 0.0);
         text.family("raftq_http_request_seconds", "histogram", "time to answer, by route and status");
-        for ((route, status), counted) in &told {
+        for ((route, status), counted) in &snapshots {
             counted.write(text, "raftq_http_request_seconds", &format!("route=\"{route}\",status=\"{status}\""));
         }
         text.family("raftq_submission_seconds", "histogram", "time to answer a submission, by status");

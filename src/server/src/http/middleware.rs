@@ -68,10 +68,11 @@ impl Middleware {
             true => request.map(|body| Body::new(DrainOnDrop::new(body))),
             false => request.map(Body::new),
         };
-        let visitor = request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
-        let active = visitor.clone().map(|visitor| visitor.begin_request(body_bytes));
+        let connection =
+            request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
+        let active = connection.clone().map(|connection| connection.begin_request(body_bytes));
         let fast_route = fast_route(&request);
-        let rejection = local_user_rejection(&http, visitor.as_deref(), &request).or_else(|| {
+        let rejection = local_user_rejection(&http, connection.as_deref(), &request).or_else(|| {
             check_origin(&http, request.uri(), version, request.headers()).err().map(ApiError::into_response)
         });
         let answer = match rejection {
@@ -80,7 +81,7 @@ impl Middleware {
         };
         answer.map(move |(mut response, made_at)| {
             set_index_header(&http, &mut response, made_at);
-            set_token_expiry_header(visitor.as_deref(), &mut response);
+            set_token_expiry_header(connection.as_deref(), &mut response);
             disable_caching(&mut response);
             let other_route = response.extensions_mut().remove::<MatchedPath>();
             let other_route = other_route.as_ref().map(|path| route_label(path.as_str()));
@@ -117,7 +118,7 @@ impl Middleware {
 /// Rejects a local user that the node does not admit, unless tokens are required or the request is a probe.
 fn local_user_rejection(http: &HttpState, client: Option<&ClientConnection>, request: &Request) -> Option<Response> {
     let failure = http.check_local_user(client).err()?;
-    if http.door.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&request.uri().path()) {
+    if http.authenticator.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&request.uri().path()) {
         return None;
     }
     let mut response = failure.into_response();
@@ -187,8 +188,8 @@ fn set_index_header(http: &HttpState, response: &mut Response, made_at: Option<u
 }
 
 /// Sets `raftq-token-expires` if the request's token expires soon.
-fn set_token_expiry_header(visitor: Option<&ClientConnection>, response: &mut Response) {
-    if let Some(at) = visitor.and_then(ClientConnection::token_expires_at) {
+fn set_token_expiry_header(connection: Option<&ClientConnection>, response: &mut Response) {
+    if let Some(at) = connection.and_then(ClientConnection::token_expires_at) {
         response.headers_mut().insert(&TOKEN_EXPIRES, HeaderValue::from(at));
     }
 }
@@ -207,17 +208,17 @@ fn disable_caching(response: &mut Response) {
 fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderMap) -> Result<(), ApiError> {
     let mut hosts = headers.get_all(header::HOST).iter();
     // HTTP/2 has the host in the request's target.
-    let asked = || uri.authority().map(axum::http::uri::Authority::as_str);
+    let target_host = || uri.authority().map(axum::http::uri::Authority::as_str);
     let host = match (hosts.next(), hosts.next()) {
         (None, _) if version < Version::HTTP_11 && !headers.contains_key(header::ORIGIN) => return Ok(()),
         (Some(host), None) => Some(host.to_str().unwrap_or_default()),
-        (None, _) => asked(),
+        (None, _) => target_host(),
         (Some(_), Some(_)) => None,
     };
     // With two Host headers, a proxy in front of this node might have checked the other header (RFC 9112, 3.2).
     let Some(host) = host else { return Err(ApiError::invalid("host", "expected exactly one Host header")) };
     let is_ours = |host: &str| is_known_host(host, &http.names) || is_covered_by_certificate(http, host);
-    if let Some(unknown) = asked().into_iter().chain([host]).find(|host| !is_ours(host)) {
+    if let Some(unknown) = target_host().into_iter().chain([host]).find(|host| !is_ours(host)) {
         let message = format!(
             "host '{}' is not allowed; use an IP address, localhost or a name in the node's certificate, or add the \
              host to `names` in the node's configuration",

@@ -60,12 +60,12 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
     // The waiters outlive the listener, because in-flight requests may still depend on them.
     let waiters_stop = CancellationToken::new();
     let node = http.node.clone();
-    let hear = {
+    let on_apply = {
         let http = Arc::clone(&http);
-        move |news: ApplyHook<'_>| http.handle_apply_hook(news)
+        move |hook: ApplyHook<'_>| http.handle_apply_hook(hook)
     };
     let batches = http.waiters.start(&node);
-    let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, hear, waiters_stop.clone());
+    let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, on_apply, waiters_stop.clone());
     let waiters = tokio::spawn(node.supervise("the task that wakes waiting requests", waiters));
     let history =
         history::run(node.clone(), Arc::clone(&http.waiters), Arc::clone(&http.history), waiters_stop.clone());
@@ -80,7 +80,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
     waiters_stop.cancel();
     for task in [waiters, history, ending].into_iter().chain(local) {
         if let Err(error) = task.await {
-            tracing::error!(%error, "a task of the front door ended badly");
+            tracing::error!(%error, "a task of the HTTP server failed");
         }
     }
 }

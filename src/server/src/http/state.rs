@@ -60,7 +60,7 @@ pub struct HttpState {
     pub metrics: HttpMetrics,
     pub history: Arc<History>,
     pub forwarder: Forwarder,
-    pub door: Authenticator,
+    pub authenticator: Authenticator,
     pub founding: BootstrapGate,
     pub refusals: DenialRateLimiter,
     pub strangers: Arc<AnonymousLimiter>,
@@ -85,7 +85,7 @@ impl HttpState {
             forwarder: Forwarder::new(deps.node.id(), Arc::clone(&deps.tls.api)),
             tls: deps.tls,
             local_users: None,
-            door: Authenticator::new(deps.node.clock().clone()),
+            authenticator: Authenticator::new(deps.node.clock().clone()),
             founding: BootstrapGate::new(deps.beginning),
             refusals: DenialRateLimiter::default(),
             strangers: Arc::default(),
@@ -158,7 +158,7 @@ impl HttpState {
 
     /// Creates the visitor for a new connection. If tokens are required, unauthenticated clients have stricter limits.
     pub fn new_connection(&self, stream: &TcpStream, address: SocketAddr) -> ClientConnection {
-        let has_strangers = self.door.access().mode == AuthMode::Require;
+        let has_strangers = self.authenticator.access().mode == AuthMode::Require;
         let visitor = ClientConnection::remote(address, has_strangers.then_some(&self.strangers));
         match self.founding.is_complete() {
             true => visitor,
@@ -171,7 +171,7 @@ impl HttpState {
         &self,
         context: &mut RequestOptions,
         caller: &DisconnectWatcher,
-        need: Permission,
+        permission: Permission,
     ) -> Result<Principal, ApiError> {
         if self.must_wait_for_level(context) {
             Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
@@ -182,10 +182,10 @@ impl HttpState {
         if !self.founding.is_complete() {
             Box::pin(self.check_init_origin(context, caller)).await?;
         }
-        match self.try_admit(context, caller, need) {
+        match self.try_admit(context, caller, permission) {
             Some(admitted) => admitted,
             // Boxed, because few requests wait here.
-            None => Box::pin(self.admit_after_sync(context, caller, need)).await,
+            None => Box::pin(self.admit_after_sync(context, caller, permission)).await,
         }
     }
 
@@ -201,52 +201,53 @@ impl HttpState {
         &self,
         context: &mut RequestOptions,
         caller: &DisconnectWatcher,
-        need: Permission,
+        permission: Permission,
     ) -> Option<Result<Principal, ApiError>> {
         if !self.founding.is_complete()
-            && let Err(failure) = self.check_bootstrap_gate(context, need)
+            && let Err(failure) = self.check_bootstrap_gate(context, permission)
         {
             return Some(Err(failure));
         }
-        let admitted = self.door.admit(&context.credentials, request_summary(context, need))?;
-        Some(self.finish_admission(context, caller, need, admitted))
+        let admitted = self.authenticator.admit(&context.credentials, request_summary(context, permission))?;
+        Some(self.finish_admission(context, caller, permission, admitted))
     }
 
     async fn admit_after_sync(
         &self,
         context: &mut RequestOptions,
         caller: &DisconnectWatcher,
-        need: Permission,
+        permission: Permission,
     ) -> Result<Principal, ApiError> {
-        let (door, asked) = (&self.door, request_summary(context, need));
-        let admitted = door.admit_after_sync(&self.node, &context.credentials, asked, context.deadline).await;
-        self.finish_admission(context, caller, need, admitted)
+        let (authenticator, summary) = (&self.authenticator, request_summary(context, permission));
+        let admitted =
+            authenticator.admit_after_sync(&self.node, &context.credentials, summary, context.deadline).await;
+        self.finish_admission(context, caller, permission, admitted)
     }
 
     fn finish_admission(
         &self,
         context: &mut RequestOptions,
         caller: &DisconnectWatcher,
-        need: Permission,
+        permission: Permission,
         admitted: Result<Principal, ApiError>,
     ) -> Result<Principal, ApiError> {
         // The middleware has checked the local user too, but tokens may have been turned off since then.
-        let admitted = admitted.and_then(|who| {
-            if need != Permission::Public && !who.verified_token().is_some_and(|known| known.is_required) {
+        let admitted = admitted.and_then(|principal| {
+            if permission != Permission::Public && !principal.verified_token().is_some_and(|known| known.is_required) {
                 self.check_local_user(caller.connection().map(Arc::as_ref))?;
             }
-            Ok(who)
+            Ok(principal)
         });
-        let signed = admitted.and_then(|who| match context.set_principal(&who) {
-            Err(_) if who.verified_token().is_some_and(|known| !known.is_required) => {
-                self.observe(context, &who, "user");
-                Ok(who)
+        let signed = admitted.and_then(|principal| match context.set_principal(&principal) {
+            Err(_) if principal.verified_token().is_some_and(|known| !known.is_required) => {
+                self.observe(context, &principal, "user");
+                Ok(principal)
             }
-            signed => signed.map(|()| who.on_behalf_of(&context.principal)),
+            signed => signed.map(|()| principal.on_behalf_of(&context.principal)),
         });
         match &signed {
-            Ok(who) => {
-                if let (Some(known), Some(visitor)) = (who.verified_token(), caller.connection()) {
+            Ok(principal) => {
+                if let (Some(known), Some(visitor)) = (principal.verified_token(), caller.connection()) {
                     visitor.mark_authenticated(known.ends_soon_at);
                 }
             }
@@ -256,8 +257,8 @@ impl HttpState {
     }
 
     /// In observe mode, records that the request would be denied.
-    pub fn observe(&self, context: &RequestOptions, who: &Principal, reason: &'static str) {
-        self.door.observe(request_summary(context, Permission::AnyToken), who, reason);
+    pub fn observe(&self, context: &RequestOptions, principal: &Principal, reason: &'static str) {
+        self.authenticator.observe(request_summary(context, Permission::AnyToken), principal, reason);
     }
 
     /// Waits until the index in `raftq-min-index` is applied here.
@@ -293,9 +294,9 @@ impl HttpState {
     }
 }
 
-pub fn request_summary(context: &RequestOptions, need: Permission) -> RequestSummary<'_> {
+pub fn request_summary(context: &RequestOptions, permission: Permission) -> RequestSummary<'_> {
     RequestSummary {
-        need,
+        permission,
         method: context.method().as_str(),
         path: &context.path,
         user: &context.principal,

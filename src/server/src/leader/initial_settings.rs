@@ -80,13 +80,13 @@ async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
 /// second that all members support tokens.
 async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     let is_undecided = |_: &State, rows: &dyn RowReader| rows.get(&RowKey::AuthMode).is_none();
-    let mut is_told = false;
+    let mut is_logged = false;
     while seed.requires_tokens && !are_applied(queue) && queue.with_state(is_undecided) {
         match queue.with_state(|state, _| check_tokens(state.level()).map(|()| state.level())) {
             Ok(level) => drop(queue.propose(Command::AuthMode(AuthMode::requiring(level, false))).await),
-            Err(_) if is_told => {}
+            Err(_) if is_logged => {}
             Err(_) => {
-                is_told = true;
+                is_logged = true;
                 tracing::info!("the new cluster serves nobody until all its nodes know tokens");
             }
         }

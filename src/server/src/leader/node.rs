@@ -35,8 +35,8 @@ impl QueueHandle for Node {
         Node::exists_on_peer(self, paths).await
     }
 
-    fn with_state<T>(&self, look: impl FnOnce(&State, &dyn RowReader) -> T) -> T {
-        Node::with_state(self, |reading| look(reading.state(), reading))
+    fn with_state<T>(&self, read: impl FnOnce(&State, &dyn RowReader) -> T) -> T {
+        Node::with_state(self, |reading| read(reading.state(), reading))
     }
 
     fn members(&self) -> BTreeSet<u64> {

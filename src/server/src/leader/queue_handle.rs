@@ -38,7 +38,7 @@ pub trait QueueHandle: Clone + Send + Sync + 'static {
     fn exists_on_peer(&self, paths: Vec<String>) -> impl Future<Output = bool> + Send;
 
     /// Reads the state as far as this node has applied the log.
-    fn with_state<T>(&self, look: impl FnOnce(&State, &dyn RowReader) -> T) -> T;
+    fn with_state<T>(&self, read: impl FnOnce(&State, &dyn RowReader) -> T) -> T;
 
     /// The members of the cluster, as far as this node has applied the log. The id of a removed node is never used
     /// again.

@@ -48,11 +48,11 @@ pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Rec
 }
 
 async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
-    let mut looks = interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut review = ScheduleReview::default();
     loop {
-        looks.tick().await;
+        polls.tick().await;
         if queue.is_wall_clock_skewed() {
             continue;
         }

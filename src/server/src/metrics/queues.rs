@@ -89,8 +89,8 @@ pub fn write_unhealthy(workers: usize, text: &mut PrometheusWriter) {
 }
 
 pub fn count_losing_output(state: &State) -> usize {
-    let said = format!("\"{LOSES_OUTPUT}\":true");
-    state.workers().values().filter(|worker| worker.info.0.contains(&said)).count()
+    let marker = format!("\"{LOSES_OUTPUT}\":true");
+    state.workers().values().filter(|worker| worker.info.0.contains(&marker)).count()
 }
 
 pub fn write_losing_output(workers: usize, text: &mut PrometheusWriter) {

@@ -100,8 +100,8 @@ fn expiring_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
 
 /// Writes metrics about the command output stored on this node.
 pub fn write_output_metrics(text: &mut PrometheusWriter, outputs: &OutputStore) {
-    let kept = "disk space that the output of commands uses on this node";
-    text.single("raftq_output_bytes", "gauge", kept, outputs.disk_bytes() as f64);
+    let output_help = "disk space that the output of commands uses on this node";
+    text.single("raftq_output_bytes", "gauge", output_help, outputs.disk_bytes() as f64);
     let lost = "output that was dropped because the disk space ran out";
     text.single("raftq_output_lost_bytes_total", "counter", lost, outputs.lost_bytes() as f64);
     let unreplicated = "finished attempts whose output on this node has no verified copy on another member";
@@ -158,10 +158,10 @@ mod tests {
             expires_at: Some(end),
         };
         queue.apply(Command::Token(TokenChange::Create { id: "tokenaaa".into(), token: Box::new(token) }));
-        for (scope, is_told) in [(None, true), (Some(reader_scope("build")), false)] {
+        for (scope, is_exported) in [(None, true), (Some(reader_scope("build")), false)] {
             let mut text = PrometheusWriter::default();
             SettingsSample::collect(queue.state(), WallMs(end.0 - DAY_MS), scope.as_ref()).write(&mut text);
-            assert_eq!(text.into_string().contains("token=\"tokenaaa\""), is_told);
+            assert_eq!(text.into_string().contains("token=\"tokenaaa\""), is_exported);
         }
     }
 

@@ -55,8 +55,8 @@ mod tests {
             std::fs::write(&path, text).expect("written");
             let read = read(&path);
             assert_eq!(read.is_ok(), is_token, "{read:?}");
-            let told = read.err().unwrap_or_else(|| path.display().to_string());
-            assert!(told.contains(&path.display().to_string()), "{told}");
+            let detail = read.err().unwrap_or_else(|| path.display().to_string());
+            assert!(detail.contains(&path.display().to_string()), "{detail}");
         }
         assert!(read(&directory.path().join("none")).is_err());
     }

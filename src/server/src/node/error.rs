@@ -10,8 +10,8 @@ use crate::config::Address;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    #[error("{}", bind_error_message(door, address, source))]
-    Bind { door: &'static str, address: Address, source: io::Error },
+    #[error("{}", bind_error_message(listener, address, source))]
+    Bind { listener: &'static str, address: Address, source: io::Error },
     #[error("cannot start the runtime: {0}; check the limits of processes and open files (ulimit -u, ulimit -n)")]
     Runtime(io::Error),
     #[error("the data directory {} is in use by another node; stop that node, or use another data directory", path.display())]
@@ -105,18 +105,22 @@ fn storage_exit_code(error: &StorageError) -> u8 {
     }
 }
 
-fn bind_error_message(door: &str, address: &Address, error: &io::Error) -> String {
+fn bind_error_message(listener: &str, address: &Address, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "the {door} address {address} is in use by another process; stop that process (is this node already running?), \
-             or set another address with --{door}"
+            "the {listener} address {address} is in use by another process; stop that process (is this node already \
+             running?), or set another address with --{listener}"
         ),
         io::ErrorKind::AddrNotAvailable => {
-            format!("the {door} address {address} does not belong to this machine; set --{door} to a local address")
+            format!(
+                "the {listener} address {address} does not belong to this machine; set --{listener} to a local address"
+            )
         }
         io::ErrorKind::PermissionDenied => {
-            format!("no permission to listen on the {door} address {address}; use a port above 1023")
+            format!("no permission to listen on the {listener} address {address}; use a port above 1023")
         }
-        _ => format!("cannot listen on the {door} address {address}: {error}; set another address with --{door}"),
+        _ => {
+            format!("cannot listen on the {listener} address {address}: {error}; set another address with --{listener}")
+        }
     }
 }

@@ -37,8 +37,8 @@ pub fn into_async(sockets: Vec<TcpListener>, places: usize) -> io::Result<Listen
     Ok(Listener::new(sockets, places))
 }
 
-fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, ServerError> {
-    let refused = |source| ServerError::Bind { door, address: address.clone(), source };
+fn bind(listener_name: &'static str, address: &Address) -> Result<Vec<TcpListener>, ServerError> {
+    let refused = |source| ServerError::Bind { listener: listener_name, address: address.clone(), source };
     let found = resolve_addresses(address).map_err(refused)?;
     let (mut sockets, mut failed) = (Vec::new(), None);
     for one in &found {
@@ -56,8 +56,9 @@ fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, Serve
     }
     if !address.is_loopback() && found.iter().all(|one| one.ip().is_loopback()) {
         tracing::warn!(
-            "the {door} address {address} resolves to {} on this machine, so no other machine can reach this node: correct the line with {} in \
-             /etc/hosts, or set {door} = \"0.0.0.0:{}\" and advertise_{door} = \"{address}\"",
+            "the {listener_name} address {address} resolves to {} on this machine, so no other machine can reach \
+             this node: correct the line with {} in /etc/hosts, or set {listener_name} = \"0.0.0.0:{}\" and \
+             advertise_{listener_name} = \"{address}\"",
             found[0].ip(),
             address.host(),
             address.port()

@@ -56,7 +56,7 @@ pub fn start_with_level(level: &str) {
 
 /// Warns about files and variables that look like settings but have no effect.
 pub fn warn_ignored_settings(config: &Config) {
-    config.without_effect.iter().for_each(|told| tracing::warn!("{told}"));
+    config.without_effect.iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
 /// Writes one log event. It never fails or panics, because the code that logs may hold any lock.
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn raft_logs_are_off_unless_enabled() {
         assert_eq!(with_quiet_raft("debug"), format!("{RAFT_LOG_TARGET}=error,audit=info,debug"));
-        let asked = format!("info,{RAFT_LOG_TARGET}=debug,audit=off");
-        assert_eq!(with_quiet_raft(&asked), asked);
+        let directives = format!("info,{RAFT_LOG_TARGET}=debug,audit=off");
+        assert_eq!(with_quiet_raft(&directives), directives);
     }
 }

@@ -84,14 +84,14 @@ impl ConfigWatcher {
             };
             let Some(mut certificates) = self.certificates.take() else { continue };
             // The files might be on a slow disk.
-            let looked = spawn_blocking(move || {
+            let reloaded = spawn_blocking(move || {
                 match settings {
                     Some(settings) => certificates.apply_settings(settings, now()),
                     None => certificates.reload_if_changed(now()),
                 }
                 certificates
             });
-            self.certificates = Some(looked.await.expect("reading certificates does not panic"));
+            self.certificates = Some(reloaded.await.expect("reading certificates does not panic"));
         }
     }
 

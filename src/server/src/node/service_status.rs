@@ -12,13 +12,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const LEADERLESS_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 pub async fn report_status(node: Node) {
-    let (mut leadership, mut told) = (node.leadership(), String::new());
+    let (mut leadership, mut reported) = (node.leadership(), String::new());
     let (mut led_at, mut has_warned) = (Instant::now(), false);
     loop {
         let now = leadership.borrow_and_update().clone();
-        let trouble = node.no_leader_reason();
-        let is_led = trouble.is_none();
-        let sentence = trouble.unwrap_or_else(|| match &now.leader {
+        let no_leader_reason = node.no_leader_reason();
+        let is_led = no_leader_reason.is_none();
+        let sentence = no_leader_reason.unwrap_or_else(|| match &now.leader {
             Some(leader) if leader.id == node.id() => "leading".to_owned(),
             Some(leader) => format!("following node {} at {}", leader.id, leader.api),
             None => "following a new leader".to_owned(),
@@ -29,9 +29,9 @@ pub async fn report_status(node: Node) {
         } else if led_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!("{sentence}; see `Two of three are down` in docs/operations/runbooks.md");
         }
-        if sentence != told {
+        if sentence != reported {
             systemd::set_status(&sentence);
-            told = sentence;
+            reported = sentence;
         }
         if let Ok(Err(_)) = timeout(POLL_INTERVAL, leadership.changed()).await {
             return;

@@ -45,12 +45,12 @@ struct ActorIdentity {
 }
 
 impl Actor {
-    pub fn set(&self, who: &Principal, context: &RequestOptions, caller: &DisconnectWatcher) {
-        let user = match who {
+    pub fn set(&self, principal: &Principal, context: &RequestOptions, caller: &DisconnectWatcher) {
+        let user = match principal {
             Principal::AdminSocket => caller.address(),
             Principal::Anonymous | Principal::Token(_) => Some(context.principal.to_string()),
         };
-        let token = who.verified_token().map(|known| known.id.to_string());
+        let token = principal.verified_token().map(|known| known.id.to_string());
         // A request has only one call, so the value is still unset.
         _ = self.0.set(ActorIdentity { user, token, address: caller.address() });
     }
@@ -66,12 +66,12 @@ struct AuditEntry {
     reason: Option<String>,
     result: Option<String>,
     /// Whether another audit line already covers this request.
-    is_told: bool,
+    is_covered: bool,
 }
 
 impl Drop for AuditEntry {
     fn drop(&mut self) {
-        if self.is_told {
+        if self.is_covered {
             return;
         }
         let ActorIdentity { user, token, address } = self.author.0.get().cloned().unwrap_or_default();
@@ -104,7 +104,7 @@ pub async fn record(mut request: Request, next: Next) -> Response {
         outcome: "unknown",
         reason: None,
         result: None,
-        is_told: false,
+        is_covered: false,
     };
     request.extensions_mut().insert(Arc::clone(&act.author));
     let (response, answer) = read_json_body(next.run(request).await).await;
@@ -112,7 +112,7 @@ pub async fn record(mut request: Request, next: Next) -> Response {
     let reason = error["details"]["reason"].as_str();
     let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
     // The leader logs redirected requests, and `refused` has already logged token denials.
-    act.is_told = response.status().is_redirection() || (is_refused && reason.is_some());
+    act.is_covered = response.status().is_redirection() || (is_refused && reason.is_some());
     act.outcome = outcome(response.status());
     act.reason = error["code"].as_str().map(str::to_owned);
     act.result = format_audited_fields(&answer);
@@ -151,12 +151,12 @@ async fn read_json_body(response: Response) -> (Response, Value) {
 
 /// Formats the audited response fields, for example `changed=12 refused=1`.
 fn format_audited_fields(answer: &Value) -> Option<String> {
-    let told = AUDITED_FIELDS.iter().filter_map(|name| match &answer[*name] {
+    let fields = AUDITED_FIELDS.iter().filter_map(|name| match &answer[*name] {
         Value::String(text) => Some(format!("{name}={}", truncate_path(text))),
         value @ (Value::Bool(_) | Value::Number(_)) => Some(format!("{name}={value}")),
         _ => None,
     });
-    Some(told.collect::<Vec<_>>().join(" ")).filter(|told| !told.is_empty())
+    Some(fields.collect::<Vec<_>>().join(" ")).filter(|fields| !fields.is_empty())
 }
 
 /// Rate-limits the audit lines for denied requests.
@@ -166,8 +166,8 @@ pub struct DenialRateLimiter(Mutex<RateWindow>);
 #[derive(Debug, Default)]
 struct RateWindow {
     began: Option<Instant>,
-    told: u32,
-    untold: u64,
+    logged: u32,
+    suppressed: u64,
 }
 
 impl DenialRateLimiter {
@@ -176,12 +176,12 @@ impl DenialRateLimiter {
         self.roll_window(now);
         let mut second = self.0.lock().expect("nothing panics under this lock");
         second.began.get_or_insert(now);
-        let may = second.told < DENIALS_PER_SECOND_MAX;
-        match may {
-            true => second.told += 1,
-            false => second.untold += 1,
+        let is_allowed = second.logged < DENIALS_PER_SECOND_MAX;
+        match is_allowed {
+            true => second.logged += 1,
+            false => second.suppressed += 1,
         }
-        may
+        is_allowed
     }
 
     /// Closes the one-second window if it has elapsed, and logs the number of suppressed denials.
@@ -190,10 +190,10 @@ impl DenialRateLimiter {
         if second.began.is_none_or(|began| now.saturating_duration_since(began).as_secs() == 0) {
             return;
         }
-        let RateWindow { untold, .. } = std::mem::take(&mut *second);
+        let RateWindow { suppressed, .. } = std::mem::take(&mut *second);
         drop(second);
-        if untold > 0 {
-            tracing::info!(target: "audit", count = untold, "more requests refused");
+        if suppressed > 0 {
+            tracing::info!(target: "audit", count = suppressed, "more requests refused");
         }
     }
 }
@@ -203,7 +203,7 @@ pub fn log_denial(http: &HttpState, context: &RequestOptions, address: Option<St
     let Some(reason) = denial_reason(failure).filter(|_| http.refusals.should_log(Instant::now())) else { return };
     let token = context.credentials.secret().map(|secret| secret.id().to_owned());
     // Attribute the request to the token's user only if the client presented the correct secret.
-    let owner = token.as_deref().filter(|_| reason != "unknown").and_then(|id| http.door.user(id));
+    let owner = token.as_deref().filter(|_| reason != "unknown").and_then(|id| http.authenticator.user(id));
     let path = context.path.split('?').next().unwrap_or_default();
     tracing::info!(
         target: "audit",
@@ -247,8 +247,8 @@ mod tests {
     #[test]
     fn denials_beyond_rate_limit_are_not_logged() {
         let (refusals, began) = (DenialRateLimiter::default(), Instant::now());
-        let told = |at| (0..30).filter(|_| refusals.should_log(at)).count();
-        assert_eq!((told(began), told(began + Duration::from_millis(900))), (10, 0));
-        assert_eq!(told(began + Duration::from_secs(1)), 10);
+        let count_logged = |at| (0..30).filter(|_| refusals.should_log(at)).count();
+        assert_eq!((count_logged(began), count_logged(began + Duration::from_millis(900))), (10, 0));
+        assert_eq!(count_logged(began + Duration::from_secs(1)), 10);
     }
 }

@@ -48,7 +48,7 @@ pub struct Authenticator {
 /// The request details that the denial report needs.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestSummary<'a> {
-    pub need: Permission,
+    pub permission: Permission,
     pub method: &'a str,
     pub path: &'a str,
     pub user: &'a str,
@@ -65,7 +65,7 @@ enum AuthError {
     /// the date.
     ExpiredOrRevoked {
         reason: &'static str,
-        told: String,
+        message: String,
     },
 }
 
@@ -94,35 +94,35 @@ impl Authenticator {
 
     /// Authenticates and authorizes a request. Returns `None` if this node does not know the token, which may have just
     /// been created.
-    pub fn admit(&self, credentials: &Credentials, asked: RequestSummary<'_>) -> Option<Result<Principal, ApiError>> {
-        self.admit_in(&self.access(), credentials, asked)
+    pub fn admit(&self, credentials: &Credentials, request: RequestSummary<'_>) -> Option<Result<Principal, ApiError>> {
+        self.admit_in(&self.access(), credentials, request)
     }
 
     fn admit_in(
         &self,
         access: &AccessState,
         credentials: &Credentials,
-        asked: RequestSummary<'_>,
+        request: RequestSummary<'_>,
     ) -> Option<Result<Principal, ApiError>> {
         let secret = match credentials {
             Credentials::Token(secret) => secret,
             // The usual case in a cluster without tokens.
             Credentials::None if access.mode == AuthMode::Off => return Some(Ok(Principal::Anonymous)),
             Credentials::None => {
-                return Some(self.authorize(access, Err(AuthError::Denied(Denial::Anonymous)), asked));
+                return Some(self.authorize(access, Err(AuthError::Denied(Denial::Anonymous)), request));
             }
             Credentials::Malformed(problem) => {
-                return Some(self.authorize(access, Err(AuthError::Malformed(*problem)), asked));
+                return Some(self.authorize(access, Err(AuthError::Malformed(*problem)), request));
             }
         };
         let (id, token) = access.tokens.get_key_value(secret.id())?;
-        let who = self.verify_token(secret, (token, access.mode), asked.need);
-        let asked = match &who {
-            Ok(_) | Err(Denial::Unknown) => asked,
-            Err(_) => RequestSummary { user: &token.user, token: Some(id), ..asked },
+        let principal = self.verify_token(secret, (token, access.mode), request.permission);
+        let request = match &principal {
+            Ok(_) | Err(Denial::Unknown) => request,
+            Err(_) => RequestSummary { user: &token.user, token: Some(id), ..request },
         };
-        let who = who.map_err(|denial| AuthError::from_denial(denial, secret.id(), &token.name));
-        Some(self.authorize(access, who, asked))
+        let principal = principal.map_err(|denial| AuthError::from_denial(denial, secret.id(), &token.name));
+        Some(self.authorize(access, principal, request))
     }
 
     /// Like [`Self::admit`], but first waits until the node has applied all previously acknowledged writes.
@@ -130,7 +130,7 @@ impl Authenticator {
         &self,
         node: &Node,
         credentials: &Credentials,
-        asked: RequestSummary<'_>,
+        request: RequestSummary<'_>,
         deadline: Instant,
     ) -> Result<Principal, ApiError> {
         let consistency = match self.access().mode {
@@ -142,7 +142,7 @@ impl Authenticator {
         if let Ok(view) = node.view(consistency, 0, deadline).await {
             view.with_state(|reading| self.refresh(reading.state()));
         }
-        self.admit_as_known(&self.access(), credentials, asked)
+        self.admit_as_known(&self.access(), credentials, request)
     }
 
     /// Like [`Self::admit`], for a node that has caught up, so that a token that it does not know does not exist.
@@ -150,11 +150,11 @@ impl Authenticator {
         &self,
         access: &AccessState,
         credentials: &Credentials,
-        asked: RequestSummary<'_>,
+        request: RequestSummary<'_>,
     ) -> Result<Principal, ApiError> {
-        match self.admit_in(access, credentials, asked) {
+        match self.admit_in(access, credentials, request) {
             Some(admitted) => admitted,
-            None => self.authorize(access, Err(AuthError::Denied(Denial::Unknown)), asked),
+            None => self.authorize(access, Err(AuthError::Denied(Denial::Unknown)), request),
         }
     }
 
@@ -162,7 +162,7 @@ impl Authenticator {
         &self,
         secret: &Secret,
         (token, mode): (&Arc<Token>, AuthMode),
-        need: Permission,
+        permission: Permission,
     ) -> Result<Principal, Denial> {
         if !secret.has(&token.digest) {
             // Return the same error as for an unknown ID, because a distinct error would help an attacker guess tokens.
@@ -172,11 +172,11 @@ impl Authenticator {
         match token.state_at(now) {
             TokenValidity::Valid => {}
             // The state machine lets a worker with an expired token finish the leases that the worker holds.
-            TokenValidity::Expired if need == Permission::Action(AccessAction::Work) => {}
+            TokenValidity::Expired if permission == Permission::Action(AccessAction::Work) => {}
             TokenValidity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
             TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
         }
-        check_permission(token, need)?;
+        check_permission(token, permission)?;
         let id: TokenId = secret.id().into();
         self.used.lock().expect("nothing panics under this lock").insert(Arc::clone(&id), now);
         let ends_soon_at = token.expires_at.map(|end| end.0).filter(|end| *end <= now.0 + EXPIRY_WARNING_MS);
@@ -187,21 +187,21 @@ impl Authenticator {
     fn authorize(
         &self,
         access: &AccessState,
-        who: Result<Principal, AuthError>,
-        asked: RequestSummary<'_>,
+        principal: Result<Principal, AuthError>,
+        request: RequestSummary<'_>,
     ) -> Result<Principal, ApiError> {
-        let problem = match who {
-            Ok(who) => return Ok(who),
-            Err(_) if asked.need == Permission::Public || access.mode == AuthMode::Off => {
+        let problem = match principal {
+            Ok(principal) => return Ok(principal),
+            Err(_) if request.permission == Permission::Public || access.mode == AuthMode::Off => {
                 return Ok(Principal::Anonymous);
             }
             Err(problem) => problem,
         };
         let refused = DenialKey {
-            user: asked.user.to_owned(),
-            token: asked.token.cloned(),
-            method: asked.method.to_owned(),
-            path: path_pattern(asked.path),
+            user: request.user.to_owned(),
+            token: request.token.cloned(),
+            method: request.method.to_owned(),
+            path: path_pattern(request.path),
             reason: problem.reason(),
         };
         self.report.record(refused, WallMs(self.clock.wall_ms()));
@@ -232,13 +232,15 @@ impl Authenticator {
     }
 
     /// In observe mode, records that this token would be denied.
-    pub fn observe(&self, asked: RequestSummary<'_>, who: &Principal, reason: &'static str) {
-        let Some(known) = who.verified_token().filter(|_| self.access().mode == AuthMode::Observe) else { return };
+    pub fn observe(&self, request: RequestSummary<'_>, principal: &Principal, reason: &'static str) {
+        let Some(known) = principal.verified_token().filter(|_| self.access().mode == AuthMode::Observe) else {
+            return;
+        };
         let refused = DenialKey {
             user: known.token.user.to_string(),
             token: Some(Arc::clone(&known.id)),
-            method: asked.method.to_owned(),
-            path: path_pattern(asked.path),
+            method: request.method.to_owned(),
+            path: path_pattern(request.path),
             reason,
         };
         self.report.record(refused, self.now());
@@ -262,8 +264,8 @@ impl Authenticator {
     }
 }
 
-fn check_permission(token: &Token, need: Permission) -> Result<(), Denial> {
-    match need {
+fn check_permission(token: &Token, permission: Permission) -> Result<(), Denial> {
+    match permission {
         Permission::Public | Permission::AnyToken => Ok(()),
         Permission::Action(act) => check_action(token, act),
     }
@@ -299,7 +301,7 @@ fn path_pattern(path: &str) -> String {
 impl AuthError {
     fn from_denial(denial: Denial, id: &str, name: &str) -> Self {
         let day = |at: WallMs| format_date(at.0 / 1000);
-        let told = match &denial {
+        let message = match &denial {
             Denial::Expired { at } => {
                 format!(
                     "the token {id} ({name}) expired on {}; an administrator can renew it with `raftq token renew \
@@ -312,7 +314,7 @@ impl AuthError {
             }
             _ => return Self::Denied(denial),
         };
-        Self::ExpiredOrRevoked { reason: denial.reason(), told }
+        Self::ExpiredOrRevoked { reason: denial.reason(), message }
     }
 
     fn reason(&self) -> &'static str {
@@ -328,7 +330,7 @@ impl From<AuthError> for ApiError {
     fn from(problem: AuthError) -> Self {
         let message = match &problem {
             AuthError::Malformed(problem) => problem.to_string(),
-            AuthError::ExpiredOrRevoked { told, .. } => told.clone(),
+            AuthError::ExpiredOrRevoked { message, .. } => message.clone(),
             AuthError::Denied(denial) => return Self::Rejected(Refusal::Denied(denial.clone())),
         };
         Self::Http(ErrorBody::new("unauthorized", message).with("reason", problem.reason()))

@@ -77,17 +77,17 @@ impl HttpState {
     }
 
     /// Rejects requests that are not allowed while the cluster is being initialized.
-    pub fn check_bootstrap_gate(&self, context: &RequestOptions, need: Permission) -> Result<(), ApiError> {
+    pub fn check_bootstrap_gate(&self, context: &RequestOptions, permission: Permission) -> Result<(), ApiError> {
         let has_settings = self.node.with_state(|reading| {
             let has_settings = has_initial_settings(&**reading.rows());
             if has_settings {
                 // Authorize the request against the cluster's initial tokens.
-                self.door.refresh(reading.state());
+                self.authenticator.refresh(reading.state());
             }
             has_settings
         });
         let requires_tokens = self.founding.beginning.requires_tokens;
-        match need {
+        match permission {
             _ if has_settings => self.founding.is_over.store(true, Ordering::Relaxed),
             Permission::Public | Permission::AnyToken => {}
             _ if is_bootstrap_request(context) => {}

@@ -89,7 +89,7 @@ impl Principal {
             Self::Token(known) if known.token.speaks_for_others && known.token.user != *user => {
                 Self::Token(Arc::new(VerifiedToken { speaks_for: Some(user.clone()), ..VerifiedToken::clone(&known) }))
             }
-            who => who,
+            principal => principal,
         }
     }
 

@@ -19,11 +19,15 @@ impl Authenticator {
     /// Completes once the request would be authorized differently: the token requirement was enabled or disabled, or
     /// the token has expired, was revoked or has different permissions. The client then retries and is authorized
     /// again.
-    pub async fn until_invalidated(&self, who: &Principal) {
+    pub async fn until_invalidated(&self, principal: &Principal) {
         let mut changes = self.subscribe();
-        while self.is_still_authorized(who) {
+        while self.is_still_authorized(principal) {
             let end = async {
-                match who.verified_token().filter(|known| known.is_required).and_then(|known| self.time_left(known)) {
+                match principal
+                    .verified_token()
+                    .filter(|known| known.is_required)
+                    .and_then(|known| self.time_left(known))
+                {
                     Some(left) => tokio::time::sleep(left.min(RECHECK_INTERVAL)).await,
                     None => std::future::pending().await,
                 }
@@ -36,8 +40,8 @@ impl Authenticator {
     }
 
     /// Returns whether the request would be admitted again with the same permissions.
-    pub fn is_still_authorized(&self, who: &Principal) -> bool {
-        self.is_authorized_in(&self.access(), who)
+    pub fn is_still_authorized(&self, principal: &Principal) -> bool {
+        self.is_authorized_in(&self.access(), principal)
     }
 
     /// Checks a read against the state that it is about to see. A node admits a request with the tokens that it knows
@@ -46,21 +50,21 @@ impl Authenticator {
     pub fn authorize_read(
         &self,
         state: &State,
-        (who, credentials): (&Principal, &Credentials),
-        asked: RequestSummary<'_>,
+        (principal, credentials): (&Principal, &Credentials),
+        request: RequestSummary<'_>,
     ) -> Result<(), ApiError> {
-        if self.is_authorized_in(state.access(), who) {
+        if self.is_authorized_in(state.access(), principal) {
             return Ok(());
         }
-        match self.admit_as_known(state.access(), credentials, asked)?.allows_as_much_as(who) {
+        match self.admit_as_known(state.access(), credentials, request)?.allows_as_much_as(principal) {
             true => Ok(()),
             false => Err(ApiError::new("busy", "the token's permissions changed during the request; retry")),
         }
     }
 
-    fn is_authorized_in(&self, access: &AccessState, who: &Principal) -> bool {
+    fn is_authorized_in(&self, access: &AccessState, principal: &Principal) -> bool {
         let is_required = access.mode == AuthMode::Require;
-        match who {
+        match principal {
             Principal::AdminSocket => true,
             Principal::Anonymous => !is_required,
             Principal::Token(known) if !is_required => !known.is_required,

@@ -81,12 +81,12 @@ mod tests {
     use super::*;
 
     /// Returns how many pieces are consumed after the body is dropped.
-    async fn taken(piece: usize, pieces: usize) -> usize {
+    async fn taken(chunk_bytes: usize, chunk_count: usize) -> usize {
         let (mut sender, receiver) = mpsc::channel::<Bytes>(0);
         let frames = receiver.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
         drop(DrainOnDrop::new(StreamBody::new(frames)));
         let mut taken = 0;
-        while taken < pieces && sender.send(vec![0; piece].into()).await.is_ok() {
+        while taken < chunk_count && sender.send(vec![0; chunk_bytes].into()).await.is_ok() {
             taken += 1;
         }
         taken

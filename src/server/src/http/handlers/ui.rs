@@ -120,9 +120,9 @@ pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Respon
 
 impl StaticAsset {
     /// Browsers revalidate their cached copy on every load, so they never mix old and new files after an upgrade.
-    fn respond(&self, asked: &HeaderMap) -> Response {
+    fn respond(&self, request_headers: &HeaderMap) -> Response {
         let tag = self.etag();
-        let known = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
+        let known = request_headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
         let is_current = known.is_some_and(|tags| tags.contains(&tag));
         let headers = [
             (header::CONTENT_TYPE, self.media),
@@ -179,8 +179,8 @@ mod tests {
     #[test]
     fn matching_etag_returns_not_modified() {
         let status = |tags: &str| {
-            let asked = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().expect("a value"))]);
-            INDEX.respond(&asked).status()
+            let request_headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().expect("a value"))]);
+            INDEX.respond(&request_headers).status()
         };
         assert_eq!(status(&format!("\"0\", {}", INDEX.etag())), StatusCode::NOT_MODIFIED);
         assert_eq!(status("\"0\""), StatusCode::OK);

@@ -20,7 +20,7 @@ const FINISHED_MAX: usize = 128;
 #[derive(Default)]
 pub struct LiveOutputCache {
     // Held briefly, and never across an await.
-    kept: Mutex<CacheState>,
+    cache: Mutex<CacheState>,
 }
 
 #[derive(Default)]
@@ -34,10 +34,10 @@ impl LiveOutputCache {
     pub fn put(&self, job: JobId, lease: LeaseId, output: LiveOutput) {
         let LiveOutput { stdout, stderr, ram_mb } = output;
         let output = LiveOutput { stdout: truncate_to_tail(stdout), stderr: truncate_to_tail(stderr), ram_mb };
-        let mut kept = self.lock();
-        kept.by_lease.insert(lease, (job, output));
-        if kept.by_lease.len() > LEASES_MAX {
-            kept.by_lease.pop_first();
+        let mut cache = self.lock();
+        cache.by_lease.insert(lease, (job, output));
+        if cache.by_lease.len() > LEASES_MAX {
+            cache.by_lease.pop_first();
         }
     }
 
@@ -47,8 +47,8 @@ impl LiveOutputCache {
 
     /// Marks the job's command as finished.
     pub fn mark_finished(&self, job: JobId) {
-        let mut kept = self.lock();
-        let CacheState { by_lease, ended } = &mut *kept;
+        let mut cache = self.lock();
+        let CacheState { by_lease, ended } = &mut *cache;
         ended.extend(by_lease.iter().filter(|(_, (of, _))| *of == job).map(|(lease, _)| *lease));
         while ended.len() > FINISHED_MAX {
             ended.pop_first().and_then(|oldest| by_lease.remove(&oldest));
@@ -60,7 +60,7 @@ impl LiveOutputCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState> {
-        self.kept.lock().expect("nothing panics under this lock")
+        self.cache.lock().expect("nothing panics under this lock")
     }
 }
 

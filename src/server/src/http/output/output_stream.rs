@@ -71,7 +71,7 @@ pub struct Extent {
     /// The known length of the stream.
     pub end: u64,
     /// The end offset of the data in the files.
-    kept: u64,
+    file_end: u64,
     /// Whether the files can still grow.
     is_open: bool,
 }
@@ -127,13 +127,13 @@ impl OutputReader {
 
     /// Returns whether the attempt's record confirms that `extent` has the length and the bytes of the original output.
     pub fn is_confirmed(&self, extent: Extent) -> bool {
-        self.is_running || (self.texts.total.is_some() && !(self.texts.is_lossy && extent.kept < extent.end))
+        self.is_running || (self.texts.total.is_some() && !(self.texts.is_lossy && extent.file_end < extent.end))
     }
 
     /// Returns whether the stream is known to differ from the output, or its end may have been lost with its worker.
     pub fn is_inexact(&self, extent: Extent) -> bool {
         match self.texts.source {
-            RecordedText::Kept => self.texts.is_lossy && extent.kept < extent.end,
+            RecordedText::Retained => self.texts.is_lossy && extent.file_end < extent.end,
             RecordedText::Omitted => self.holder.is_none(),
             RecordedText::Lost => true,
         }
@@ -150,7 +150,7 @@ impl OutputReader {
         {
             tokio::time::sleep(RETRY_INTERVAL).await;
             let before = std::mem::replace(&mut extent, self.current_extent(from).await);
-            if extent.kept != before.kept {
+            if extent.file_end != before.file_end {
                 moved_at = Instant::now();
             }
         }
@@ -160,7 +160,7 @@ impl OutputReader {
     /// Returns whether only a file can supply the missing bytes, or the original bytes of an inexact record.
     fn needs_more_file_data(&self, extent: Extent, from: u64) -> bool {
         let awaits_files = self.texts.source == RecordedText::Omitted && (self.holder.is_none() || extent.is_open);
-        awaits_files || extent.begins > from || (self.texts.is_lossy && extent.kept < extent.end)
+        awaits_files || extent.begins > from || (self.texts.is_lossy && extent.file_end < extent.end)
     }
 
     fn has_just_finished(&self) -> bool {
@@ -170,7 +170,7 @@ impl OutputReader {
     async fn current_extent(&mut self, from: u64) -> Extent {
         if self.texts.is_whole {
             let end = self.texts.total.unwrap_or(0);
-            return Extent { begins: from.min(end), whole_to: end, end, kept: 0, is_open: false };
+            return Extent { begins: from.min(end), whole_to: end, end, file_end: 0, is_open: false };
         }
         let place = self.locate_files(from).await;
         (self.holder, self.unasked) = (place.node, place.unasked);
@@ -182,11 +182,13 @@ impl OutputReader {
             let placeholder = (0, Bytes::from_static(OUTPUT_OMITTED.as_bytes()));
             self.texts.parts = self.holder.is_none().then_some(placeholder).into_iter().collect();
         }
-        let kept = place.kept.unwrap_or_default();
+        let stored = place.kept.unwrap_or_default();
         let texts = self.texts.parts.iter().map(|(begins, text)| ((*begins).max(from), begins + text.len() as u64));
-        let ranges: Vec<_> =
-            texts.chain([(kept.begins, kept.whole_to)]).filter(|(begins, end)| begins < end && *end > from).collect();
-        let end = ranges.iter().map(|(_, end)| *end).chain([kept.end, self.texts.total.unwrap_or(0)]).max();
+        let ranges: Vec<_> = texts
+            .chain([(stored.begins, stored.whole_to)])
+            .filter(|(begins, end)| begins < end && *end > from)
+            .collect();
+        let end = ranges.iter().map(|(_, end)| *end).chain([stored.end, self.texts.total.unwrap_or(0)]).max();
         let end = end.unwrap_or(0);
         let begins = ranges.iter().map(|(begins, _)| *begins).min().unwrap_or(end);
         let mut whole_to = begins;
@@ -195,7 +197,7 @@ impl OutputReader {
         {
             whole_to = further;
         }
-        Extent { begins, whole_to, end, kept: kept.end, is_open: kept.is_open }
+        Extent { begins, whole_to, end, file_end: stored.end, is_open: stored.is_open }
     }
 
     /// Searches all members for the files. For a running command, stops waiting for unresponsive members once another
@@ -218,9 +220,9 @@ impl OutputReader {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (is_news, place) = match self.holder {
                 Some(holder) => {
-                    let kept = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
-                    let is_news = kept.as_ref().is_some_and(|kept| kept.begins <= from && kept.whole_to > from);
-                    (is_news, OutputLocation { node: Some(holder), kept, unasked: self.unasked.clone() })
+                    let stored = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
+                    let is_news = stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from);
+                    (is_news, OutputLocation { node: Some(holder), kept: stored, unasked: self.unasked.clone() })
                 }
                 // Short output is not in a file yet.
                 None => {
@@ -246,11 +248,11 @@ impl OutputReader {
     async fn read(&self, at: u64, most: u64) -> Option<Bytes> {
         let most = most.min(CHUNK_BYTES_MAX as u64);
         if let Some(holder) = self.holder
-            && let Some(piece) = self.http.node.outputs().read(holder, self.run, self.stream, at, most as u32).await
-            && piece.begins == at
-            && !piece.bytes.is_empty()
+            && let Some(chunk) = self.http.node.outputs().read(holder, self.run, self.stream, at, most as u32).await
+            && chunk.begins == at
+            && !chunk.bytes.is_empty()
         {
-            return Some(piece.bytes);
+            return Some(chunk.bytes);
         }
         self.texts.read(at, most as usize)
     }
@@ -274,7 +276,7 @@ struct InlineOutput {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum RecordedText {
     #[default]
-    Kept,
+    Retained,
     /// The job had reached its size limit.
     Omitted,
     /// The worker was lost before it reported.
@@ -291,7 +293,7 @@ impl InlineOutput {
         let Some(text) = text else {
             let is_whole = record.exit_code.is_some();
             let is_lost = !is_whole && record.fail_reason.as_deref() == Some(LOST_CONTACT);
-            let source = if is_lost { RecordedText::Lost } else { RecordedText::Kept };
+            let source = if is_lost { RecordedText::Lost } else { RecordedText::Retained };
             return Self { total: is_whole.then_some(0), is_whole, source, ..Self::default() };
         };
         if **text == *OUTPUT_OMITTED {
@@ -301,7 +303,7 @@ impl InlineOutput {
         let is_lossy = text.contains(REPLACEMENT_CHARACTER);
         let is_whole = written.is_whole() && total.is_some() && !is_lossy;
         let parts = written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into();
-        Self { parts, total, is_whole, is_lossy, source: RecordedText::Kept }
+        Self { parts, total, is_whole, is_lossy, source: RecordedText::Retained }
     }
 
     async fn from_live_output(http: &HttpState, run: AttemptId, stream: Stream) -> Self {

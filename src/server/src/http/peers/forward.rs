@@ -124,9 +124,10 @@ impl Forwarder {
 
 /// Completes once another node is the leader. The original target may be frozen or partitioned, and the client should
 /// not have to wait for that node.
-async fn until_leader_changes(call: &ApiRequest, asked: u64) {
+async fn until_leader_changes(call: &ApiRequest, leader_id: u64) {
     let mut leadership = call.http.leadership();
-    let changed = leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != asked)).await.is_ok();
+    let changed =
+        leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != leader_id)).await.is_ok();
     if !changed {
         return std::future::pending().await;
     }
@@ -135,11 +136,11 @@ async fn until_leader_changes(call: &ApiRequest, asked: u64) {
 
 /// Completes once the client of a waiting claim stops sending. Otherwise the leader would keep waiting and grant jobs
 /// to a disconnected client.
-async fn until_client_disconnects(call: &ApiRequest, asked_at: Instant) {
+async fn until_client_disconnects(call: &ApiRequest, forwarded_at: Instant) {
     if call.context.wait.is_zero() {
         return std::future::pending().await;
     }
     call.caller.read_closed().await;
     // The client may have closed only its sending side, so allow time for the result of the leader's first attempt.
-    tokio::time::sleep_until(asked_at + LATE_RESPONSE_TIMEOUT).await;
+    tokio::time::sleep_until(forwarded_at + LATE_RESPONSE_TIMEOUT).await;
 }

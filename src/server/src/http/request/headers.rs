@@ -132,8 +132,8 @@ impl RequestOptions {
 
     /// Sets the principal to the token's user. Only some tokens can act on behalf of other users. While tokens are
     /// optional, a request that specifies another user keeps that user.
-    pub fn set_principal(&mut self, who: &Principal) -> Result<(), ApiError> {
-        let Some(known) = who.verified_token() else { return Ok(()) };
+    pub fn set_principal(&mut self, principal: &Principal) -> Result<(), ApiError> {
+        let Some(known) = principal.verified_token() else { return Ok(()) };
         let token = &known.token;
         if self.principal == *ANONYMOUS || self.principal == token.user {
             self.principal = Arc::clone(&token.user);

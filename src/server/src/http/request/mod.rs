@@ -66,9 +66,9 @@ pub struct ApiRequest {
     pub headers: HeaderMap,
     pub body: Bytes,
     pub caller: DisconnectWatcher,
-    pub who: Principal,
+    pub principal: Principal,
     /// What the route requires.
-    need: Permission,
+    permission: Permission,
 }
 
 /// A request whose body is raw bytes instead of JSON.
@@ -233,24 +233,24 @@ impl ApiRequest {
         let takes_bytes = parts.extensions.remove::<RawBodyMarker>().is_some();
         // The router attaches the route to every request. If it is missing, only administrators are admitted.
         let route = parts.extensions.get::<Route>();
-        let need = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
+        let permission = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
         async move {
             let mut context = context?;
             context.take_cookie(&headers, http.cluster_id());
             // Authenticate before reading the body, so that unauthenticated clients cannot make this node buffer it.
-            let who = http.admit(&mut context, &caller, need).await?;
+            let principal = http.admit(&mut context, &caller, permission).await?;
             if let Some(author) = author {
-                author.set(&who, &context, &caller);
+                author.set(&principal, &context, &caller);
             }
             if is_announced_too_large(&headers) {
                 return Err(body_too_large_error());
             }
-            let body = match need {
+            let body = match permission {
                 Permission::Public => read_small_body(&context, body).await?,
                 _ => read_body(&context, body).await?,
             };
             check_media_type(context.method(), &headers, &body, takes_bytes)?;
-            let call = Self { http, context, headers, body, caller, who, need };
+            let call = Self { http, context, headers, body, caller, principal, permission };
             call.http.wait_for_min_index(&call.context).await?;
             Ok(call)
         }
@@ -331,7 +331,7 @@ impl ApiRequest {
         command: Command,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
-        let command = self.who.attach_to(command, self.http.node.feature_level().rules());
+        let command = self.principal.attach_to(command, self.http.node.feature_level().rules());
         let proposal = Proposal { principal: Arc::clone(&self.context.principal), key, command };
         let proposed = match self.should_use_peer_port() {
             true => Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed()),
@@ -344,7 +344,7 @@ impl ApiRequest {
 
     /// Returns whether to reach the leader through the peer port, because the client port is not usable.
     fn should_use_peer_port(&self) -> bool {
-        match self.who {
+        match self.principal {
             // The admin socket is local, so the client cannot be redirected to another machine.
             Principal::AdminSocket => true,
             // The leader's client address may be on a network that neither the client nor this node can reach.
@@ -359,7 +359,7 @@ impl ApiRequest {
     fn audit_denial(&self, answer: &CommandResponse) {
         let denied = match answer {
             CommandResponse::Refused(refusal) => Some(refusal),
-            _ if self.who.verified_token().is_none() => None,
+            _ if self.principal.verified_token().is_none() => None,
             CommandResponse::Submitted(results) => first_denial(results),
             CommandResponse::Jobs(results) => first_denial(results),
             CommandResponse::Leases { results, .. } => first_denial(results),
@@ -439,25 +439,25 @@ impl ApiRequest {
         tokio::select! {
             biased;
             () = self.caller.read_closed() => None,
-            () = self.http.door.until_invalidated(&self.who) => None,
+            () = self.http.authenticator.until_invalidated(&self.principal) => None,
             came = tokio::time::timeout_at(until, coming) => came.ok(),
         }
     }
 
     /// Returns the scope of the request's token, or `None` if the scope is unrestricted.
     pub fn read_scope(&self) -> Option<ReadScope> {
-        self.who.read_scope()
+        self.principal.read_scope()
     }
 
     /// Returns the error for a job that does not exist or is hidden from the request's token.
     pub fn job_not_found(&self, id: JobId) -> ApiError {
         self.read_scope()
-            .map_or(ApiError::Rejected(Refusal::NotFound { id }), |sight| ApiError::Http(sight.not_found_error(id)))
+            .map_or(ApiError::Rejected(Refusal::NotFound { id }), |scope| ApiError::Http(scope.not_found_error(id)))
     }
 
     /// Returns the redaction to apply to other users' jobs.
     pub fn redaction(&self) -> Redaction {
-        self.who.redaction(&self.context.principal)
+        self.principal.redaction(&self.context.principal)
     }
 
     /// Returns a parser for human-written times, which uses the client's time zone if the request specifies a zone.
@@ -481,9 +481,12 @@ impl ApiRequest {
 
     /// Checks that the state that this node has applied by now still permits the request.
     pub fn authorize_read(&self) -> Result<(), ApiError> {
-        let (sender, summary) = ((&self.who, &self.context.credentials), request_summary(&self.context, self.need));
-        let authorized =
-            self.http.node.with_state(|reading| self.http.door.authorize_read(reading.state(), sender, summary));
+        let (sender, summary) =
+            ((&self.principal, &self.context.credentials), request_summary(&self.context, self.permission));
+        let authorized = self
+            .http
+            .node
+            .with_state(|reading| self.http.authenticator.authorize_read(reading.state(), sender, summary));
         authorized.inspect_err(|error| audit::log_denial(&self.http, &self.context, self.caller.address(), error))
     }
 }

@@ -310,10 +310,13 @@ async fn revoked_worker_loses_streams_and_waits_but_job_continues() {
     assert!(read_response(&mut events, "").await.starts_with("HTTP/1.1 200"), "it is open");
     let revoke = format!("/v1/tokens/{}/revoke", hands.id());
     guarded.request(&guarded.admin, Method::POST, &revoke, "").await.ok();
-    let told = read_response(&mut waiting, "").await;
-    assert!(told.starts_with("HTTP/1.1") && !told.contains("lease"), "{told}");
+    let response = read_response(&mut waiting, "").await;
+    assert!(response.starts_with("HTTP/1.1") && !response.contains("lease"), "{response}");
     let mut rest = Vec::new();
-    tokio::time::timeout(PATIENCE, events.read_to_end(&mut rest)).await.expect("the stream ends").expect("readable");
+    tokio::time::timeout(TEST_TIMEOUT, events.read_to_end(&mut rest))
+        .await
+        .expect("the stream ends")
+        .expect("readable");
 
     let finish = json!({ "items": [{ "job": id, "lease": lease, "do": "finish", "outcome": "success" }] });
     assert_eq!(guarded.request(&hands, Method::POST, "/v1/leases", &finish.to_string()).await.status, 401);
@@ -398,13 +401,13 @@ async fn variable_values_are_visible_to_owner_and_operators() {
     let mut stream = TcpStream::connect(&guarded.stage.nodes[0].api).await.expect("connected");
     let token = reader.reveal();
     let head = format!("GET /v1/events?from=0.0 HTTP/1.1\r\nhost: 127.0.0.1\r\nauthorization: Bearer {token}\r\n\r\n");
-    let mut told = read_response(&mut stream, &head).await;
-    while !told.contains("posted") {
-        told += &read_response(&mut stream, "").await;
+    let mut received = read_response(&mut stream, &head).await;
+    while !received.contains("posted") {
+        received += &read_response(&mut stream, "").await;
     }
     let wrong = r#"{"shell":"true","env":{"A=B":"canary"}}"#;
-    told += &guarded.request(&ci, Method::POST, "/v1/jobs", wrong).await.text;
-    assert!(told.contains("invalid") && !told.contains("canary"), "{told}");
+    received += &guarded.request(&ci, Method::POST, "/v1/jobs", wrong).await.text;
+    assert!(received.contains("invalid") && !received.contains("canary"), "{received}");
     // The reader cannot guess the values with a filter either.
     let filter = r#"{"do":"cancel","dry_run":true,"select":{"filter":"ops.args.env.KEY = canary"}}"#;
     assert_eq!(guarded.request(&reader, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 0);
@@ -477,7 +480,8 @@ async fn cluster_details_are_limited_by_token() {
 pub async fn read_response(connection: &mut TcpStream, head: &str) -> String {
     connection.write_all(head.as_bytes()).await.expect("written");
     let mut bytes = vec![0; 4096];
-    let read = tokio::time::timeout(PATIENCE, connection.read(&mut bytes)).await.expect("in time").expect("readable");
+    let read =
+        tokio::time::timeout(TEST_TIMEOUT, connection.read(&mut bytes)).await.expect("in time").expect("readable");
     String::from_utf8_lossy(&bytes[..read]).into_owned()
 }
 
@@ -491,13 +495,13 @@ async fn responses_warn_of_token_expiry() {
         let end = json!({ "at": now + days * day }).to_string();
         guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
-    for (token, told) in [(&soon, (now + 13 * day).to_string()), (&late, String::new())] {
+    for (token, expected) in [(&soon, (now + 13 * day).to_string()), (&late, String::new())] {
         for (method, path, body) in
             [(Method::GET, "/v1/stats", ""), (Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#)]
         {
             let answer = guarded.request(token, method, path, body).await;
             let value = answer.headers.get("raftq-token-expires").map_or("", |value| value.to_str().expect("text"));
-            assert_eq!(value, told, "{path}: {}", answer.text);
+            assert_eq!(value, expected, "{path}: {}", answer.text);
         }
     }
     guarded.stage.end().await;
@@ -514,20 +518,20 @@ async fn observe_mode_records_state_machine_denials_with_token() {
     assert_eq!(submitted["results"][0]["ok"], true);
     for (method, path, reason) in [("GET", "/v1/stats", "role"), ("POST", "/v1/jobs", "queue")] {
         let wanted = json!({ "user": "ci", "token": ci.id(), "method": method, "path": path, "reason": reason });
-        let is_told = async || {
+        let has_expiry_header = async || {
             let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
             report["refused"].as_array().is_some_and(|all| all.iter().any(|entry| entry["request"] == wanted))
         };
-        guarded.stage.until(reason, is_told).await;
+        guarded.stage.until(reason, has_expiry_header).await;
     }
     // No other node has counted the same denial.
-    let mut told = 0;
+    let mut denial_count = 0;
     for at in 0..3 {
         let report = guarded.request_at(at, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();
         let refused = report["refused"].as_array().expect("an administrator asks").clone();
-        told += refused.iter().filter(|entry| entry["request"]["reason"] == "queue").count();
+        denial_count += refused.iter().filter(|entry| entry["request"]["reason"] == "queue").count();
     }
-    assert_eq!(told, 1);
+    assert_eq!(denial_count, 1);
     guarded.stage.end().await;
 }
 
@@ -551,8 +555,8 @@ async fn health_and_why_report_pool_commands_disabled() {
     assert!(refused.code() == "forbidden" && refused.text.contains("--same-user"), "{}", refused.text);
     for says_so in [true, false] {
         for path in ["/v1/health", &why] {
-            let said = guarded.request(admin, Method::GET, path, "").await;
-            assert_eq!(said.text.contains("don't run commands"), says_so, "{path}: {}", said.text);
+            let response = guarded.request(admin, Method::GET, path, "").await;
+            assert_eq!(response.text.contains("don't run commands"), says_so, "{path}: {}", response.text);
         }
         guarded.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require","same_user":true}"#).await.ok();
     }

@@ -342,7 +342,7 @@ pub async fn events(stage: &TestCluster, at: usize, path: &str, enough: impl Fn(
     let (mut body, mut text) = (answer.into_body(), String::new());
     while !enough(&text) {
         let frame =
-            tokio::time::timeout(PATIENCE, body.frame()).await.expect("in time").expect("more").expect("a frame");
+            tokio::time::timeout(TEST_TIMEOUT, body.frame()).await.expect("in time").expect("more").expect("a frame");
         text.push_str(std::str::from_utf8(frame.data_ref().expect("data")).expect("UTF-8"));
     }
     text

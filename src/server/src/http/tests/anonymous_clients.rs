@@ -35,7 +35,7 @@ async fn anonymous_clients_cannot_block_others() {
     for _ in 0..=CONNECTIONS_MAX {
         silent.push(stranger(node).await);
     }
-    let ended = tokio::time::timeout(PATIENCE, silent[0].read(&mut [0])).await.expect("closed for a new one");
+    let ended = tokio::time::timeout(TEST_TIMEOUT, silent[0].read(&mut [0])).await.expect("closed for a new one");
     assert!(!matches!(ended, Ok(1..)));
     assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"), "it has shown a token");
     let long = format!("GET /?{} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX));
@@ -126,7 +126,7 @@ async fn arbitrary_first_bytes_do_not_disrupt_either_port() {
             _ = connection.write_all(&bytes).await;
             _ = connection.shutdown().await;
             let mut answer = Vec::new();
-            _ = tokio::time::timeout(PATIENCE, connection.read_to_end(&mut answer))
+            _ = tokio::time::timeout(TEST_TIMEOUT, connection.read_to_end(&mut answer))
                 .await
                 .unwrap_or_else(|_| panic!("{port}: {bytes:?} never ends"));
         }

@@ -15,7 +15,7 @@ const BEGINNING: BootstrapConfig =
 
 impl TestCluster {
     /// Sends a request as a client on another machine, and returns the raw response.
-    async fn asked_from_outside(&self, path: &str) -> String {
+    async fn request_from_outside(&self, path: &str) -> String {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind((TEST_REMOTE_ADDRESS, 0).into()).expect("an address of this machine");
         let mut stream = socket.connect(self.nodes[0].api.parse().expect("an address")).await.expect("connected");
@@ -29,7 +29,7 @@ impl TestCluster {
     pub(super) async fn propose(&self, command: Command) {
         let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it runs");
         let request = raftq_types::command::CommandRequest { principal: "test".into(), key: None, command };
-        node.propose(request, Instant::now() + PATIENCE).await.expect("it leads");
+        node.propose(request, Instant::now() + TEST_TIMEOUT).await.expect("it leads");
     }
 }
 
@@ -61,7 +61,7 @@ async fn new_cluster_serves_no_requests_until_tokens_are_required() {
 async fn bootstrap_and_restore_require_local_client() {
     let stage = TestCluster::beginning(1, BEGINNING).await;
     for path in ["/v1/cluster/init", "/v1/cluster/restore?paused=true"] {
-        let refused = stage.asked_from_outside(path).await;
+        let refused = stage.request_from_outside(path).await;
         assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("on the machine"), "{path}: {refused}");
     }
     assert_eq!(stage.get(0, "/v1/cluster").await.ok()["role"], "pristine");
@@ -71,10 +71,10 @@ async fn bootstrap_and_restore_require_local_client() {
 
     let founders = vec!["127.0.0.1:1".to_owned(), format!("{TEST_REMOTE_ADDRESS}:1")];
     let other = TestCluster::beginning(1, BootstrapConfig { founders, ..BEGINNING }).await;
-    assert!(other.asked_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"), "he is on another node");
+    assert!(other.request_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"), "he is on another node");
     other.end().await;
 
     let open = TestCluster::of(1).await;
-    assert!(open.asked_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"));
+    assert!(open.request_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"));
     open.end().await;
 }

@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn demand_long_poll_waits_for_matching_job() {
     let stage = TestCluster::formed(3).await;
-    let idle = tokio::time::timeout(PATIENCE, stage.get(0, "/v1/demand?queues=a&wait_ms=300")).await;
+    let idle = tokio::time::timeout(TEST_TIMEOUT, stage.get(0, "/v1/demand?queues=a&wait_ms=300")).await;
     assert_eq!(idle.expect("the wait expires without any demand").ok(), json!({ "demand": [] }));
     let follower = stage.follower();
     let (answer, _) = tokio::join!(stage.get(follower, "/v1/demand?queues=b,a&kinds=x&wait_ms=60000"), async {

@@ -32,7 +32,7 @@ impl TestConnection {
     /// Reads more bytes. False at the end of the stream.
     async fn read_more(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.received);
-        tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("reads") > 0
+        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("in time").expect("reads") > 0
     }
 
     async fn answer(&mut self) -> ResponseParts {
@@ -145,14 +145,14 @@ async fn request_after_transfer_gets_full_response_from_new_leader() {
         let leader = stage.leader().expect("just seen");
         let node = stage.nodes[leader].node.clone().expect("it leads");
         let handing =
-            tokio::spawn(async move { drop(node.transfer_leadership(None, Instant::now() + PATIENCE).await) });
+            tokio::spawn(async move { drop(node.transfer_leadership(None, Instant::now() + TEST_TIMEOUT).await) });
         let mut wire = TestConnection::to(&stage, leader).await;
         while !handing.is_finished() {
             wire.send(&request("/v1/jobs", "raftq-forward: 1\r\n", r#"{"sleep": 1}"#)).await;
             let (status, _, body) = wire.answer().await;
-            let said: Value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body:?}"));
+            let document: Value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body:?}"));
             // There is briefly no leader.
-            assert!(status == 200 || said["error"]["code"].is_string(), "{status}: {body}");
+            assert!(status == 200 || document["error"]["code"].is_string(), "{status}: {body}");
         }
         handing.await.expect("no panic");
     }
@@ -257,7 +257,7 @@ async fn large_responses_are_generated_on_demand() {
     let count = 60;
     wire.send(&read(&format!("/v1/jobs/{id}"), "raftq-consistency: local\r\n").repeat(count)).await;
     for taken in 0..count as u64 {
-        assert!(wire.ok().await["ops"][0]["body"].as_str().is_some_and(|said| said.len() == body.len()));
+        assert!(wire.ok().await["ops"][0]["body"].as_str().is_some_and(|text| text.len() == body.len()));
         // The count includes the responses in the socket buffers.
         let metrics = stage.get(0, "/metrics").await.text;
         let made = metrics.lines().find_map(|line| line.strip_prefix(counter));

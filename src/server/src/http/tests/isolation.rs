@@ -16,13 +16,13 @@ async fn expensive_query_delays_neither_heartbeats_nor_the_liveness_probe() {
     let leader = stage.nodes[at].node.clone().expect("it runs");
     let (term, before) = (leader.status().term, leader.status().committed);
 
-    let view = leader.view(Consistency::Local, 0, Instant::now() + PATIENCE).await.expect("a view");
+    let view = leader.view(Consistency::Local, 0, Instant::now() + TEST_TIMEOUT).await.expect("a view");
     let (finish, finished) = mpsc::channel::<()>();
     let (start, started) = tokio::sync::oneshot::channel();
     let query = tokio::spawn(async move {
         query_state(&view, move |_| {
             start.send(()).expect("the test waits");
-            finished.recv_timeout(PATIENCE).expect("the test gets responses during the query");
+            finished.recv_timeout(TEST_TIMEOUT).expect("the test gets responses during the query");
         });
     });
     started.await.expect("the query starts");
@@ -69,7 +69,7 @@ async fn list_without_matches_responds_while_other_clients_write() {
         }
     };
     tokio::select! {
-        listed = tokio::time::timeout(PATIENCE, lists) => listed.expect("the writers never pause"),
+        listed = tokio::time::timeout(TEST_TIMEOUT, lists) => listed.expect("the writers never pause"),
         _ = join_all((0..4).map(|_| writer())) => {}
     }
     stage.end().await;

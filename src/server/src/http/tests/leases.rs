@@ -130,7 +130,7 @@ async fn submit_with_several_waiting_claims_wakes_only_the_oldest() {
             (submitted, second)
         })
     };
-    let (first, second, (id, later)) = tokio::time::timeout(PATIENCE, claims).await.expect("nobody waits in vain");
+    let (first, second, (id, later)) = tokio::time::timeout(TEST_TIMEOUT, claims).await.expect("nobody waits in vain");
     assert_eq!(first.ok()["jobs"][0]["job"]["id"], id);
     assert_eq!(second.ok()["jobs"][0]["job"]["id"], later);
     stage.end().await;
@@ -150,7 +150,7 @@ async fn promise_07_claim_retried_during_wait_gets_same_response() {
         stage.submit(r#"{"kind": "x"}"#).await
     };
     let all = async { tokio::join!(claim(), claim(), submit) };
-    let (first, second, id) = tokio::time::timeout(PATIENCE, all).await.expect("neither waits in vain");
+    let (first, second, id) = tokio::time::timeout(TEST_TIMEOUT, all).await.expect("neither waits in vain");
     assert_eq!((&first["jobs"][0]["job"]["id"], &first), (&id.into(), &second));
     stage.end().await;
 }
@@ -423,9 +423,9 @@ async fn claim_by_ids_returns_documented_results_in_order() {
     };
     claim([held, held, held]).await;
     let jobs = claim([held, free, 99]).await;
-    let told: Vec<_> = jobs.iter().map(|job| (&job["job"]["id"], &job["error"]["code"])).collect();
+    let error_codes: Vec<_> = jobs.iter().map(|job| (&job["job"]["id"], &job["error"]["code"])).collect();
     let expected = [(held.into(), "claimed".into()), (free.into(), Value::Null), (99.into(), "not_found".into())];
-    assert_eq!(told, expected.iter().map(|(id, code)| (id, code)).collect::<Vec<_>>());
+    assert_eq!(error_codes, expected.iter().map(|(id, code)| (id, code)).collect::<Vec<_>>());
     let fields = json!({ "name": null, "groups": [], "meta": null, "checkpoint": null, "results": [] });
     for (field, value) in fields.as_object().expect("an object") {
         assert_eq!(jobs[1]["job"].get(field), Some(value), "{field}");

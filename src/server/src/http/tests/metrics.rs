@@ -60,11 +60,11 @@ async fn abandoned_jobs_are_counted_by_reason() {
         let finished = stage.post(0, "/v1/leases", &json!({ "items": [finish] }).to_string()).await.ok();
         assert_eq!(finished["results"][0]["ok"], true, "{finished}");
     }
-    let told = async || {
+    let scrape = async || {
         let metrics = metrics(&stage, 0).await;
         ["lost_contact", "other", "exit_nonzero"].map(|reason| metrics[&count(reason)].to_string())
     };
-    stage.until("all are counted", async || told().await == ["2", "1", "0"]).await;
+    stage.until("all are counted", async || scrape().await == ["2", "1", "0"]).await;
     stage.end().await;
 }
 
@@ -74,15 +74,15 @@ async fn every_documented_metric_is_exported() {
     // The backup metric is reported only after a backup has been confirmed.
     assert_eq!(stage.post(0, "/v1/cluster/backup/confirm", "").await.status, StatusCode::OK);
     let text = stage.get(0, "/metrics").await.text;
-    let mut told: Vec<String> = Vec::new();
+    let mut exported: Vec<String> = Vec::new();
     for (name, kind) in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
         let parts = match kind {
             "summary" => &["_sum", "_count"][..],
             "histogram" => &["_sum", "_count", "_bucket"],
             _ => &[],
         };
-        told.extend(parts.iter().map(|part| format!("{name}{part}")));
-        told.push(name.to_owned());
+        exported.extend(parts.iter().map(|part| format!("{name}{part}")));
+        exported.push(name.to_owned());
     }
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let folders = ["", "about", "clients", "guides", "monitoring", "operations", "reference"];
@@ -98,7 +98,8 @@ async fn every_documented_metric_is_exported() {
         // In package names, a digit follows the prefix.
         let is_metric =
             |word: &&str| word.strip_prefix("raftq_").is_some_and(|rest| rest.starts_with(char::is_alphabetic));
-        let unknown: Vec<_> = words.filter(is_metric).filter(|word| !told.iter().any(|name| name == word)).collect();
+        let unknown: Vec<_> =
+            words.filter(is_metric).filter(|word| !exported.iter().any(|name| name == word)).collect();
         assert!(unknown.is_empty(), "{}: {unknown:?}", path.display());
     }
     stage.end().await;

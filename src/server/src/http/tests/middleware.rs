@@ -93,7 +93,7 @@ async fn raw(stage: &TestCluster, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.expect("the node reads the request");
     let mut answer = String::new();
     let read = stream.read_to_string(&mut answer);
-    tokio::time::timeout(PATIENCE, read).await.expect("it is closed").expect("text");
+    tokio::time::timeout(TEST_TIMEOUT, read).await.expect("it is closed").expect("text");
     answer
 }
 
@@ -115,7 +115,7 @@ async fn half_closed_client_gets_immediate_response() {
     };
     let get = |path: &str| format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
     let claim = r#"{"worker": {"id": "w"}, "queues": ["none"], "wait_ms": 60000}"#;
-    for (request, said) in [
+    for (request, expected) in [
         (post("/v1/jobs", "connection: close", r#"{"sleep": 1}"#), r#""id":6"#),
         (post("/v1/jobs", "expect: 100-continue", r#"{"sleep": 1}"#), r#""id":7"#),
         (get("/v1/jobs?queue=default"), r#""id":7"#),
@@ -130,8 +130,8 @@ async fn half_closed_client_gets_immediate_response() {
         stream.shutdown().await.expect("open");
         let mut answer = String::new();
         let read = stream.read_to_string(&mut answer);
-        tokio::time::timeout(PATIENCE, read).await.expect("it is closed").expect("text");
-        assert!(answer.contains(" 200 OK\r\n") && answer.contains(said), "{request}: {answer:.500}");
+        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("it is closed").expect("text");
+        assert!(answer.contains(" 200 OK\r\n") && answer.contains(expected), "{request}: {answer:.500}");
     }
     stage.end().await;
 }
@@ -152,7 +152,7 @@ async fn malformed_request_gets_status_and_close() {
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer);
         // Unread request bytes may cause a connection reset after the response.
-        let _ = tokio::time::timeout(PATIENCE, read).await.expect("it is closed");
+        let _ = tokio::time::timeout(TEST_TIMEOUT, read).await.expect("it is closed");
         let answer = String::from_utf8(answer).expect("text");
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
         assert!(answer.ends_with("\r\n\r\n"), "no body: {answer}");

@@ -54,7 +54,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BootstrapConfig, HttpConfig, LiveOutput, LocalPool, run};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Nodes with their API, and a client for it.
 struct TestCluster {
@@ -177,7 +177,7 @@ impl TestCluster {
         let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it leads");
         let command = Command::Policy(PolicyChange::default());
         let request = raftq_types::command::CommandRequest { principal: "test".into(), key: None, command };
-        node.propose(request, Instant::now() + PATIENCE).await.expect("it leads");
+        node.propose(request, Instant::now() + TEST_TIMEOUT).await.expect("it leads");
     }
 
     fn leader(&self) -> Option<usize> {
@@ -191,7 +191,7 @@ impl TestCluster {
     }
 
     async fn until(&self, what: &str, mut check: impl AsyncFnMut() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while !check().await {
             assert!(Instant::now() < deadline, "{what} did not come about");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -220,7 +220,7 @@ impl TestCluster {
         }
         let request = request.body(Full::new(Bytes::from(body.to_owned()))).expect("a request");
         let answer =
-            tokio::time::timeout(PATIENCE, self.client.request(request)).await.expect("in time").expect("answers");
+            tokio::time::timeout(TEST_TIMEOUT, self.client.request(request)).await.expect("in time").expect("answers");
         let (parts, body) = answer.into_parts();
         let body = body.collect().await.expect("a body").to_bytes();
         TestResponse { status: parts.status, headers: parts.headers, text: String::from_utf8_lossy(&body).into_owned() }

@@ -30,14 +30,14 @@ async fn follow(stage: &TestCluster, at: usize, run: AttemptId) -> Incoming {
 async fn finish(stage: &TestCluster, run: AttemptId, report: Value) {
     let mut item = json!({ "do": "finish", "outcome": "success", "exit_code": 0 });
     item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
-    tell(stage, run, item).await;
+    send_lease_item(stage, run, item).await;
 }
 
-async fn tell(stage: &TestCluster, run: AttemptId, mut item: Value) {
+async fn send_lease_item(stage: &TestCluster, run: AttemptId, mut item: Value) {
     (item["job"], item["lease"]) = (json!(run.job), json!(run.lease));
     let call = json!({ "items": [item] }).to_string();
-    let told = stage.post(stage.leader().expect("leads"), "/v1/leases", &call).await.ok();
-    assert_eq!(told["results"][0]["ok"], true, "{told}");
+    let response = stage.post(stage.leader().expect("leads"), "/v1/leases", &call).await.ok();
+    assert_eq!(response["results"][0]["ok"], true, "{response}");
 }
 
 fn put(stage: &TestCluster, at: usize, run: AttemptId, offset: u64, text: &str) {
@@ -156,9 +156,9 @@ async fn lost_output_is_counted() {
     end(&stage, 0, run);
     let path = format!("/v1/jobs/{}/output/stdout", run.job);
     let rest = text.len() - 4096;
-    let told = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], rest - 5000, &text[rest..]);
+    let expected = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], rest - 5000, &text[rest..]);
     let whole = stage.get(0, &path).await;
-    assert!(whole.text == told);
+    assert!(whole.text == expected);
     assert_eq!(whole.header("raftq-incomplete"), "true");
     assert_eq!(whole.header("etag"), format!("W/\"{}\"", run.lease), "a download cannot resume after the marker");
     let part = stage.send(0, Method::GET, &path, &[("range", "bytes=4990-")], "").await;
@@ -208,7 +208,7 @@ async fn follow_skips_unresponsive_member() {
     put(&stage, holder, run, 0, "line 0\n");
     let mut followed = follow(&stage, leader, run).await;
     for number in 0..LINES {
-        let frame = tokio::time::timeout(PATIENCE, followed.frame()).await.expect("in time").expect("more follows");
+        let frame = tokio::time::timeout(TEST_TIMEOUT, followed.frame()).await.expect("in time").expect("more follows");
         let line = frame.expect("unbroken").into_data().expect("bytes");
         assert_eq!(line, format!("line {number}\n"));
         // Give the reader time to start waiting for more output.
@@ -218,9 +218,9 @@ async fn follow_skips_unresponsive_member() {
     // A lookup of bytes that no member has would wait for every member's response, with a timeout of one second. Lines
     // are not delayed because the leader learns to skip the silent member, so the lookup finishes before that timeout.
     let reader = stage.nodes[leader].node.as_ref().expect("runs");
-    let look_up = async || reader.outputs().find(run, Stream::Stdout, 1 << 20, None).await;
-    assert!(look_up().await.unasked.contains(&member.id));
-    let is_skipped = async || tokio::time::timeout(Duration::from_millis(500), look_up()).await.is_ok();
+    let find_output = async || reader.outputs().find(run, Stream::Stdout, 1 << 20, None).await;
+    assert!(find_output().await.unasked.contains(&member.id));
+    let is_skipped = async || tokio::time::timeout(Duration::from_millis(500), find_output()).await.is_ok();
     stage.until("a lookup that skips the silent member", is_skipped).await;
     drop(followed);
     stage.end().await;
@@ -244,7 +244,7 @@ async fn stalled_readers_block_nothing() {
         finish(&stage, next, json!({ "stdout": "next" })).await;
         assert_eq!(stage.get(0, &format!("/v1/jobs/{}/output/stdout", next.job)).await.text, "next");
     };
-    tokio::time::timeout(PATIENCE, others).await.expect("nobody waits for them");
+    tokio::time::timeout(TEST_TIMEOUT, others).await.expect("nobody waits for them");
     let late = stuck.pop().expect("there are ten").collect().await.expect("unbroken").to_bytes();
     assert!(late == text, "{} bytes of {}", late.len(), text.len());
     drop(stuck);
@@ -263,10 +263,11 @@ async fn follow_stays_on_initial_attempt() {
         let first = held(&stage).await;
         put(&stage, 0, first, 0, &text);
         let followed = follow(&stage, 0, first).await;
-        tell(&stage, first, end_of_first.clone()).await;
+        send_lease_item(&stage, first, end_of_first.clone()).await;
         end(&stage, 0, first);
         put(&stage, 0, claim(&stage, first.job).await, 0, &other);
-        let followed = tokio::time::timeout(PATIENCE, followed.collect()).await.expect("it ends").expect("unbroken");
+        let followed =
+            tokio::time::timeout(TEST_TIMEOUT, followed.collect()).await.expect("it ends").expect("unbroken");
         let followed = followed.to_bytes();
         assert!(followed == text, "{end_of_first}: {} bytes of {}", followed.len(), text.len());
     }
@@ -278,7 +279,7 @@ async fn attempt_with_reused_number_is_read_by_lease() {
     let stage = TestCluster::formed(1).await;
     let first = held(&stage).await;
     put(&stage, 0, first, 0, "first");
-    tell(&stage, first, json!({ "do": "finish", "outcome": "failure", "fail_reason": "interrupted" })).await;
+    send_lease_item(&stage, first, json!({ "do": "finish", "outcome": "failure", "fail_reason": "interrupted" })).await;
     end(&stage, 0, first);
     let second = claim(&stage, first.job).await;
     put(&stage, 0, second, 0, "second");
@@ -306,9 +307,9 @@ async fn upload_to_node_without_storage_fails_over() {
     assert_eq!(refused.code(), "busy");
     let servers = [full, other].map(|at| stage.nodes[at].api.clone());
     let client = raftq_client::Client::new(raftq_client::Options::new(servers.into())).expect("valid addresses");
-    let call = raftq_client::Call::put_bytes(path, "text".into(), Instant::now() + PATIENCE);
-    let kept: Value = client.call(call).await.expect("the other node has room").json().expect("JSON");
-    assert_eq!(kept, json!({ "next": 4 }));
+    let call = raftq_client::Call::put_bytes(path, "text".into(), Instant::now() + TEST_TIMEOUT);
+    let upload: Value = client.call(call).await.expect("the other node has room").json().expect("JSON");
+    assert_eq!(upload, json!({ "next": 4 }));
     assert_eq!(stage.get(full, &format!("/v1/jobs/{}/output/stdout", run.job)).await.text, "text");
     stage.end().await;
 }
@@ -342,8 +343,8 @@ async fn held_by(guarded: &SecuredCluster, hands: &Secret) -> AttemptId {
 
 async fn finish_by(guarded: &SecuredCluster, hands: &Secret, run: AttemptId) {
     let finish = json!({ "items": [{ "job": run.job, "lease": run.lease, "do": "finish", "outcome": "success" }] });
-    let told = guarded.request(hands, Method::POST, "/v1/leases", &finish.to_string()).await.ok();
-    assert_eq!(told["results"][0]["ok"], true, "{told}");
+    let response = guarded.request(hands, Method::POST, "/v1/leases", &finish.to_string()).await.ok();
+    assert_eq!(response["results"][0]["ok"], true, "{response}");
 }
 
 async fn send_output(guarded: &SecuredCluster, at: usize, secret: &Secret, run: AttemptId, text: &str) -> TestResponse {
@@ -405,12 +406,12 @@ async fn late_output_of_pre_token_job_requires_worker_owner() {
 }
 
 async fn next_text(body: &mut Incoming) -> Bytes {
-    let frame = tokio::time::timeout(PATIENCE, body.frame()).await.expect("in time").expect("more follows");
+    let frame = tokio::time::timeout(TEST_TIMEOUT, body.frame()).await.expect("in time").expect("more follows");
     frame.expect("unbroken").into_data().expect("bytes")
 }
 
 async fn remaining_text(body: Incoming) -> Bytes {
-    tokio::time::timeout(PATIENCE, body.collect()).await.expect("it ends").expect("unbroken").to_bytes()
+    tokio::time::timeout(TEST_TIMEOUT, body.collect()).await.expect("it ends").expect("unbroken").to_bytes()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -492,7 +493,7 @@ async fn output_of_lost_worker_is_reported_as_incomplete() {
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     put(&stage, leader, run, 0, &text[..5000]);
     put(&stage, follower, run, 0, &text);
-    tell(&stage, run, json!({ "do": "finish", "outcome": "failure", "fail_reason": "lost_contact" })).await;
+    send_lease_item(&stage, run, json!({ "do": "finish", "outcome": "failure", "fail_reason": "lost_contact" })).await;
     end(&stage, leader, run);
     stage.halt(follower).await;
     let path = format!("/v1/jobs/{}/output/stdout", run.job);
@@ -524,6 +525,6 @@ async fn follow_is_aborted_if_job_is_deleted_before_the_end_is_read() {
     let mut body = follow(&stage, 0, run).await;
     assert_eq!(next_text(&mut body).await, "start");
     finish(&stage, run, json!({ "stdout": "start and end", "remove": true })).await;
-    assert!(tokio::time::timeout(PATIENCE, body.collect()).await.expect("it ends").is_err());
+    assert!(tokio::time::timeout(TEST_TIMEOUT, body.collect()).await.expect("it ends").is_err());
     stage.end().await;
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 use super::{
-    PATIENCE,
+    TEST_TIMEOUT,
     access::{SecuredCluster, read_response, request_for},
 };
 
@@ -27,7 +27,7 @@ async fn events(guarded: &SecuredCluster, token: Option<&Secret>) -> TcpStream {
 
 async fn rest(mut stream: TcpStream) -> String {
     let mut rest = String::new();
-    let reading = tokio::time::timeout(PATIENCE, stream.read_to_string(&mut rest));
+    let reading = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_string(&mut rest));
     reading.await.expect("the stream ends").expect("text");
     rest
 }
@@ -56,8 +56,8 @@ async fn requiring_tokens_ends_requests_from_observe_mode() {
     let (listed, ()) = tokio::join!(waiting, requiring);
     assert!(listed.status == 401 || listed.json()["jobs"] == json!([]), "{}", listed.text);
     for stream in streams {
-        let told = rest(stream).await;
-        assert!(!told.contains("posted"), "{told}");
+        let received = rest(stream).await;
+        assert!(!received.contains("posted"), "{received}");
     }
     guarded.stage.end().await;
 }
@@ -109,12 +109,12 @@ async fn stream_includes_only_events_in_scope() {
     guarded.request(&guarded.admin, Method::PUT, "/v1/schedules/far", far).await.ok();
     guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
     for (secret, reaches_all) in [(&guarded.admin, true), (&reader, false)] {
-        let (mut stream, mut told) = open(&guarded, "/v1/events?from=0.0", Some(secret)).await;
-        while !told.contains(r#"{"job":2,"#) {
-            told += &read_response(&mut stream, "").await;
+        let (mut stream, mut received) = open(&guarded, "/v1/events?from=0.0", Some(secret)).await;
+        while !received.contains(r#"{"job":2,"#) {
+            received += &read_response(&mut stream, "").await;
         }
         for hidden in [r#"{"job":1,"#, r#"{"schedule":"far","#] {
-            assert_eq!(told.contains(hidden), reaches_all, "{hidden}: {told}");
+            assert_eq!(received.contains(hidden), reaches_all, "{hidden}: {received}");
         }
     }
     guarded.stage.end().await;
@@ -134,11 +134,11 @@ async fn scoped_stream_includes_deletion_events() {
     ] {
         guarded.request(&guarded.admin, method, path, body).await.ok();
     }
-    let (mut stream, mut told) = open(&guarded, "/v1/events?from=0.0", Some(&reader)).await;
-    while !told.contains(r#"{"job":2,"#) {
-        told += &read_response(&mut stream, "").await;
+    let (mut stream, mut received) = open(&guarded, "/v1/events?from=0.0", Some(&reader)).await;
+    while !received.contains(r#"{"job":2,"#) {
+        received += &read_response(&mut stream, "").await;
     }
-    let kinds: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("event: ")).collect();
+    let kinds: Vec<&str> = received.lines().filter_map(|line| line.strip_prefix("event: ")).collect();
     assert_eq!(kinds[..5], ["posted", "removed", "schedule_defined", "schedule_removed", "posted"]);
     guarded.stage.end().await;
 }
@@ -160,7 +160,7 @@ async fn wait_reveals_nothing_after_job_leaves_scope() {
         guarded.stage.until("it waits", waits).await;
         guarded.request(&guarded.admin, Method::PATCH, &path, r#"{"queue":"secret"}"#).await.ok();
     };
-    let (told, ()) = tokio::join!(waiting, moving);
-    assert_eq!((told.status.as_u16(), told.text.contains("secret")), (404, false), "{}", told.text);
+    let (received, ()) = tokio::join!(waiting, moving);
+    assert_eq!((received.status.as_u16(), received.text.contains("secret")), (404, false), "{}", received.text);
     guarded.stage.end().await;
 }

@@ -7,12 +7,12 @@ use raftq_common::token::Secret;
 use serde_json::{Value, json};
 
 use super::{
-    PATIENCE, TestResponse,
+    TEST_TIMEOUT, TestResponse,
     access::{SecuredCluster, request_for},
 };
 
 /// The routes that read a job.
-const LOOKS: [&str; 8] =
+const READ_ROUTES: [&str; 8] =
     ["", "?fields=id", "/log", "/output", "/output/stdout", "/output/stderr", "/why", "/wait?timeout_ms=1"];
 /// The routes that modify a job.
 const CHANGES: [(Method, &str, &str); 7] = [
@@ -101,19 +101,19 @@ impl ScopeFixture {
     }
 
     /// Sends every request with every token, using a different job for each modification.
-    async fn ask_all(&self, mut each: impl AsyncFnMut(&RouteCase<'_>, &Secret, TestResponse)) {
+    async fn request_all(&self, mut each: impl AsyncFnMut(&RouteCase<'_>, &Secret, TestResponse)) {
         for (whose, state) in WHOSE.into_iter().flat_map(|whose| STATES.map(|state| (whose, state))) {
             let mut jobs = self.jobs(whose, state, self.tokens.len() * (CHANGES.len() + 1)).await;
             for (roles, secret) in &self.tokens {
                 let seen = jobs.pop().expect("enough jobs");
-                for path in LOOKS {
-                    let asked = RouteCase { roles, whose, state, id: seen, method: Method::GET, path, body: "" };
-                    each(&asked, secret, asked.of(&self.guarded, secret, seen).await).await;
+                for path in READ_ROUTES {
+                    let case = RouteCase { roles, whose, state, id: seen, method: Method::GET, path, body: "" };
+                    each(&case, secret, case.of(&self.guarded, secret, seen).await).await;
                 }
                 for (method, path, body) in CHANGES {
                     let id = jobs.pop().expect("enough jobs");
-                    let asked = RouteCase { roles, whose, state, id, method, path, body };
-                    each(&asked, secret, asked.of(&self.guarded, secret, id).await).await;
+                    let case = RouteCase { roles, whose, state, id, method, path, body };
+                    each(&case, secret, case.of(&self.guarded, secret, id).await).await;
                 }
             }
         }
@@ -152,22 +152,22 @@ impl RouteCase<'_> {
 #[tokio::test]
 async fn job_access_matches_docs_and_denied_jobs_appear_missing() {
     let cast = ScopeFixture::of().await;
-    cast.ask_all(async |asked, secret, answer| {
+    cast.request_all(async |case, secret, answer| {
         let status = answer.status.as_u16();
-        if asked.is_allowed() {
-            assert!(!matches!(status, 401 | 403 | 404), "{asked:?}: {}", answer.text);
+        if case.is_allowed() {
+            assert!(!matches!(status, 401 | 403 | 404), "{case:?}: {}", answer.text);
             return;
         }
         // A submitter who can see the job gets an ownership error. For all other clients, the job is indistinguishable
         // from a missing job.
-        let is_seen = may(asked.roles, false, asked.whose);
-        if is_seen && asked.roles.contains(&"submit") {
-            assert!(status == 403 && answer.text.contains("belongs to another user"), "{asked:?}: {}", answer.text);
+        let is_seen = may(case.roles, false, case.whose);
+        if is_seen && case.roles.contains(&"submit") {
+            assert!(status == 403 && answer.text.contains("belongs to another user"), "{case:?}: {}", answer.text);
             return;
         }
-        let missing = asked.of(&cast.guarded, secret, MISSING).await;
-        let same = missing.text.replace(&MISSING.to_string(), &asked.id.to_string());
-        assert_eq!((status, &answer.text), (missing.status.as_u16(), &same), "{}: {asked:?}", asked.state);
+        let missing = case.of(&cast.guarded, secret, MISSING).await;
+        let same = missing.text.replace(&MISSING.to_string(), &case.id.to_string());
+        assert_eq!((status, &answer.text), (missing.status.as_u16(), &same), "{}: {case:?}", case.state);
     })
     .await;
     cast.guarded.stage.end().await;
@@ -181,33 +181,33 @@ async fn observe_mode_records_exactly_the_enforced_denials() {
     let observes = async || guarded.stage.get(0, "/v1/stats").await.status == 200;
     guarded.stage.until("it observes", observes).await;
     let mut expected: BTreeMap<(String, String, String), u64> = BTreeMap::new();
-    cast.ask_all(async |asked, secret, answer| {
-        assert!(!matches!(answer.status.as_u16(), 401 | 403 | 404), "{asked:?}: {}", answer.text);
-        if !asked.is_allowed() {
-            let path = format!("/v1/jobs/*{}", asked.path.split('?').next().expect("a path"));
-            *expected.entry((secret.id().to_owned(), asked.method.to_string(), path)).or_default() += 1;
+    cast.request_all(async |case, secret, answer| {
+        assert!(!matches!(answer.status.as_u16(), 401 | 403 | 404), "{case:?}: {}", answer.text);
+        if !case.is_allowed() {
+            let path = format!("/v1/jobs/*{}", case.path.split('?').next().expect("a path"));
+            *expected.entry((secret.id().to_owned(), case.method.to_string(), path)).or_default() += 1;
         }
     })
     .await;
     // List requests are not recorded in the report.
     guarded.request(&cast.tokens[0].1, Method::GET, "/v1/jobs?fields=id", "").await.ok();
-    let told = async || {
+    let denial_counts = async || {
         let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
-        let mut told: BTreeMap<(String, String, String), u64> = BTreeMap::new();
+        let mut counts: BTreeMap<(String, String, String), u64> = BTreeMap::new();
         for entry in report["refused"].as_array().expect("an administrator asks") {
             let text = |name: &str| entry["request"][name].as_str().unwrap_or_default().to_owned();
             let count = entry["times"]["count"].as_u64().expect("a count");
-            *told.entry((text("token"), text("method"), text("path"))).or_default() += count;
+            *counts.entry((text("token"), text("method"), text("path"))).or_default() += count;
         }
-        told.retain(|(token, ..), _| !token.is_empty());
-        told
+        counts.retain(|(token, ..), _| !token.is_empty());
+        counts
     };
     let mut last = BTreeMap::new();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     while last != expected && tokio::time::Instant::now() < deadline {
         // A write appears in the report shortly after the response.
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        last = told().await;
+        last = denial_counts().await;
     }
     assert_eq!(last, expected);
     cast.guarded.stage.end().await;
@@ -233,8 +233,8 @@ async fn only_operators_rerun_other_users_jobs_as_themselves() {
     let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
     let path = "/v1/jobs/*/rerun";
     let request = json!({ "user": "ann", "token": ann.id(), "method": "POST", "path": path, "reason": "submitter" });
-    let told = report["refused"].as_array().expect("an administrator asks");
-    assert!(told.iter().any(|entry| entry["request"] == request), "{report}");
+    let denials = report["refused"].as_array().expect("an administrator asks");
+    assert!(denials.iter().any(|entry| entry["request"] == request), "{report}");
     cast.guarded.stage.end().await;
 }
 
@@ -254,8 +254,8 @@ async fn observe_mode_records_selection_beyond_scope() {
     assert_eq!(cancel().await["changed"], 1);
     let is_noted = async || {
         let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
-        let told = report["refused"].as_array().expect("an administrator asks");
-        let mut requests = told.iter().map(|entry| &entry["request"]);
+        let denials = report["refused"].as_array().expect("an administrator asks");
+        let mut requests = denials.iter().map(|entry| &entry["request"]);
         requests.any(|request| request["token"] == ann.id() && request["path"] == "/v1/jobs/*/cancel")
     };
     guarded.stage.until("it is noted", is_noted).await;
@@ -273,8 +273,11 @@ async fn visible_job_reveals_nothing_about_hidden_jobs() {
     let reader = token_of(guarded, "reader", &["read"], &["build"]).await;
     for path in [format!("{id}/why"), format!("{id}"), format!("{id}/wait")] {
         let path = format!("/v1/jobs/{path}");
-        let told = guarded.request(&reader, Method::GET, &path, "").await.ok().to_string();
-        assert!(told.contains("out of this token's reach") && told.contains(r#""blocked_by":[]"#), "{path}: {told}");
+        let response = guarded.request(&reader, Method::GET, &path, "").await.ok().to_string();
+        assert!(
+            response.contains("out of this token's reach") && response.contains(r#""blocked_by":[]"#),
+            "{path}: {response}"
+        );
         let whole = guarded.request(&guarded.admin, Method::GET, &path, "").await.ok().to_string();
         assert!(whole.contains(&format!("waits for job {hidden}")), "{path}: {whole}");
     }
@@ -308,7 +311,7 @@ async fn visible_job_reveals_nothing_about_hidden_jobs() {
         refusals.push(answer["results"][0]["error"]["message"].to_string().replace(&on.to_string(), "N"));
     }
     assert!(
-        refusals[0].contains("there is no job N") && refusals.iter().all(|said| *said == refusals[0]),
+        refusals[0].contains("there is no job N") && refusals.iter().all(|message| *message == refusals[0]),
         "{refusals:?}"
     );
 
@@ -316,14 +319,14 @@ async fn visible_job_reveals_nothing_about_hidden_jobs() {
     let mut answers = Vec::new();
     for id in [colleagues, hidden, MISSING] {
         let cancel = json!({ "do": "cancel", "select": { "ids": [id] } }).to_string();
-        let mut told = guarded.request(&submitter, Method::POST, "/v1/jobs/bulk", &cancel).await.ok();
-        assert_eq!((&told["refused"], &told["results"][0]["id"]), (&json!(1), &json!(id)), "{told}");
-        told["refusals"][0]["id"].take();
-        told["results"][0]["id"].take();
-        told["results"][0]["error"]["details"]["id"].take();
-        answers.push(told.to_string().replace(&format!("job {id}"), "job N"));
+        let mut response = guarded.request(&submitter, Method::POST, "/v1/jobs/bulk", &cancel).await.ok();
+        assert_eq!((&response["refused"], &response["results"][0]["id"]), (&json!(1), &json!(id)), "{response}");
+        response["refusals"][0]["id"].take();
+        response["results"][0]["id"].take();
+        response["results"][0]["error"]["details"]["id"].take();
+        answers.push(response.to_string().replace(&format!("job {id}"), "job N"));
     }
-    assert!(answers.iter().all(|told| *told == answers[0]), "{answers:?}");
+    assert!(answers.iter().all(|response| *response == answers[0]), "{answers:?}");
     cast.guarded.stage.end().await;
 }
 
@@ -343,8 +346,8 @@ async fn duplicate_submission_reveals_only_what_token_can_read() {
         ("reader", &["submit", "read"], json!(["retries"])),
         ("operator", &["operate"], json!(["env", "retries"])),
     ] {
-        let told = submit(&guarded.token(name, roles, &[]).await, "guess", 1).await;
-        assert_eq!((&told["id"], &told["differs"]), (&id, &differs), "{name}");
+        let response = submit(&guarded.token(name, roles, &[]).await, "guess", 1).await;
+        assert_eq!((&response["id"], &response["differs"]), (&id, &differs), "{name}");
     }
     assert_eq!(submit(&ann, "other", 0).await["differs"], json!(["env"]));
     guarded.stage.end().await;
@@ -378,20 +381,20 @@ async fn gateway_has_permissions_of_its_user() {
     made["speaks_for_others"] = true.into();
     guarded.request(&guarded.admin, Method::POST, "/v1/tokens", &made.to_string()).await.ok();
     let token = format!("Bearer {}", secret.reveal());
-    let ask = async |user: &str, method: Method, path: &str, body: &str| {
+    let send_as = async |user: &str, method: Method, path: &str, body: &str| {
         let headers = [("authorization", &*token), ("raftq-user", user)];
         guarded.stage.send(0, method, path, &headers, body).await
     };
-    let id = ask("alice", Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok()["results"][0]["id"].clone();
+    let id = send_as("alice", Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok()["results"][0]["id"].clone();
     let (job, cancel) = (format!("/v1/jobs/{id}"), format!("/v1/jobs/{id}/cancel"));
-    assert_eq!(ask("bob", Method::GET, &job, "").await.status, 404);
-    assert_eq!(ask("bob", Method::POST, &cancel, "").await.status, 404);
-    assert_eq!(ask("alice", Method::GET, &job, "").await.ok()["submitted_by"], "alice");
-    ask("alice", Method::POST, &cancel, "").await.ok();
+    assert_eq!(send_as("bob", Method::GET, &job, "").await.status, 404);
+    assert_eq!(send_as("bob", Method::POST, &cancel, "").await.status, 404);
+    assert_eq!(send_as("alice", Method::GET, &job, "").await.ok()["submitted_by"], "alice");
+    send_as("alice", Method::POST, &cancel, "").await.ok();
 
     let own = guarded.token("alice", &["submit"], &[]).await;
     guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", own.id()), "").await.ok();
-    ask("alice", Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
+    send_as("alice", Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
 
     // Other tokens cannot act on behalf of another user, but observe mode does not reject the request.
     let token = format!("Bearer {}", guarded.token("ci", &["read"], &[]).await.reveal());

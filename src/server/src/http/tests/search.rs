@@ -178,5 +178,5 @@ async fn is_index_complete(cluster: &TestCluster) -> bool {
 
 async fn open_view(cluster: &TestCluster) -> StateView {
     let node = cluster.nodes[0].node.as_ref().expect("the node runs");
-    node.view(Consistency::Linearizable, 0, Instant::now() + PATIENCE).await.expect("the node is the leader")
+    node.view(Consistency::Linearizable, 0, Instant::now() + TEST_TIMEOUT).await.expect("the node is the leader")
 }

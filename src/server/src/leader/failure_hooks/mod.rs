@@ -49,13 +49,13 @@ pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<L
 }
 
 async fn run_failure_hooks<Q: QueueHandle>(queue: &Q) {
-    let mut looks = interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
-        let told = queue.with_state(|state, rows| next_batch(state, rows));
-        let Some(last) = told.last().map(|told| told.notice) else { continue };
-        if queue.propose(Command::Tell(told)).await != ProposalOutcome::Unknown
+        polls.tick().await;
+        let batch = queue.with_state(|state, rows| next_batch(state, rows));
+        let Some(last) = batch.last().map(|notification| notification.notice) else { continue };
+        if queue.propose(Command::Tell(batch)).await != ProposalOutcome::Unknown
             && queue.with_state(|state, _| state.notices().contains_key(&last))
         {
             tokio::time::sleep(RETRY_DELAY).await;
@@ -65,11 +65,11 @@ async fn run_failure_hooks<Q: QueueHandle>(queue: &Q) {
 
 /// The oldest notices, with the job for each.
 fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
-    let (mut told, mut bytes) = (Vec::new(), 0);
+    let (mut batch, mut bytes) = (Vec::new(), 0);
     for (&id, notice) in state.notices().iter().take(CHUNK) {
         let report = FailureReport::read(state, rows, notice);
         bytes += report.as_ref().map_or(0, |report| report.spec_bytes);
-        told.push(Notification {
+        batch.push(Notification {
             notice: id,
             job: report.and_then(|report| notification_job(state, &report)).map(Arc::new),
         });
@@ -77,7 +77,7 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
             break;
         }
     }
-    told
+    batch
 }
 
 /// Builds the notification job for a failure. Returns `None` if a command is no longer configured.

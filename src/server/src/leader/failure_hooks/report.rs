@@ -182,13 +182,14 @@ fn reason(attempt: &Attempt) -> String {
 
 /// The last lines of standard error, or of standard output if standard error is empty.
 fn output_tail(attempt: &Attempt) -> String {
-    let said = |text: &Option<Box<str>>| text.as_deref().map(str::trim_end).unwrap_or_default().to_owned();
-    let text = Some(said(&attempt.stderr)).filter(|text| !text.is_empty()).unwrap_or_else(|| said(&attempt.stdout));
+    let trimmed = |text: &Option<Box<str>>| text.as_deref().map(str::trim_end).unwrap_or_default().to_owned();
+    let text =
+        Some(trimmed(&attempt.stderr)).filter(|text| !text.is_empty()).unwrap_or_else(|| trimmed(&attempt.stdout));
     let lines: Vec<&str> = text.lines().collect();
-    let kept = lines[lines.len().saturating_sub(LINES_MAX)..].join("\n");
-    let from = kept.len().saturating_sub(OUTPUT_BYTES_MAX);
-    let from = (from..=kept.len()).find(|at| kept.is_char_boundary(*at)).unwrap_or_default();
-    kept[from..].to_owned()
+    let tail = lines[lines.len().saturating_sub(LINES_MAX)..].join("\n");
+    let from = tail.len().saturating_sub(OUTPUT_BYTES_MAX);
+    let from = (from..=tail.len()).find(|at| tail.is_char_boundary(*at)).unwrap_or_default();
+    tail[from..].to_owned()
 }
 
 fn command(args: &Value) -> Option<String> {

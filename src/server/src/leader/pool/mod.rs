@@ -147,21 +147,21 @@ pub struct Pool<Q> {
 impl<Q: QueueHandle> Pool<Q> {
     /// Runs the pool in every leader term of this node. Returns when the duties stop.
     pub async fn run(mut self, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-        let ask_others = peer_file_checker(self.queue.clone(), self.options.write_result);
+        let check_peers = peer_file_checker(self.queue.clone(), self.options.write_result);
         let inventory =
             ResourceInventory { supplies: self.options.named_resources.clone(), gpus: self.options.gpus.clone() };
         let mut holder = LeaseHolder::new(self.runner.clone(), LEADERSHIP_LOSS_GRACE)
             .with_resources(inventory)
-            .with_peer_file_probe(self.runner.clone(), ask_others);
+            .with_peer_file_probe(self.runner.clone(), check_peers);
         while let Some(mut term) = ActiveTerm::next(&leader_term).await {
             let mut session = PoolSession::begin(&mut self, &mut holder, term.leader_term);
             tokio::select! {
                 () = session.run() => {}
                 () = term.wait_for_end() => {}
             }
-            let untold = session.shut_down().await;
+            let pending = session.shut_down().await;
             tokio::select! {
-                () = self.hand_back(&mut holder, term.leader_term, untold) => {}
+                () = self.hand_back(&mut holder, term.leader_term, pending) => {}
                 () = ActiveTerm::wait_for_start(&leader_term) => {}
                 () = self.give_up() => {
                     let jobs: Vec<_> = holder.table().unreported().iter().map(|job| job.0).collect();
@@ -173,9 +173,9 @@ impl<Q: QueueHandle> Pool<Q> {
     }
 
     /// Sends the new leader the reports that the pool could not deliver during its leader term.
-    async fn hand_back(&self, holder: &mut LeaseHolder, process: LeaderTerm, untold: PendingHandback) {
+    async fn hand_back(&self, holder: &mut LeaseHolder, process: LeaderTerm, pending: PendingHandback) {
         self.report_all(holder).await;
-        if untold == PendingHandback::Grants {
+        if pending == PendingHandback::Grants {
             self.release_unacknowledged_grants(holder, process).await;
             self.report_all(holder).await;
         }

@@ -65,7 +65,7 @@ struct Core {
     leads: bool,
     /// The cluster has no leader, so no request receives a response.
     leaderless: bool,
-    asked_in_vain: bool,
+    proposed_without_leader: bool,
     members: BTreeSet<u64>,
     wall_clock_off: bool,
     mishaps: VecDeque<InjectedFault>,
@@ -106,7 +106,7 @@ impl QueueHandle for LeaderHarness {
 
     async fn propose_to_leader(&self, command: Command) -> ProposalOutcome {
         if self.core().leaderless {
-            self.core().asked_in_vain = true;
+            self.core().proposed_without_leader = true;
             return std::future::pending().await;
         }
         self.apply(command)
@@ -116,9 +116,9 @@ impl QueueHandle for LeaderHarness {
         false
     }
 
-    fn with_state<T>(&self, look: impl FnOnce(&State, &dyn RowReader) -> T) -> T {
+    fn with_state<T>(&self, read: impl FnOnce(&State, &dyn RowReader) -> T) -> T {
         let core = self.core();
-        look(&core.state, &core.rows)
+        read(&core.state, &core.rows)
     }
 
     fn members(&self) -> BTreeSet<u64> {
@@ -165,7 +165,7 @@ impl LeaderHarness {
             leader_term: THIS_PROCESS,
             leads: false,
             leaderless: false,
-            asked_in_vain: false,
+            proposed_without_leader: false,
             members: [1, 2, 3].into(),
             wall_clock_off: false,
             mishaps: VecDeque::new(),
@@ -217,7 +217,7 @@ impl LeaderHarness {
 
     /// Whether a proposal was sent while the cluster had no leader.
     pub fn was_proposed_without_leader(&self) -> bool {
-        self.core().asked_in_vain
+        self.core().proposed_without_leader
     }
 
     /// Another node has become leader: the old pool's leases get their deadline.

@@ -406,11 +406,11 @@ async fn each_occurrence_creates_one_job_across_failover() {
     stage.bench.set_leader(false);
     stage.bench.set_leader(true);
     poll(|| taken() == 2, "another one is taken").await;
-    let look = |state: &raftq_core::State, _: &dyn raftq_core::rows::RowReader| {
+    let read = |state: &raftq_core::State, _: &dyn raftq_core::rows::RowReader| {
         let schedule = &state.schedules().all()["s"];
         (schedule.skipped, schedule.last.as_ref().map(|last| last.slot.0 - schedule.defined_at.0))
     };
-    assert_eq!(stage.bench.with_state(look), (0, Some(2_000)), "one slot after the other");
+    assert_eq!(stage.bench.with_state(read), (0, Some(2_000)), "one slot after the other");
     stage.bench.wait_for_status(JobId(2), Status::Success).await;
     stage.duties.stop().await;
 }
@@ -458,12 +458,12 @@ async fn failure_notification_truncates_large_jobs() {
     stage.bench.apply(Command::Submit { jobs, atomic: false });
     fail(&stage.bench, (1..=12).map(JobId).collect(), Some("r".repeat(limits::TEXT_BYTES_MAX).into()));
     poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the failures are told").await;
-    let told = |state: &State, rows: &dyn RowReader| {
+    let read_notifications = |state: &State, rows: &dyn RowReader| {
         let specs = state.jobs_after(JobId(12)).filter_map(|job| rows.get(&RowKey::Spec(job.id))?.into_spec());
         specs.map(|(spec, _)| spec.bytes()).collect::<Vec<_>>()
     };
-    let told = stage.bench.with_state(told);
-    assert!(told.len() == 12 && told.iter().all(|bytes| *bytes < 64 << 10), "{told:?}");
+    let notifications = stage.bench.with_state(read_notifications);
+    assert!(notifications.len() == 12 && notifications.iter().all(|bytes| *bytes < 64 << 10), "{notifications:?}");
     stage.duties.stop().await;
 }
 
@@ -520,7 +520,7 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
     stage.bench.apply(Command::Submit { jobs: vec![failing("render"), failing(KIND_EXEC_AS)], atomic: false });
     fail(&stage.bench, vec![JobId(1), JobId(2)], None);
     poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the failures are told").await;
-    let told = |id: u64| {
+    let notification_of = |id: u64| {
         let row = stage.bench.with_state(|_, rows| rows.get(&RowKey::Spec(JobId(id))));
         let (spec, _) = row.and_then(Row::into_spec).expect("a job tells of it");
         let command = format!("{:?}", spec.ops[0].payload);
@@ -528,7 +528,7 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
     };
     let (default, own) = ("default".to_owned(), "build".to_owned());
     assert_eq!(
-        [told(3), told(4)],
+        [notification_of(3), notification_of(4)],
         [(default, false, false), (own, true, true)],
         "and as the user of the failed command"
     );

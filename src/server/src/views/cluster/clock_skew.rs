@@ -13,11 +13,11 @@ pub fn skew_warning(status: &RaftStatus) -> Option<String> {
         let side = if **ahead > 0 { "ahead" } else { "behind" };
         format!("the wall clock of node {id} is {} s {side}", ahead.unsigned_abs() / 1000)
     });
-    let told = each.collect::<Vec<_>>().join(", ");
+    let skews = each.collect::<Vec<_>>().join(", ");
     let waits = "so schedules and jobs with a start time wait until";
     Some(match off.iter().any(|(id, _)| **id == status.id) {
-        _ if status.role != RaftRole::Leader || !status.is_wall_clock_off => told,
-        true => format!("{told}; node {} is the leader, {waits} its clock is correct", status.id),
-        false => format!("{told}, and no majority of the members agrees, {waits} a majority does"),
+        _ if status.role != RaftRole::Leader || !status.is_wall_clock_off => skews,
+        true => format!("{skews}; node {} is the leader, {waits} its clock is correct", status.id),
+        false => format!("{skews}, and no majority of the members agrees, {waits} a majority does"),
     })
 }

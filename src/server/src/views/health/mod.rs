@@ -223,8 +223,8 @@ fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<Heal
 /// Reports unhealthy workers.
 fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblemView> {
     let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, unhealthy_reason(state, id, worker)?)));
-    let problem = |(id, trouble): (&Arc<str>, &StartFailureStreak)| {
-        let text = format!("Worker {id} is unhealthy: {}.", format_unhealthy_reason(trouble));
+    let problem = |(id, streak): (&Arc<str>, &StartFailureStreak)| {
+        let text = format!("Worker {id} is unhealthy: {}.", format_unhealthy_reason(streak));
         HealthProblemView::warning("worker_trouble", text)
     };
     troubles.take(LISTED_MAX).map(problem).collect()
@@ -296,8 +296,8 @@ mod tests {
         assert_eq!((well.level, &*well.problems), (HealthLevel::Ok, &[][..]));
         assert_eq!(well.text, "All is well. Node 1 is the leader and the only member.");
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
-        let aside = queue.submit(json!({ "kind": "x" }));
-        queue.apply(Command::Bury { ids: vec![aside], reason: None });
+        let on_hold = queue.submit(json!({ "kind": "x" }));
+        queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
         assert_eq!(codes(&health(&queue)), [""; 0], "whoever has put a job aside knows of it");
         queue.submit(json!({ "kind": "x" }));
         let claimed = queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["default"] }));
@@ -319,9 +319,9 @@ mod tests {
         queue.set_policy(&json!({ "bury_impossible": true }));
         let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64 } }));
         assert_eq!(queue.state().job(id).map(|job| job.status()), Some(JobStatus::Buried));
-        let told = health(&queue);
-        assert_eq!((codes(&told), told.problems[0].job), (vec!["job_too_large"], Some(id)));
-        assert!(told.text.contains("needs 64 cores; the largest worker has 2"), "{}", told.text);
+        let report = health(&queue);
+        assert_eq!((codes(&report), report.problems[0].job), (vec!["job_too_large"], Some(id)));
+        assert!(report.text.contains("needs 64 cores; the largest worker has 2"), "{}", report.text);
     }
 
     #[test]
@@ -355,8 +355,8 @@ mod tests {
         for (reach, is_named) in [("buil*", true), ("buil", false)] {
             let scope = reader_scope(reach);
             let around = HealthInputs { now: WallMs(u64::MAX), scope: Some(&scope), ..HealthInputs::default() };
-            let told = check_health(queue.state(), &alone(), around);
-            let problem = told.problems.iter().find(|problem| problem.code == "no_worker").expect("nobody serves it");
+            let report = check_health(queue.state(), &alone(), around);
+            let problem = report.problems.iter().find(|problem| problem.code == "no_worker").expect("nobody serves it");
             assert_eq!(problem.text.contains("Did you mean queue `build`?"), is_named, "{reach}: {}", problem.text);
         }
     }

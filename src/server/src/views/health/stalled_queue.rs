@@ -60,8 +60,8 @@ mod tests {
         assert_eq!(later(&queue, 7), None, "a worker may be about to come");
         queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["mail"], "start": true }));
         assert_eq!(later(&queue, 4), None);
-        let told =
+        let expected =
             " No job in queue mail has started or finished for 7 min: all slots are busy, and 2 more are waiting.";
-        assert_eq!(later(&queue, 7).as_deref(), Some(told));
+        assert_eq!(later(&queue, 7).as_deref(), Some(expected));
     }
 }

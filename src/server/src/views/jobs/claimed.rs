@@ -23,10 +23,10 @@ pub fn describe_grants(
     grants: Vec<Result<ClaimGrant, Refusal>>,
 ) -> Vec<ClaimedJob> {
     let ids: Vec<_> = grants.iter().flatten().map(|claimed| claimed.job).collect();
-    let seen = read::read_jobs(view, &ids, &[]);
-    let mut jobs = seen.value.into_iter();
+    let result = read::read_jobs(view, &ids, &[]);
+    let mut jobs = result.value.into_iter();
     let described = grants.into_iter().enumerate().filter_map(|(at, grant)| match grant {
-        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*seen.rows, &claimed, &parts)),
+        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*result.rows, &claimed, &parts)),
         Err(refusal) => Some(rejected_job(named_ids.get(at).copied().unwrap_or_default(), &refusal)),
     });
     described.collect()

@@ -190,11 +190,11 @@ impl FailureGroup {
 /// The beginning of the line, with `0` for each number.
 fn normalize_line(line: &str) -> String {
     let mut is_number = false;
-    let kept = line.chars().filter_map(|letter| {
+    let normalized = line.chars().filter_map(|letter| {
         let is_first = !std::mem::replace(&mut is_number, letter.is_ascii_digit());
         if letter.is_ascii_digit() { is_first.then_some('0') } else { Some(letter) }
     });
-    kept.take(LINE_CHARS_MAX).collect()
+    normalized.take(LINE_CHARS_MAX).collect()
 }
 
 /// Builds the `filter` expression that selects a group's jobs. In a filter string, only quotes and backslashes need

@@ -30,32 +30,32 @@ pub struct WithRows<T> {
 }
 
 /// Runs a query on the state in memory. The query can be expensive without delaying other requests.
-pub fn query_state<T>(view: &StateView, look: impl FnOnce(&State) -> T) -> AtIndex<T> {
-    view.query(|reading| AtIndex { index: reading.index(), value: look(reading.state()) })
+pub fn query_state<T>(view: &StateView, query: impl FnOnce(&State) -> T) -> AtIndex<T> {
+    view.query(|reading| AtIndex { index: reading.index(), value: query(reading.state()) })
 }
 
 /// Reads the state and pins the rows. They can be read later, while new entries are applied.
-pub fn query_and_pin<T>(view: &StateView, look: impl FnOnce(&State) -> T) -> WithRows<T> {
+pub fn query_and_pin<T>(view: &StateView, query: impl FnOnce(&State) -> T) -> WithRows<T> {
     view.with_state(|reading: &ReadGuard<'_>| WithRows {
         index: reading.index(),
         rows: Arc::clone(reading.rows()),
-        value: look(reading.state()),
+        value: query(reading.state()),
     })
 }
 
 /// Reads live or finished jobs with the in-memory data for these fields. [`load_fields`] reads the rest.
 pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobDetails>>> {
-    let mut seen = view.with_state(|reading| WithRows {
+    let mut result = view.with_state(|reading| WithRows {
         index: reading.index(),
         rows: Arc::clone(reading.rows()),
         value: ids.iter().map(|id| read_current_live_job(reading, *id, fields)).collect::<Vec<_>>(),
     });
-    for (id, job) in ids.iter().zip(&mut seen.value) {
+    for (id, job) in ids.iter().zip(&mut result.value) {
         if job.is_none() {
-            *job = read_finished_job(&*seen.rows, *id);
+            *job = read_finished_job(&*result.rows, *id);
         }
     }
-    seen
+    result
 }
 
 fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -> Option<JobDetails> {
@@ -65,9 +65,9 @@ fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -
 }
 
 pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Option<JobDetails>> {
-    let mut seen = read_jobs(view, &[id], fields);
-    let value = seen.value.pop().flatten();
-    WithRows { index: seen.index, rows: seen.rows, value }
+    let mut result = read_jobs(view, &[id], fields);
+    let value = result.value.pop().flatten();
+    WithRows { index: result.index, rows: result.rows, value }
 }
 
 /// Reads a live job with the in-memory data for these fields.

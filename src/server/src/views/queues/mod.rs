@@ -79,8 +79,8 @@ mod tests {
     #[test]
     fn jobs_on_hold_are_counted_separately() {
         let mut queue = TestQueue::default();
-        let aside = queue.submit(json!({ "kind": "x", "queue": "mail" }));
-        queue.apply(Command::Bury { ids: vec![aside], reason: None });
+        let on_hold = queue.submit(json!({ "kind": "x", "queue": "mail" }));
+        queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
         let data = tempfile::tempdir().expect("a directory");
         let list = queue_list(queue.state(), &History::open(data.path(), 0), 0, None);
         assert_eq!((list.queues[0].counts["buried"], list.queues[0].aside), (1, 1));

@@ -23,22 +23,22 @@ pub struct ViewerContext<'a> {
     pub now: u64,
     /// The token's visibility, if limited. A worker's entry would otherwise reveal its queues and the job that it fails
     /// on.
-    pub sight: Option<&'a ReadScope>,
+    pub scope: Option<&'a ReadScope>,
 }
 
 /// Every worker with what it reports about itself, and what the queue knows about it.
-pub fn list_workers(state: &State, look: &ViewerContext<'_>) -> Vec<Value> {
+pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
     let now = state.position().clocks.cluster;
     let describe = |(id, worker): (&Arc<str>, &WorkerRecord)| {
         let mut fields = describe_worker(state, id, worker, now);
-        if let Some(sight) = look.sight {
-            hide_queues(&mut fields, sight);
+        if let Some(scope) = viewer.scope {
+            hide_queues(&mut fields, scope);
         }
-        let streak = unhealthy_reason(state, id, worker).filter(|_| look.sight.is_none());
+        let streak = unhealthy_reason(state, id, worker).filter(|_| viewer.scope.is_none());
         fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
         fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
         if worker.is_pool() {
-            let seen_at = if look.leading == Some(id) { look.now } else { pool_stopped_at(state, worker).0 };
+            let seen_at = if viewer.leading == Some(id) { viewer.now } else { pool_stopped_at(state, worker).0 };
             fields.insert("last_seen_at".to_owned(), seen_at.into());
         }
         Value::from(fields)
@@ -53,10 +53,10 @@ fn pool_stopped_at(state: &State, pool: &WorkerRecord) -> WallMs {
     registrations.filter(|at| *at > pool.seen_at).min().unwrap_or(pool.seen_at)
 }
 
-fn hide_queues(fields: &mut Map<String, Value>, sight: &ReadScope) {
+fn hide_queues(fields: &mut Map<String, Value>, scope: &ReadScope) {
     let metadata = fields.get_mut("metadata").and_then(Value::as_object_mut);
     if let Some(queues) = metadata.and_then(|metadata| metadata.get_mut("queues")?.as_array_mut()) {
-        queues.retain(|queue| queue.as_str().is_some_and(|queue| sight.includes_queue(queue)));
+        queues.retain(|queue| queue.as_str().is_some_and(|queue| scope.includes_queue(queue)));
     }
 }
 
@@ -92,8 +92,8 @@ pub fn unhealthy_reason<'w>(state: &State, id: &str, worker: &'w WorkerRecord) -
 }
 
 /// Formats the reason why a worker is unhealthy.
-pub fn format_unhealthy_reason(trouble: &StartFailureStreak) -> String {
-    let StartFailureStreak { jobs, job, reason, error, .. } = trouble;
+pub fn format_unhealthy_reason(streak: &StartFailureStreak) -> String {
+    let StartFailureStreak { jobs, job, reason, error, .. } = streak;
     let why = error.as_deref().unwrap_or(reason);
     match jobs {
         1 => format!("it failed to start job {job}: {why}"),
@@ -123,7 +123,7 @@ mod tests {
         let state = State::default();
         let leads = state.position().leader_term.node;
         let worker = |expires| {
-            let trouble = StartFailureStreak {
+            let streak = StartFailureStreak {
                 jobs: 5,
                 job: JobId(7),
                 reason: "cwd_missing".into(),
@@ -131,7 +131,7 @@ mod tests {
                 since: WallMs(0),
                 rests_until: ClusterMs(0),
             };
-            let more = WorkerDetails { trouble: Some(Box::new(trouble)), ..WorkerDetails::default() };
+            let more = WorkerDetails { trouble: Some(Box::new(streak)), ..WorkerDetails::default() };
             WorkerRecord {
                 info: Json("{}".into()),
                 expires,
@@ -142,8 +142,8 @@ mod tests {
             }
         };
         let (pool, remote) = (worker(ClusterMs::NEVER), worker(ClusterMs(1)));
-        let is_told = |id: String, worker| unhealthy_reason(&state, &id, worker).is_some();
-        assert!(is_told(format!("pool-{leads}"), &pool) && is_told("builder-7".into(), &remote));
-        assert!(!is_told(format!("pool-{}", leads + 1), &pool));
+        let is_reported = |id: String, worker| unhealthy_reason(&state, &id, worker).is_some();
+        assert!(is_reported(format!("pool-{leads}"), &pool) && is_reported("builder-7".into(), &remote));
+        assert!(!is_reported(format!("pool-{}", leads + 1), &pool));
     }
 }

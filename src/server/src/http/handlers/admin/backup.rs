@@ -82,9 +82,9 @@ pub async fn restore(
     let mut context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers)?;
     let caller = parts.extensions.remove().unwrap_or_default();
     let author: Option<Arc<Actor>> = parts.extensions.remove();
-    let who = http.admit(&mut context, &caller, Restore::ROUTE.permission).await?;
+    let principal = http.admit(&mut context, &caller, Restore::ROUTE.permission).await?;
     if let Some(author) = author {
-        author.set(&who, &context, &caller);
+        author.set(&principal, &context, &caller);
     }
     check_encoding(&parts.headers)?;
     check_media_type(&parts.headers)?;

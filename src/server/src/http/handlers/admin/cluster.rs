@@ -31,12 +31,12 @@ use crate::{
 /// report status.
 pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
-    let sight = call.read_scope();
-    let seen = query_state(&view, |state| (pool_view(state, sight.as_ref()), state.access().mode));
-    let (pool, auth) = seen.value;
+    let scope = call.read_scope();
+    let result = query_state(&view, |state| (pool_view(state, scope.as_ref()), state.access().mode));
+    let (pool, auth) = result.value;
     let status = call.http.node.status();
     let whole = cluster::cluster_status(&status, auth, call.http.local_users.as_ref(), &call.http.tls, pool);
-    let shown = if call.who.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
+    let shown = if call.principal.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
     Ok(JsonResponse::json(&shown).at_index(status.applied))
 }
 
@@ -81,13 +81,13 @@ pub async fn promote(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult
 pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<RemoveMemberResponse> {
     let Nothing {} = call.decode_or_empty().await?;
     let (node, pool) = (&call.http.node, &call.http.pool);
-    let goes = id == node.id() && node.leader_term().is_some();
-    if goes {
+    let removes_leader = id == node.id() && node.leader_term().is_some();
+    if removes_leader {
         check_membership_result(&call, node.check_removable(id).await).await?;
         pool.drain(job_drain_timeout(&call, false)).await;
     }
     let removed = node.remove_member(id, call.context.deadline).await;
-    if goes {
+    if removes_leader {
         pool.resume();
     }
     let output_left = check_membership_result(&call, removed).await?;

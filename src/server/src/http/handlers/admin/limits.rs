@@ -19,18 +19,18 @@ use crate::{
 
 pub async fn limits(call: ApiRequest) -> JsonResult<LimitListResponse> {
     let view = call.view().await?;
-    let seen = query_state(&view, |state| {
+    let result = query_state(&view, |state| {
         let limits = state.limits().into_iter();
         limits.map(|(name, status)| limit_view(Arc::clone(name), &status)).collect::<Vec<_>>()
     });
-    Ok(JsonResponse::json(&LimitListResponse { limits: seen.value }).at_index(seen.index))
+    Ok(JsonResponse::json(&LimitListResponse { limits: result.value }).at_index(result.index))
 }
 
 /// An unknown group is unlimited and has nothing running.
 pub async fn limit(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<LimitGroupView> {
     let view = call.view().await?;
-    let seen = query_state(&view, |state| limit_view(name.as_str().into(), &state.limit(&name)));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let result = query_state(&view, |state| limit_view(name.as_str().into(), &state.limit(&name)));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn set_limit(
@@ -46,8 +46,8 @@ pub async fn set_limit(
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    let seen = query_state(&view, |state| changed_view(state, &name, change));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let result = query_state(&view, |state| changed_view(state, &name, change));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 /// Shows the request's own settings, so that a retry with the same idempotency key gets the original response.

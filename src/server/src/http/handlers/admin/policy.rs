@@ -38,8 +38,8 @@ struct Notice {
 
 pub async fn policy(call: ApiRequest) -> JsonResult<PolicyView> {
     let view = call.view().await?;
-    let seen = query_state(&view, PolicyView::new);
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let result = query_state(&view, PolicyView::new);
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<PolicyResponse> {
@@ -57,14 +57,14 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     }
     let committed = call.propose(command).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    let seen = query_state(&view, PolicyView::new);
-    let policy = seen.value;
+    let result = query_state(&view, PolicyView::new);
+    let policy = result.value;
     // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
     let is_delayed =
         policy.delete_after_ms.is_some_and(|delete_ms| delays_deletion(policy.archive_after_ms, delete_ms));
     let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
     let notice = notice.map(|Notice { code, message }| NoticeView { code: code.into(), message: message.into() });
-    Ok(JsonResponse::json(&PolicyResponse { policy, notice }).at_index(seen.index))
+    Ok(JsonResponse::json(&PolicyResponse { policy, notice }).at_index(result.index))
 }
 
 /// Only archived jobs are deleted, so a request that sets the delete age must also cap the archive age.

@@ -36,8 +36,8 @@ use raftq_calendar::{Calendar, definition};
 
 pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse> {
     let view = call.view().await?;
-    let seen = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
-    Ok(JsonResponse::json(&ScheduleListResponse { schedules: seen.value }).at_index(seen.index))
+    let result = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
+    Ok(JsonResponse::json(&ScheduleListResponse { schedules: result.value }).at_index(result.index))
 }
 
 pub async fn schedule(
@@ -51,9 +51,9 @@ pub async fn schedule(
 
 fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> JsonResult<ScheduleView> {
     let found = ScheduleWithRows::find(view, name)?;
-    match call.who.read_scope_if_enforced().filter(|sight| !found.is_in_scope(sight)) {
-        Some(sight) if sight.is_enforced() => return Err(Refusal::NoSchedule { name: name.into() }.into()),
-        Some(_) => call.http.observe(&call.context, &call.who, "queue"),
+    match call.principal.read_scope_if_enforced().filter(|scope| !found.is_in_scope(scope)) {
+        Some(scope) if scope.is_enforced() => return Err(Refusal::NoSchedule { name: name.into() }.into()),
+        Some(_) => call.http.observe(&call.context, &call.principal, "queue"),
         None => {}
     }
     let mut schedule = found.describe(&call.http.history, &call.redaction(), is_whole);

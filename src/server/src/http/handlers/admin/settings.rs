@@ -32,8 +32,8 @@ const ALL_QUEUES: &str = "*";
 
 pub async fn drain(call: ApiRequest) -> JsonResult<DrainView> {
     let view = call.view().await?;
-    let seen = query_state(&view, |state| DrainView::from(state.drain()));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let result = query_state(&view, |state| DrainView::from(state.drain()));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn set_drain(WithBody(call, request): WithBody<DrainRequest>) -> JsonResult<DrainView> {
@@ -45,9 +45,9 @@ pub async fn set_drain(WithBody(call, request): WithBody<DrainRequest>) -> JsonR
 
 pub async fn pool(call: ApiRequest) -> JsonResult<PoolView> {
     let view = call.view().await?;
-    let sight = call.read_scope();
-    let seen = query_state(&view, |state| pool_view(state, sight.as_ref()));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let scope = call.read_scope();
+    let result = query_state(&view, |state| pool_view(state, scope.as_ref()));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn set_pool(WithBody(call, request): WithBody<PoolRequest>) -> JsonResult<PoolView> {
@@ -57,16 +57,16 @@ pub async fn set_pool(WithBody(call, request): WithBody<PoolRequest>) -> JsonRes
     let CommandResponse::Pool(pool) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
     // Use this call's `pool`, so that a retry with the same idempotency key gets the original response.
-    let seen =
+    let result =
         query_state(&view, |state| PoolView { running: state.pool_slots_taken() as u64, ..PoolView::from(&pool) });
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn queues(call: ApiRequest) -> JsonResult<QueueList> {
     let view = call.view().await?;
-    let (now, sight) = (call.http.node.clock().wall_ms(), call.read_scope());
-    let seen = query_state(&view, |state| queue_list(state, &call.http.history, now, sight.as_ref()));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());
+    let result = query_state(&view, |state| queue_list(state, &call.http.history, now, scope.as_ref()));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn set_queue(

@@ -22,7 +22,7 @@ const RELEASES_PER_ENTRY_MAX: usize = 1_000;
 /// node's data.
 pub async fn last_used_on_peers(call: &ApiRequest) -> BTreeMap<TokenId, WallMs> {
     let mut seen = BTreeMap::new();
-    if call.who.verified_token().is_none() {
+    if call.principal.verified_token().is_none() {
         return seen;
     }
     for view in query_other_members::<TokenListResponse>(call).await.into_iter().flat_map(|answer| answer.tokens) {

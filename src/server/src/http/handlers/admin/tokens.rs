@@ -42,12 +42,12 @@ type WithCookie<T> = ([(HeaderName, HeaderValue); 1], JsonResponse<T>);
 pub async fn get_mode(call: ApiRequest) -> JsonResult<AuthResponse> {
     let view = call.view().await?;
     let mode = query_state(&view, |state| state.access().mode);
-    let you = call.who.verified_token().map(|known| UserView::new(&known.id, &known.token));
-    let is_administrator = match &call.who {
+    let you = call.principal.verified_token().map(|known| UserView::new(&known.id, &known.token));
+    let is_administrator = match &call.principal {
         Principal::Anonymous => mode.value != AuthMode::Require,
-        who => who.is_administrator(),
+        principal => principal.is_administrator(),
     };
-    let refused = is_administrator.then(|| call.http.door.denials());
+    let refused = is_administrator.then(|| call.http.authenticator.denials());
     let reachable = call.http.node.status().reachable_address.filter(|_| is_administrator);
     let response = AuthResponse { mode: mode.value.name().to_owned(), you, refused, reachable };
     Ok(JsonResponse::json(&response).at_index(mode.index))
@@ -65,13 +65,13 @@ pub async fn set_mode(WithBody(call, request): WithBody<AuthRequest>) -> JsonRes
     let committed = call.propose(Command::AuthMode(mode)).await?;
     // Refresh before responding, so that the client's next request to this node is authorized under the new mode.
     call.http.refresh_authenticator();
-    call.http.door.clear_denials();
+    call.http.authenticator.clear_denials();
     Ok(JsonResponse::json(&AuthModeResponse { mode: mode.name().to_owned() }).at_index(committed.index))
 }
 
 /// Prevents the client from being locked out, and from relying on isolation that does not exist.
 async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<(), ApiError> {
-    if !call.who.is_administrator() {
+    if !call.principal.is_administrator() {
         let message = "cannot require tokens: without an administrator's token you would be locked out; on a node, \
                        run raftq --server unix:DATA_DIR/admin.sock token create NAME --role admin";
         return Err(ApiError::new("forbidden", message));
@@ -89,13 +89,13 @@ async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<
 
 pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenListResponse> {
     let view = call.view().await?;
-    let (door, elsewhere) = (&call.http.door, token_usage::last_used_on_peers(&call).await);
-    let last_used = |id: &TokenId| door.last_used(id).max(elsewhere.get(id).copied());
-    let seen = query_state(&view, |state| {
+    let (authenticator, elsewhere) = (&call.http.authenticator, token_usage::last_used_on_peers(&call).await);
+    let last_used = |id: &TokenId| authenticator.last_used(id).max(elsewhere.get(id).copied());
+    let result = query_state(&view, |state| {
         let tokens = state.access().tokens.iter();
         tokens.map(|(id, token)| TokenView::new(id, token, last_used(id))).collect::<Vec<_>>()
     });
-    Ok(JsonResponse::json(&TokenListResponse { tokens: seen.value }).at_index(seen.index))
+    Ok(JsonResponse::json(&TokenListResponse { tokens: result.value }).at_index(result.index))
 }
 
 pub async fn create(WithBody(call, request): WithBody<TokenRequest>) -> JsonResult<TokenIdResponse> {
@@ -160,7 +160,7 @@ pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> JsonResul
 /// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token
 /// that stays valid once tokens are required.
 async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<CommittedResponse, ApiError> {
-    if !call.who.is_administrator() {
+    if !call.principal.is_administrator() {
         return Err(ApiError::new("forbidden", ADMINISTRATORS_ONLY));
     }
     // Without a cluster, let the proposal report the error.
@@ -178,8 +178,8 @@ pub async fn log_in(
 ) -> Result<WithCookie<LoginResponse>, ApiError> {
     let LoginRequest { token } = request;
     call.context.log_in(&token);
-    let who = call.http.admit(&mut call.context, &call.caller, Permission::AnyToken).await?;
-    let you = who.verified_token().map(|known| UserView::new(&known.id, &known.token));
+    let principal = call.http.admit(&mut call.context, &call.caller, Permission::AnyToken).await?;
+    let you = principal.verified_token().map(|known| UserView::new(&known.id, &known.token));
     let Some(secret) = call.context.credentials.secret().filter(|_| you.is_some()) else {
         return Err(ApiError::new("unauthorized", "this token is not valid"));
     };

@@ -185,16 +185,16 @@ impl BulkSelection {
     ) -> Result<BulkChunk, ApiError> {
         while let Some(boundary) = chunk.next {
             let view = call.http.view(Consistency::Local, chunk.index, call.context.deadline).await?;
-            let seen = read::query_state(&view, |state| {
+            let result = read::query_state(&view, |state| {
                 let pairs = chunk.chosen.iter().filter_map(|(id, _)| Some((*id, state.oldest_dependent(*id)?)));
                 pairs.filter(|(id, dependent)| dependent < id).collect::<Vec<_>>()
             });
-            if seen.value.iter().all(|(_, dependent)| *dependent >= boundary) {
+            if result.value.iter().all(|(_, dependent)| *dependent >= boundary) {
                 break;
             }
             let capacity = JOBS_PER_REQUEST_MAX - chunk.chosen.len();
             if capacity == 0 {
-                chunk.end_above(seen.value.iter().map(|(id, _)| *id).max().unwrap_or(boundary));
+                chunk.end_above(result.value.iter().map(|(id, _)| *id).max().unwrap_or(boundary));
                 break;
             }
             let more = self.page(call, cursor.advanced_to(boundary), capacity.min(CHUNK_MAX)).await?;
@@ -208,12 +208,12 @@ impl BulkSelection {
     async fn page(&self, call: &ApiRequest, cursor: BulkCursor, limit: usize) -> Result<BulkChunk, ApiError> {
         let Some(named) = &self.named else {
             let (view, selection) = (call.view().await?, self.selection.clone());
-            let (targets, looks_ahead) = (self.targets, self.can_fall_back_to_holds);
+            let (targets, checks_next_page) = (self.targets, self.can_fall_back_to_holds);
             return run_blocking(move || {
                 let mut page = selection.page(&view, cursor.start(), limit, &[]);
                 page.jobs.retain(|parts| cursor.contains(parts.job.id));
                 let next = page.next.filter(|next| cursor.contains(*next));
-                let next = next.filter(|_| !looks_ahead || targets.exist_from(&page, &selection, &view));
+                let next = next.filter(|_| !checks_next_page || targets.exist_from(&page, &selection, &view));
                 let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
                 page.jobs.iter().for_each(|parts| chunk.add(&parts.job, targets.treatment(&parts.job)));
                 Ok(chunk)
@@ -237,15 +237,15 @@ impl BulkSelection {
         let (view, selection) = (call.view().await?, self.selection.clone());
         let (targets, is_named) = (self.targets, self.named.is_some());
         run_blocking(move || {
-            let mut seen = read::read_jobs(&view, &ids, &[]);
-            selection.retain_visible(&*seen.rows, &mut seen.value);
-            let mut chunk = BulkChunk { index: seen.index, ..BulkChunk::default() };
-            for (id, parts) in ids.into_iter().zip(seen.value) {
+            let mut result = read::read_jobs(&view, &ids, &[]);
+            selection.retain_visible(&*result.rows, &mut result.value);
+            let mut chunk = BulkChunk { index: result.index, ..BulkChunk::default() };
+            for (id, parts) in ids.into_iter().zip(result.value) {
                 let Some(mut parts) = parts else {
                     chunk.chosen.extend(is_named.then_some((id, Index(0))));
                     continue;
                 };
-                if selection.matches(&*seen.rows, &mut parts) {
+                if selection.matches(&*result.rows, &mut parts) {
                     match targets.treatment(&parts.job) {
                         Treatment::Ignore if is_named => chunk.add(&parts.job, Treatment::ReportUnchanged),
                         treatment => chunk.add(&parts.job, treatment),

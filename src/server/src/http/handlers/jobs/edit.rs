@@ -51,19 +51,19 @@ pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswe
 /// Builds the edit to propose. An invalid edit is also proposed, and the state machine rejects it, so that a retry with
 /// the same idempotency key gets the original response regardless of the job's current state.
 fn build_edit(view: &StateView, id: JobId, patch: &Patch, level: FeatureLevel) -> JobEdit {
-    let seen = read::read_job(view, id, &[]);
-    let old = seen.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
+    let result = read::read_job(view, id, &[]);
+    let old = result.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
     let lowers_needs = level.rules().repeated_needs_reset_floors
         && patch.names_needs()
-        && seen.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
+        && result.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
     let spec = match old {
         // A patch that changes nothing is not an edit, unless it sets resource requests that failures have raised.
         Some((old, _)) => patch
-            .over(&old, read::inherited_digest(&*seen.rows, &old))
+            .over(&old, read::inherited_digest(&*result.rows, &old))
             .map(|new| Some(new).filter(|new| *new != *old || lowers_needs).map(Arc::new)),
         None => Ok(None),
     };
     // Version 0: the job doesn't exist here yet, so nothing was read.
-    JobEdit { spec, read_at: Some(seen.value.map_or(Index(0), |parts| parts.job.version)) }
+    JobEdit { spec, read_at: Some(result.value.map_or(Index(0), |parts| parts.job.version)) }
 }

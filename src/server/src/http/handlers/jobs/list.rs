@@ -51,11 +51,11 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         newest.mark_unchanged();
         let request = request.clone();
         // Rows come from disk, so they are read on a blocking thread.
-        let looking = run_blocking(move || {
-            let seen = request.execute(&view);
-            Ok((JsonResponse::equivalent(&seen.value).at_index(seen.index), !seen.value.jobs.is_empty()))
+        let listing = run_blocking(move || {
+            let result = request.execute(&view);
+            Ok((JsonResponse::equivalent(&result.value).at_index(result.index), !result.value.jobs.is_empty()))
         });
-        let (reply, found) = looking.await?;
+        let (reply, found) = listing.await?;
         if found || call.http.waiters.is_shut_down() || !wait_for_change(&call, &mut newest, until).await {
             return Ok(reply);
         }

@@ -53,10 +53,10 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
     if from > OFFSET_MAX {
         return Err(ApiError::Http(ErrorBody::new("invalid", "no stream is as long as that").with("field", "from")));
     }
-    let parcel = UploadChunk { run, stream, from, skip, last, bytes: call.body.clone() };
+    let chunk = UploadChunk { run, stream, from, skip, last, bytes: call.body.clone() };
     let outputs = call.http.node.outputs();
     let next =
-        outputs.local_store().receive(parcel, ChunkOrigin::Worker).await.map_err(|StoreError { error, .. }| {
+        outputs.local_store().receive(chunk, ChunkOrigin::Worker).await.map_err(|StoreError { error, .. }| {
             tracing::warn!(%job, %error, "cannot store the output of a worker");
             // The worker then tries another node, which may have space.
             ApiError::new("busy", format!("this node keeps no output for now: {error}"))
@@ -73,8 +73,8 @@ async fn check_lease_holder(call: &ApiRequest, run: AttemptId) -> Result<(), Api
     }
     match lease_ownership(call, &call.view().await?, run) {
         LeaseOwnership::Owned => Ok(()),
-        LeaseOwnership::OtherUser if call.who.verified_token().is_some_and(|known| !known.is_required) => {
-            call.http.observe(&call.context, &call.who, Denial::OtherHolder.reason());
+        LeaseOwnership::OtherUser if call.principal.verified_token().is_some_and(|known| !known.is_required) => {
+            call.http.observe(&call.context, &call.principal, Denial::OtherHolder.reason());
             Ok(())
         }
         // Lease IDs are guessable, so both cases get the same response.
@@ -96,12 +96,12 @@ enum LeaseOwnership {
 
 fn lease_ownership(call: &ApiRequest, view: &StateView, run: AttemptId) -> LeaseOwnership {
     let WithRows { rows, value, .. } = read::read_job(view, run.job, &[]);
-    let in_reach = |queue: &str| call.read_scope().is_none_or(|sight| sight.includes_queue(queue));
+    let in_reach = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
     let Some(mut parts) = value.filter(|parts| in_reach(&parts.job.shape.queue)) else {
         return LeaseOwnership::Missing;
     };
     let by = |is_other: bool| if is_other { LeaseOwnership::OtherUser } else { LeaseOwnership::Owned };
-    let user = call.who.verified_token().map(|known| &*known.token.user);
+    let user = call.principal.verified_token().map(|known| &*known.token.user);
     if let Some(lease) = parts.job.lease().filter(|lease| lease.id == run.lease) {
         let is_of_other = |user: &str| match rows.get(&RowKey::HeldBy(run.job)) {
             Some(Row::User(holder)) => *holder != *user,

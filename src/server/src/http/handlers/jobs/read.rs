@@ -39,9 +39,9 @@ pub async fn show(
 
 async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> JsonResult<JobRecord> {
     let view = call.view().await?;
-    let mut seen = find(call, &view, id, fields)?;
-    call.redaction().load_and_redact(&*seen.rows, &mut seen.value, fields);
-    Ok(JsonResponse::equivalent(&seen.value.to_doc(fields)).at_index(seen.index))
+    let mut result = find(call, &view, id, fields)?;
+    call.redaction().load_and_redact(&*result.rows, &mut result.value, fields);
+    Ok(JsonResponse::equivalent(&result.value.to_doc(fields)).at_index(result.index))
 }
 
 /// Reads the requested job. A job outside the token's scope appears not to exist.
@@ -66,10 +66,11 @@ pub(crate) fn find(
 
 /// In observe mode, records a denial if the token would hide any of these jobs.
 pub(crate) fn observe_hidden_jobs(call: &ApiRequest, view: &StateView, ids: &[JobId]) {
-    let Some(scope) = call.who.read_scope_if_enforced().filter(|scope| !scope.is_enforced()) else { return };
-    let mut seen = read::read_jobs(view, ids, &[]);
-    if let Some(reason) = seen.value.iter_mut().flatten().find_map(|parts| scope.hidden_reason(&*seen.rows, parts)) {
-        call.http.observe(&call.context, &call.who, reason);
+    let Some(scope) = call.principal.read_scope_if_enforced().filter(|scope| !scope.is_enforced()) else { return };
+    let mut result = read::read_jobs(view, ids, &[]);
+    if let Some(reason) = result.value.iter_mut().flatten().find_map(|parts| scope.hidden_reason(&*result.rows, parts))
+    {
+        call.http.observe(&call.context, &call.principal, reason);
     }
 }
 
@@ -96,12 +97,12 @@ pub async fn log(
     call: ApiRequest,
 ) -> JsonResult<LogResponse> {
     let view = call.view().await?;
-    let seen = find(&call, &view, id, &[])?;
+    let result = find(&call, &view, id, &[])?;
     let max = params.limit.unwrap_or(LOG_LINES_MAX).min(LOG_LINES_MAX);
-    let log = read::read_log(&*seen.rows, id, params.after, max).into_iter().map(LogDoc::from).collect();
-    let more = seen.value.job.extras();
+    let log = read::read_log(&*result.rows, id, params.after, max).into_iter().map(LogDoc::from).collect();
+    let more = result.value.job.extras();
     Ok(JsonResponse::json(&LogResponse { log, log_serial: more.log_serial, log_dropped: more.log_dropped })
-        .at_index(seen.index))
+        .at_index(result.index))
 }
 
 /// Returns the output of the running command, which only the leader has, or else the output of the newest recorded
@@ -112,14 +113,14 @@ pub async fn output(
     call: ApiRequest,
 ) -> JsonResult<OutputResponse> {
     let view = call.view().await?;
-    let mut seen = find(&call, &view, id, &[])?;
-    let current = seen.value.job.current() as u32;
-    let lease = seen.value.job.lease().map(|lease| lease.id);
+    let mut result = find(&call, &view, id, &[])?;
+    let current = result.value.job.current() as u32;
+    let lease = result.value.job.lease().map(|lease| lease.id);
     let live = match lease {
         Some(lease) => live_output(&call, id, lease).await,
         None => None,
     };
-    let runs = matches!(seen.value.job.status(), Status::Running | Status::Canceling);
+    let runs = matches!(result.value.job.status(), Status::Running | Status::Canceling);
     let live = match live {
         None if runs => {
             call.leader_only().await?;
@@ -129,12 +130,12 @@ pub async fn output(
         live => live,
     };
     if let Some(live) = live {
-        let attempt = seen.value.job.current_op().runs().attempts;
+        let attempt = result.value.job.current_op().runs().attempts;
         return Ok(JsonResponse::json(&OutputResponse { lease, ..running_response(current, attempt, live) })
-            .at_index(seen.index));
+            .at_index(result.index));
     }
-    read::load_fields(&*seen.rows, &mut seen.value, &[Field::Ops]);
-    let parts = &seen.value;
+    read::load_fields(&*result.rows, &mut result.value, &[Field::Ops]);
+    let parts = &result.value;
     let newest = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
     let answer = match newest.max_by_key(|(_, attempt)| attempt.lease) {
         Some((op, attempt)) => {
@@ -143,7 +144,7 @@ pub async fn output(
         }
         None => OutputResponse { stdout: None, stderr: None, ..running_response(current, 0, LiveOutput::default()) },
     };
-    Ok(JsonResponse::json(&answer).at_index(seen.index))
+    Ok(JsonResponse::json(&answer).at_index(result.index))
 }
 
 async fn live_output(call: &ApiRequest, id: JobId, lease: LeaseId) -> Option<LiveOutput> {
@@ -197,8 +198,8 @@ fn attempt_response(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputResp
     }
 }
 
-fn stream_fields(kept: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64>) {
-    let Some(text) = kept else { return (None, Some(0)) };
+fn stream_fields(recorded: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64>) {
+    let Some(text) = recorded else { return (None, Some(0)) };
     let total = Written::total_of_kept(text);
     // Live output captured at a different time or cut at a different offset would not line up with the report.
     let fits = total.is_some() && more.total == total;

@@ -101,7 +101,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
 }
 
 fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<Spec>, Refusal> {
-    let row = find(call, view, id, &[]).ok().and_then(|seen| seen.rows.get(&RowKey::Spec(id)));
+    let row = find(call, view, id, &[]).ok().and_then(|result| result.rows.get(&RowKey::Spec(id)));
     let (spec, _) = row.and_then(Row::into_spec).ok_or(Refusal::NotFound { id })?;
     check_submitter(call, id, &spec)?;
     Ok(spec)
@@ -111,7 +111,8 @@ fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<S
 /// variables.
 fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refusal> {
     let is_own = spec.submitted_by.as_deref() == Some(&*call.context.principal);
-    let Some(known) = call.who.verified_token().filter(|known| !is_own && !known.token.roles.allows(Role::Operate))
+    let Some(known) =
+        call.principal.verified_token().filter(|known| !is_own && !known.token.roles.allows(Role::Operate))
     else {
         return Ok(());
     };
@@ -122,7 +123,7 @@ fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refu
     }
     // If the token cannot see the job, the denial was already recorded when the job was read.
     if known.token.roles.allows(Role::Read) && known.token.reaches(&spec.queue) {
-        call.http.observe(&call.context, &call.who, "submitter");
+        call.http.observe(&call.context, &call.principal, "submitter");
     }
     Ok(())
 }

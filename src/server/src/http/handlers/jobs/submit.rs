@@ -23,10 +23,10 @@ async fn store_environments(call: &ApiRequest, submission: Submission) -> Result
     let mut environments = submission.environments.clone();
     // Propose concurrently, so that the environments share log entries. A few hundred sequential proposals would exceed
     // the request's deadline.
-    let kept = environments.iter().map(|(digest, value)| store_environment(call, *digest, value.clone()));
-    let kept: Vec<bool> = join_all(kept).await.into_iter().collect::<Result<_, _>>()?;
-    let mut kept = kept.into_iter();
-    environments.retain(|_, _| kept.next() == Some(false));
+    let stored = environments.iter().map(|(digest, value)| store_environment(call, *digest, value.clone()));
+    let stored: Vec<bool> = join_all(stored).await.into_iter().collect::<Result<_, _>>()?;
+    let mut stored = stored.into_iter();
+    environments.retain(|_, _| stored.next() == Some(false));
     inline_environments(submission, environments).await
 }
 

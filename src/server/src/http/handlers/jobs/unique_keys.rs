@@ -42,7 +42,7 @@ struct FullKey {
 /// partial key so that the existing job is found.
 pub async fn expand_keys(call: &ApiRequest, mut submission: Submission) -> Result<Submission, ApiError> {
     // Jobs are compared as they are stored.
-    if let Some(user) = call.who.run_as() {
+    if let Some(user) = call.principal.run_as() {
         submission.jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
     }
     let has_first_part = |spec: &Arc<Spec>| spec.unique.as_deref().is_some_and(is_first_part);
@@ -79,15 +79,15 @@ fn full_keys(submission: &Submission) -> Vec<FullKey> {
 fn with_keys(view: &StateView, mut submission: Submission, keys: Vec<FullKey>) -> Submission {
     let first_part = |submission: &Submission, key: &FullKey| submission.jobs[key.at].as_ref().ok()?.unique.clone();
     let holder = |state: &State, key: &FullKey| state.job_with_unique_key(&first_part(&submission, key)?);
-    let seen = read::query_and_pin(view, |state| keys.iter().map(|key| holder(state, key)).collect::<Vec<_>>());
-    for (key, live) in keys.into_iter().zip(seen.value) {
+    let result = read::query_and_pin(view, |state| keys.iter().map(|key| holder(state, key)).collect::<Vec<_>>());
+    for (key, live) in keys.into_iter().zip(result.value) {
         let Ok(spec) = &mut submission.jobs[key.at] else { continue };
         let Some(first) = &spec.unique else { continue };
         let skips_succeeded = submission.once || spec.on_conflict == Some(OnConflict::SkipSucceeded);
-        let ended = || once::find_succeeded(&RowChanges::default(), &*seen.rows, first).filter(|_| skips_succeeded);
-        let old = live.or_else(ended).and_then(|id| stored_spec(&*seen.rows, id));
+        let ended = || once::find_succeeded(&RowChanges::default(), &*result.rows, first).filter(|_| skips_succeeded);
+        let old = live.or_else(ended).and_then(|id| stored_spec(&*result.rows, id));
         let is_same = |old: Arc<Spec>| {
-            does_the_same((&**spec, key.inherited), (&*old, read::inherited_digest(&*seen.rows, &old)))
+            does_the_same((&**spec, key.inherited), (&*old, read::inherited_digest(&*result.rows, &old)))
         };
         if !old.is_some_and(is_same) {
             Arc::make_mut(spec).unique = Some(key.whole);
@@ -134,7 +134,7 @@ pub async fn report_differences(
         return;
     }
     let Ok(view) = call.http.view(Consistency::Local, index, call.context.deadline).await else { return };
-    let (sight, veil) = (call.read_scope(), call.redaction());
+    let (scope, redaction) = (call.read_scope(), call.redaction());
     let compared = run_blocking(move || {
         let live =
             |state: &State| existing.iter().map(|(.., id)| read::read_live_job(state, *id, &[])).collect::<Vec<_>>();
@@ -151,18 +151,19 @@ pub async fn report_differences(
         };
         let compared = existing.into_iter().zip(seen.value).filter_map(|((at, mut new, id), parts)| {
             let (mut parts, mut old) = (parts?, stored_spec(rows, id)?);
-            if sight.as_ref().is_some_and(|sight| !sight.is_visible(rows, &mut parts)) {
+            if scope.as_ref().is_some_and(|scope| !scope.is_visible(rows, &mut parts)) {
                 return None;
             }
-            if veil.applies_to(old.submitted_by.as_deref()) {
+            if redaction.applies_to(old.submitted_by.as_deref()) {
                 [&mut new, &mut old].into_iter().for_each(hide_values);
             }
             let mut differs = differences(&new, &old);
-            let [said, awaited] =
+            let [requested, awaited] =
                 [&new, &old].map(|spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>());
             // A script can specify the job as its own dependency, because that was the last job the script submitted.
-            let lacks_some = said.difference(&awaited).any(|on| *on != id);
-            let waits_for_others = !said.contains(&id) && awaited.difference(&said).any(|on| is_live(rows, *on));
+            let lacks_some = requested.difference(&awaited).any(|on| *on != id);
+            let waits_for_others =
+                !requested.contains(&id) && awaited.difference(&requested).any(|on| is_live(rows, *on));
             let differs_in_groups = awaited_groups(&new) != awaited_groups(&old);
             differs.extend((lacks_some || waits_for_others || differs_in_groups).then(|| "depends".into()));
             Some((at, differs))

@@ -48,8 +48,8 @@ pub async fn wait(
         let mut changed = Box::pin(waiting.changed().notified());
         // Register before reading, so that no change is missed.
         changed.as_mut().enable();
-        let look = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
-        index = match poll_job(&params, &call, &Box::pin(look).await?, id, &shown)? {
+        let local_view = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
+        index = match poll_job(&params, &call, &Box::pin(local_view).await?, id, &shown)? {
             PollResult::Changed(reply) => return Ok(reply),
             PollResult::Unchanged { index } => index,
         };
@@ -80,10 +80,10 @@ fn poll_job(
     id: JobId,
     shown: &JobProjection,
 ) -> Result<PollResult, ApiError> {
-    let seen = find(call, view, id, &shown.fields)?;
-    Ok(match has_changed(params, &seen.value.job) {
-        true => PollResult::Changed(response(params, seen.index, &*seen.rows, seen.value, shown)),
-        false => PollResult::Unchanged { index: seen.index },
+    let result = find(call, view, id, &shown.fields)?;
+    Ok(match has_changed(params, &result.value.job) {
+        true => PollResult::Changed(response(params, result.index, &*result.rows, result.value, shown)),
+        false => PollResult::Unchanged { index: result.index },
     })
 }
 

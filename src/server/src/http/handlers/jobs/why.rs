@@ -14,9 +14,10 @@ use crate::{
 
 pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WhyResponse> {
     let view = call.view().await?;
-    let mut seen = find(&call, &view, id, &[Field::HeldBy])?;
+    let mut result = find(&call, &view, id, &[Field::HeldBy])?;
     let redaction = call.redaction();
     let context =
-        view.query(|reading| WhyContext::collect(reading.state(), &**reading.rows(), &seen.value.job, &redaction));
-    Ok(JsonResponse::json(&why::explain_job(&*seen.rows, &mut seen.value, context, &redaction)).at_index(seen.index))
+        view.query(|reading| WhyContext::collect(reading.state(), &**reading.rows(), &result.value.job, &redaction));
+    Ok(JsonResponse::json(&why::explain_job(&*result.rows, &mut result.value, context, &redaction))
+        .at_index(result.index))
 }

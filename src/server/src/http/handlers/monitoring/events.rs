@@ -40,7 +40,7 @@ const LAST_EVENT_ID: &str = "last-event-id";
 struct EventStream {
     http: Arc<HttpState>,
     caller: DisconnectWatcher,
-    who: Principal,
+    principal: Principal,
     /// All events up to here were sent or filtered out.
     position: EventPosition,
     /// The last position that the client received.
@@ -70,7 +70,7 @@ pub async fn events(QueryParams(params): QueryParams<EventsQuery>, call: ApiRequ
     let stream = EventStream {
         http: call.http,
         caller: call.caller,
-        who: call.who,
+        principal: call.principal,
         position,
         sent: position,
         sent_at: Instant::now(),
@@ -108,7 +108,7 @@ impl EventStream {
     /// Returns the next chunk. `None` closes the stream, and the client reconnects with the last ID that it received.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            if self.has_ended || !self.http.door.is_still_authorized(&self.who) {
+            if self.has_ended || !self.http.authenticator.is_still_authorized(&self.principal) {
                 return None;
             }
             if let Some(first) = self.first.take() {
@@ -119,7 +119,7 @@ impl EventStream {
             let mut events = self.http.waiters.events.read_after(self.position, CHUNK).ok()?;
             if let Some(last) = events.last() {
                 self.position = last.at;
-                if let Some(scope) = self.who.read_scope() {
+                if let Some(scope) = self.principal.read_scope() {
                     events.retain(|event| scope.includes_queue(&event.queue));
                 }
                 let Some(last) = events.last() else { continue };
@@ -136,7 +136,7 @@ impl EventStream {
             }
             tokio::select! {
                 () = self.caller.read_closed() => return None,
-                () = self.http.door.until_invalidated(&self.who) => return None,
+                () = self.http.authenticator.until_invalidated(&self.principal) => return None,
                 changed = self.newest.changed() => changed.ok()?,
                 () = tokio::time::sleep_until(due) => {}
             }

@@ -24,8 +24,8 @@ pub async fn failures(
     let within = time_range(&params, &call.time_parser())?;
     let (view, scope) = (call.view().await?, call.read_scope());
     run_blocking(move || {
-        let seen = views::jobs::failures::group_failures(&view, scope.as_ref(), &within);
-        Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+        let result = views::jobs::failures::group_failures(&view, scope.as_ref(), &within);
+        Ok(JsonResponse::json(&result.value).at_index(result.index))
     })
     .await
 }

@@ -30,28 +30,28 @@ use crate::{
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
-    let may_ask =
+    let may_query_leader =
         call.context.if_not_leader != FollowerPolicy::Reject && call.context.consistency != Consistency::Local;
     let unasked = match call.http.other_leader() {
-        Some(leader) if may_ask => Some(query_leader(&call, &leader).await?),
+        Some(leader) if may_query_leader => Some(query_leader(&call, &leader).await?),
         Some(leader) => Some(reachability_unknown(&leader, "was not queried")),
         None => None,
     };
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
-    let notes = security_notes(call.http.door.access().mode, call.http.local_users.as_ref(), &call.http.tls);
-    let around =
+    let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
+    let inputs =
         HealthInputs { now: WallMs(node.clock().wall_ms()), scope: scope.as_ref(), no_outputs, unasked, notes };
     let status = node.status();
-    let seen = query_state(&view, |state| health::check_health(state, &status, around));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let result = query_state(&view, |state| health::check_health(state, &status, inputs));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 /// Relays the leader's response as `ApiError::Forwarded`. Returns a problem if the leader gives no usable response.
 async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthProblemView, ApiError> {
-    let asked = tokio::time::timeout(LEADER_TIMEOUT, call.http.forwarder.forward(call, leader)).await;
-    match asked {
+    let forwarded = tokio::time::timeout(LEADER_TIMEOUT, call.http.forwarder.forward(call, leader)).await;
+    match forwarded {
         Ok(Ok(answer)) if answer.status() == StatusCode::OK => Err(ApiError::Forwarded(Box::new(answer))),
         Ok(Ok(answer)) if answer.status() == StatusCode::NOT_FOUND => {
             Ok(reachability_unknown(leader, "runs an older version"))

@@ -38,17 +38,17 @@ pub async fn liveness() -> JsonResponse<LivenessResponse> {
 /// and initial settings. In addition, a leader must have a majority, and a follower must have caught up with the
 /// leader.
 pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> JsonResponse<ReadinessResponse> {
-    let is_stranger = is_unauthenticated(&http, &request);
+    let is_anonymous = is_unauthenticated(&http, &request);
     drop(request);
     let leader = http.leadership().borrow().leader.as_ref().map(|leader| leader.id);
     let missing = match http.node.no_leader_reason() {
         None if !http.has_settings() => Some(NO_SETTINGS.to_owned()),
         None => read_problem(&http).await,
-        trouble => trouble,
+        reason => reason,
     };
     let status = if missing.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let ready = missing.is_none();
-    if is_stranger {
+    if is_anonymous {
         return JsonResponse::json(&ReadinessResponse { leader: None, problem: None, ready }).with_status(status);
     }
     let problem = missing.map(|what| http.node.problem().unwrap_or(what));
@@ -59,7 +59,7 @@ pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> 
 /// probes need only the status code.
 fn is_unauthenticated(http: &HttpState, request: &Request) -> bool {
     let caller = request.extensions().get::<DisconnectWatcher>().cloned().unwrap_or_default();
-    if http.door.access().mode != AuthMode::Require || caller.is_administrator() {
+    if http.authenticator.access().mode != AuthMode::Require || caller.is_administrator() {
         return caller.connection().is_some_and(|client| client.local_rejection().is_some());
     }
     let Ok(mut context) = RequestOptions::read(request.method(), request.uri(), request.headers()) else { return true };
@@ -86,7 +86,7 @@ pub async fn metrics(call: ApiRequest) -> Response {
     let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
     let mut text = PrometheusWriter::default();
     metrics::write(
-        &MetricSources { node, waiters, tls, auth: http.door.access().mode },
+        &MetricSources { node, waiters, tls, auth: http.authenticator.access().mode },
         view.as_ref(),
         scope.as_ref(),
         &mut text,

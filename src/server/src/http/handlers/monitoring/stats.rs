@@ -21,8 +21,8 @@ use crate::{
 
 pub async fn stats(call: ApiRequest) -> JsonResult<StatsResponse> {
     let view = call.view().await?;
-    let seen = query_state(&view, |state| stats::stats(state, &call.http.waiters.events));
-    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
+    let result = query_state(&view, |state| stats::stats(state, &call.http.waiters.events));
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn history(QueryParams(params): QueryParams<HistoryQuery>, call: ApiRequest) -> JsonResult<HistoryResponse> {

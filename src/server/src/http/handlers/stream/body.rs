@@ -73,7 +73,7 @@ impl BodyReader {
 
     async fn next_content(&mut self) -> io::Result<StreamContent> {
         loop {
-            if !self.call.http.door.is_still_authorized(&self.call.who) {
+            if !self.call.http.authenticator.is_still_authorized(&self.call.principal) {
                 return Err(token_expired());
             }
             let offset = self.cursor.offset();
@@ -117,7 +117,7 @@ pub async fn while_connected<T>(call: &ApiRequest, future: impl Future<Output = 
         biased;
         value = future => Ok(Some(value)),
         () = call.caller.read_closed() => Ok(None),
-        () = call.http.door.until_invalidated(&call.who) => Err(token_expired()),
+        () = call.http.authenticator.until_invalidated(&call.principal) => Err(token_expired()),
     }
 }
 

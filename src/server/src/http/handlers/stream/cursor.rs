@@ -129,8 +129,8 @@ async fn current_attempt(http: &HttpState, run: AttemptId) -> io::Result<Option<
     }
     let view = http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
     let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
-    let seen = read::read_job(&view, run.job, &[]);
-    let Some(mut parts) = seen.value else { return Ok(None) };
-    read::load_fields(&*seen.rows, &mut parts, &[Field::Ops]);
+    let result = read::read_job(&view, run.job, &[]);
+    let Some(mut parts) = result.value else { return Ok(None) };
+    read::load_fields(&*result.rows, &mut parts, &[Field::Ops]);
     Ok(SelectedAttempt::refresh(&parts, run))
 }

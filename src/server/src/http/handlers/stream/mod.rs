@@ -77,7 +77,7 @@ pub async fn stderr(
 
 async fn respond(id: JobId, stream: Stream, params: StreamQuery, call: ApiRequest) -> Result<Response, ApiError> {
     let view = call.view().await?;
-    let (index, lookup) = look_up(&call, &view, id, params)?;
+    let (index, lookup) = find_output(&call, &view, id, params)?;
     let mut response = match lookup {
         AttemptLookup::Found(chosen) => attempt_response(call, &chosen, stream, params).await?,
         AttemptLookup::Pending if params.follow => {
@@ -100,24 +100,24 @@ async fn respond(id: JobId, stream: Stream, params: StreamQuery, call: ApiReques
 }
 
 /// Also returns the log index of the lookup.
-fn look_up(
+fn find_output(
     call: &ApiRequest,
     view: &StateView,
     id: JobId,
     params: StreamQuery,
 ) -> Result<(u64, AttemptLookup), ApiError> {
-    let mut seen = find(call, view, id, &[])?;
-    read::load_fields(&*seen.rows, &mut seen.value, &[Field::Ops]);
+    let mut result = find(call, view, id, &[])?;
+    read::load_fields(&*result.rows, &mut result.value, &[Field::Ops]);
     let chosen = match params.lease {
-        Some(lease) => SelectedAttempt::refresh(&seen.value, AttemptId { job: id, lease: LeaseId(lease) }),
-        None => SelectedAttempt::select(&seen.value, params.op, params.attempt),
+        Some(lease) => SelectedAttempt::refresh(&result.value, AttemptId { job: id, lease: LeaseId(lease) }),
+        None => SelectedAttempt::select(&result.value, params.op, params.attempt),
     };
     let lookup = match chosen {
         Some(chosen) => AttemptLookup::Found(Box::new(chosen)),
-        None if seen.value.job.status().is_final() => AttemptLookup::JobFinished,
+        None if result.value.job.status().is_final() => AttemptLookup::JobFinished,
         None => AttemptLookup::Pending,
     };
-    Ok((seen.index, lookup))
+    Ok((result.index, lookup))
 }
 
 /// A job that has not run has empty output, but a request for a specific attempt of it is an error.
@@ -161,7 +161,7 @@ async fn wait_for_attempt(
         }
         let view = call.http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
         let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
-        match look_up(call, &view, id, params) {
+        match find_output(call, &view, id, params) {
             Ok((_, AttemptLookup::Found(chosen))) => return Ok(Some(chosen)),
             Ok((_, AttemptLookup::Pending)) => {}
             Ok((_, AttemptLookup::JobFinished)) | Err(_) => return Ok(None),

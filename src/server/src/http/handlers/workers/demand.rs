@@ -31,16 +31,16 @@ pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequ
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
     let (queues, kinds) = (parse_names(params.queues.as_deref()), parse_names(params.kinds.as_deref()));
-    let (wanted, sight) = (DemandFilter { queues, kinds, workers: params.workers }, call.read_scope());
+    let (wanted, scope) = (DemandFilter { queues, kinds, workers: params.workers }, call.read_scope());
     let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
     loop {
         newest.mark_unchanged();
-        let seen = query_state(&view, |state| demand::demand(state, &wanted, sight.as_ref()));
+        let result = query_state(&view, |state| demand::demand(state, &wanted, scope.as_ref()));
         let pause = Instant::now() + REREAD_INTERVAL;
-        let is_last = !seen.value.demand.is_empty() || pause > until || call.http.waiters.is_shut_down();
+        let is_last = !result.value.demand.is_empty() || pause > until || call.http.waiters.is_shut_down();
         if is_last || !matches!(call.wait(until, newest.changed()).await, Some(Ok(()))) {
-            return Ok(JsonResponse::json(&seen.value).at_index(seen.index));
+            return Ok(JsonResponse::json(&result.value).at_index(result.index));
         }
         tokio::time::sleep_until(pause).await;
         view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;

@@ -79,8 +79,8 @@ impl DecodedLeaseCalls {
 /// Returns whether to keep the jobs that a finish submits. This requires feature level 2, because members running an
 /// older version could not decode the command.
 fn keeps_jobs(call: &ApiRequest) -> bool {
-    let is_asked = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
-    is_asked && call.http.node.status().feature_level.rules().deferred_children
+    let is_requested = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
+    is_requested && call.http.node.status().feature_level.rules().deferred_children
 }
 
 type TouchOutput = (usize, JobId, LeaseId, LiveOutput);

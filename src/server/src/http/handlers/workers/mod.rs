@@ -35,13 +35,13 @@ use crate::{
 pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse> {
     let view = call.view().await?;
     let leading = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
-    let (now, sight) = (call.http.node.clock().wall_ms(), call.read_scope());
-    let asked = ViewerContext { leading: leading.as_deref(), now, sight: sight.as_ref() };
-    let seen = query_state(&view, |state| list_workers(state, &asked));
-    let answer = serde_json::to_string(&WorkerListResponse { workers: seen.value }).expect("JSON values serialize");
+    let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());
+    let viewer = ViewerContext { leading: leading.as_deref(), now, scope: scope.as_ref() };
+    let result = query_state(&view, |state| list_workers(state, &viewer));
+    let answer = serde_json::to_string(&WorkerListResponse { workers: result.value }).expect("JSON values serialize");
     let answer = big_numbers::restore_numbers(answer);
     let answer = RawValue::from_string(answer).expect("it was JSON, and is again");
-    Ok(JsonResponse::equivalent(&answer).at_index(seen.index))
+    Ok(JsonResponse::equivalent(&answer).at_index(result.index))
 }
 
 /// Reads the worker's metadata. Its numbers keep all their digits.

@@ -175,12 +175,12 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let may_prefetch = may_claim && level.rules().prefetch && self.accepts_jobs();
         let claims_ahead = may_prefetch && (slots > 0 || self.prefetch_supply.should_claim());
         let ahead = if claims_ahead { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
-        let asked = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
-        let claim = (asked.all > 0).then(|| self.claim(asked));
+        let size = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
+        let claim = (size.all > 0).then(|| self.claim(size));
         let command = Command::Leases { items, claim };
         let queue = self.queue.clone();
         self.sent_at = Some(now);
-        self.sending = Some((Box::pin(async move { queue.propose(command).await }), asked));
+        self.sending = Some((Box::pin(async move { queue.propose(command).await }), size));
     }
 
     fn accepts_jobs(&self) -> bool {
@@ -193,27 +193,27 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         Capacity { slots, ..self.options.machine }.remaining_after(self.holder.table().resource_requests()).slots
     }
 
-    fn claim(&mut self, asked: ClaimSize) -> Claim {
+    fn claim(&mut self, size: ClaimSize) -> Claim {
         let named_resources = self.holder.offer_resources();
         // Query free disk space only here, because the session wakes for every log entry but rarely claims.
         let held = || self.holder.table().resource_requests();
         let free_capacity =
             self.options.machine.with_disk((self.options.free_disk_mb)(), held()).remaining_after(held());
         let queues = self.settings.queues.clone();
-        let claims_ahead = asked.all > asked.slots;
+        let claims_ahead = size.all > size.slots;
         Claim {
             worker: self.options.worker.as_ref().into(),
             host: self.options.host.as_ref().into(),
             pid: std::process::id(),
             pool: true,
             wanted: if claims_ahead {
-                ClaimTarget::Ahead { queues, slots: asked.slots }
+                ClaimTarget::Ahead { queues, slots: size.slots }
             } else {
                 ClaimTarget::Queues(queues)
             },
             kinds: Some(self.kinds.clone()),
             resource_groups: None,
-            max: asked.all,
+            max: size.all,
             lease_ms: None,
             // The claim starts the jobs in the same entry. So a job whose cancel is acknowledged either has started or
             // never will (docs/about/guarantees.md, P4).
@@ -225,14 +225,14 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn handle_response(&mut self, proposed: ProposalOutcome) {
-        let asked = self.sending.take().map(|(_, asked)| asked).unwrap_or_default();
+        let size = self.sending.take().map(|(_, size)| size).unwrap_or_default();
         match proposed {
             ProposalOutcome::Applied { index, answer: CommandResponse::Leases { results, claimed } } => {
                 let claimed: Vec<ClaimGrant> = claimed.into_iter().filter_map(accepted_claim).collect();
-                if claimed.len() < asked.slots as usize {
+                if claimed.len() < size.slots as usize {
                     self.supply.record_short_claim(index);
                 }
-                if claimed.len() < asked.all as usize {
+                if claimed.len() < size.all as usize {
                     self.prefetch_supply.record_short_claim(index);
                 }
                 let granted = self.queue.with_state(|state, _| to_grants(state, &claimed));

@@ -84,10 +84,10 @@ fn stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
 /// Adds the reasons why the jobs are waiting, computed from the current state.
 fn add_wait_reasons(view: &StateView, jobs: &mut [JobDetails], fields: &[Field]) {
     let ids: Vec<JobId> = jobs.iter().map(|parts| parts.job.id).collect();
-    let seen = read::query_state(view, |state| {
+    let result = read::query_state(view, |state| {
         ids.iter().map(|id| read::read_live_job(state, *id, fields)).collect::<Vec<_>>()
     });
-    for (parts, now) in jobs.iter_mut().zip(seen.value) {
+    for (parts, now) in jobs.iter_mut().zip(result.value) {
         if let Some(now) = now {
             (parts.blocked_by, parts.held_by, parts.wait_reasons) =
                 (now.parts.blocked_by, now.parts.held_by, now.wait_reasons);

@@ -20,7 +20,7 @@ fn explain(queue: &TestQueue, id: JobId, redaction: &Redaction) -> WhyResponse {
 }
 
 /// Returns the released sentences for a job as an unrestricted reader sees them.
-fn told(queue: &TestQueue, id: JobId) -> Vec<String> {
+fn explain_lines(queue: &TestQueue, id: JobId) -> Vec<String> {
     explain(queue, id, &Redaction::default()).why
 }
 
@@ -41,14 +41,14 @@ fn jobs_ahead_in_queue_are_counted() {
     let urgent = queue.submit(json!({ "kind": "y", "queue": "q", "priority": "high" }));
     let lone = queue.submit(json!({ "kind": "x", "queue": "other" }));
     for (id, first) in [(last, "41 jobs of its queue go first"), (JobId(2), "2 jobs of its queue go first")] {
-        assert!(told(&queue, id).contains(&first.to_owned()), "{:?}", told(&queue, id));
+        assert!(explain_lines(&queue, id).contains(&first.to_owned()), "{:?}", explain_lines(&queue, id));
     }
     for id in [urgent, lone] {
-        assert!(!told(&queue, id).iter().any(|text| text.contains("first")), "{id}");
+        assert!(!explain_lines(&queue, id).iter().any(|text| text.contains("first")), "{id}");
     }
     queue.submit_all(&vec![spec.clone(); 1000]);
     let last = queue.submit(spec);
-    assert!(told(&queue, last).contains(&"more than 1000 jobs of its queue go first".to_owned()));
+    assert!(explain_lines(&queue, last).contains(&"more than 1000 jobs of its queue go first".to_owned()));
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn prefetched_job_is_not_reported_as_running() {
     let job = queue.submit(json!({ "kind": "x" }));
     let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots: 0 };
     queue.apply(Command::Claim(Claim { pool: true, start: true, ..Claim::of("pool-1", wanted) }));
-    assert_eq!(told(&queue, job), ["the pool has it, and starts it as soon as a slot is free"]);
+    assert_eq!(explain_lines(&queue, job), ["the pool has it, and starts it as soon as a slot is free"]);
     assert_eq!(queue.job(job, &[]).job.current_op().run_started_at(), None);
     let pool = |size| Command::Pool(PoolChange { size: Some(size), ..PoolChange::default() });
     let taken = [0, 1].map(|size| {
@@ -77,7 +77,7 @@ fn busy_slots_are_counted() {
         "1 job of its queue goes first",
         "all 2 slots of the workers of its queue are busy",
     ] {
-        assert_eq!(told(&queue, jobs[2]), [expected]);
+        assert_eq!(explain_lines(&queue, jobs[2]), [expected]);
         claim(&mut queue);
     }
 }
@@ -89,16 +89,19 @@ fn unsatisfiable_resource_request_is_reported() {
     queue.register("small", &worker(2));
     queue.register("large", &worker(4));
     let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64, "ram_mb": 500 } }));
-    assert_eq!(told(&queue, id), ["no known worker has what it needs", "it needs 64 cores; the largest worker has 4"]);
+    assert_eq!(
+        explain_lines(&queue, id),
+        ["no known worker has what it needs", "it needs 64 cores; the largest worker has 4"]
+    );
 
     let behind = queue.submit(json!({ "kind": "x", "queue": "q" }));
     let general = "nothing holds it: it is its turn as soon as a worker asks for its queue and kind";
-    assert_eq!(told(&queue, behind), [general]);
+    assert_eq!(explain_lines(&queue, behind), [general]);
 
     queue.set_policy(&json!({ "bury_impossible": true }));
     let buried = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 65 } }));
     let not_run = "it was not run: no known worker had what it needs (resources_impossible)";
-    assert_eq!(told(&queue, buried)[..2], [not_run, "it needs 65 cores; the largest worker has 4"]);
+    assert_eq!(explain_lines(&queue, buried)[..2], [not_run, "it needs 65 cores; the largest worker has 4"]);
 }
 
 #[test]
@@ -123,7 +126,7 @@ fn finished_job_reports_outcome_and_hint() {
         let claimed = claim(&mut queue).expect("a job");
         queue.finish(&claimed, report);
         let expected: Vec<String> = expected.iter().map(|text| text.replace("ID", &id.to_string())).collect();
-        assert_eq!(told(&queue, id), expected);
+        assert_eq!(explain_lines(&queue, id), expected);
     }
     let reason = || Some("not before Monday".into());
     let bury = |id| Command::Bury { ids: vec![id], reason: reason() };
@@ -131,7 +134,10 @@ fn finished_job_reports_outcome_and_hint() {
     for (command, last) in [(&bury as &dyn Fn(JobId) -> Command, kick), (&cancel, again)] {
         let id = queue.submit(json!({ "kind": "x", "reason": "for the report" }));
         queue.apply(command(id));
-        assert_eq!(told(&queue, id), ["test said: not before Monday".to_owned(), last.replace("ID", &id.to_string())]);
+        assert_eq!(
+            explain_lines(&queue, id),
+            ["test said: not before Monday".to_owned(), last.replace("ID", &id.to_string())]
+        );
     }
 }
 
@@ -143,9 +149,9 @@ fn retried_job_reports_previous_failure() {
     let report =
         json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "stderr": "no such table: t\n" });
     queue.finish(&claimed, &report);
-    let told = told(&queue, id);
+    let sentences = explain_lines(&queue, id);
     let failed = "its last attempt failed: exit code 3 (exit_nonzero)";
-    assert_eq!(told[1..], [failed, "the last line of its standard error: no such table: t"], "{told:?}");
+    assert_eq!(sentences[1..], [failed, "the last line of its standard error: no such table: t"], "{sentences:?}");
 }
 
 #[test]
@@ -154,8 +160,8 @@ fn batch_system_status_from_runners_is_included() {
     let entry = json!({ "slots": 0, "ttl_ms": 60_000, "metadata": { "queues": ["etl"], "runners": "slurm: full" } });
     queue.register("runners", &entry);
     let (served, other) = (queue.submit(json!({ "kind": "x", "queue": "etl" })), queue.submit(json!({ "kind": "x" })));
-    assert_eq!(told(&queue, served), ["runners: slurm: full"]);
-    assert!(!told(&queue, other).concat().contains("slurm"));
+    assert_eq!(explain_lines(&queue, served), ["runners: slurm: full"]);
+    assert!(!explain_lines(&queue, other).concat().contains("slurm"));
 }
 
 #[test]

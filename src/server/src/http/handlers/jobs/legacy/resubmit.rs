@@ -50,11 +50,11 @@ fn plan_changes(view: &StateView, Submission { jobs, atomic, earlier, .. }: &Sub
     let holder = |state: &State, job: &BatchItem| {
         state.job(state.job_with_unique_key(job.as_ref().ok()?.unique.as_deref()?)?).cloned()
     };
-    let seen = read::query_and_pin(view, |state| {
+    let result = read::query_and_pin(view, |state| {
         let holders: Vec<Option<Job>> = jobs.iter().map(|job| holder(state, job)).collect();
         (holders, state.level(), state.drain().refusal().is_some())
     });
-    let ((holders, level, is_drained), rows) = (&seen.value, &*seen.rows);
+    let ((holders, level, is_drained), rows) = (&result.value, &*result.rows);
     let names: BTreeSet<&str> = jobs.iter().flatten().filter_map(|spec| spec.batch_name.as_deref()).collect();
     let exists = |at: usize, on: &JobRef| match on {
         JobRef::Id(id) => rows.get(&RowKey::Spec(*id)).is_some(),
