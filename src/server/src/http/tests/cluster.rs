@@ -141,3 +141,12 @@ async fn waiting_claim_is_redirected_on_leadership_loss() {
     assert!([307, 503].contains(&sent_on.status.as_u16()), "{sent_on:?}");
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_member_id_is_called_a_node_id() {
+    let stage = TestCluster::formed(1).await;
+    let response = stage.send(0, Method::DELETE, "/v1/cluster/members/abc", &[], "").await;
+    assert_eq!(response.code(), "invalid");
+    assert!(response.text.contains("node ID"), "{}", response.text);
+    stage.end().await;
+}
