@@ -146,8 +146,8 @@ pub mod queue {
         AccessState as Access, RestorePoint as Restoration, Schedules, State, is_large_batch as brings_many_jobs,
         rewrite_large_batch as shorten,
     };
-    pub use raftq_types::applied::KEPT;
     pub use raftq_types::cycles::reject_in_request as refuse_circles;
+    pub use raftq_types::job::DEFERRED_CODE as KEPT;
 
     pub mod access {
         pub use raftq_types::access::{

@@ -15,6 +15,10 @@ let cluster;
 before(async () => (cluster = await startCluster()));
 after(() => cluster.stop());
 
+/** Matches an `invalid` error with these details. A node adds more details than the test mode. */
+const isInvalid = (details) => (error) =>
+  error.code === "invalid" && Object.entries(details).every(([name, value]) => error.details[name] === value);
+
 const clients = {
   cluster: () => new Raftq({ servers: cluster.servers, timeoutMs: 60_000 }),
   memory: () => new TestRaftq(),
@@ -41,7 +45,7 @@ for (const [name, createClient] of Object.entries(clients)) {
       const payloads = [2n ** 64n - 1n, "nul \0", null, ...Array.from({ length: 50 }, (_, n) => ({ n }))];
       const results = payloads.map(async (payload) => (await raftq.submit(task, payload)).result());
       await Promise.all([
-        assert.rejects(raftq.submit(task, 1, { queue: "bad queue" }), { code: "invalid", details: { field: "queue" } }),
+        assert.rejects(raftq.submit(task, 1, { queue: "bad queue" }), isInvalid({ field: "queue" })),
         assert.rejects(raftq.submit(task, NaN), { code: "invalid", details: { field: "payload" } }),
         assert.rejects(raftq.submit(task, 1, { attempts: 3 }), { code: "invalid", details: { field: "attempts" } }),
         assert.rejects(raftq.submit(task, "x".repeat(17 << 20)), { code: "too_large" }),
@@ -80,7 +84,7 @@ for (const [name, createClient] of Object.entries(clients)) {
       const { raftq, task } = setUp(t);
       const good = task.with(1, { unique: randomUUID() });
       const bad = task.with(2, { queue: "bad queue" });
-      await assert.rejects(raftq.submitAll([good, bad]), { code: "invalid", details: { field: "queue", index: 1 } });
+      await assert.rejects(raftq.submitAll([good, bad]), isInvalid({ field: "queue", index: 1 }));
 
       const outcomes = await raftq.submitEach([good, task.with(NaN), bad, task.with(3, { dependsOn: [good] })]);
       assert.deepEqual(

@@ -93,7 +93,8 @@ test("block_thread_pool_still_reconnects_to_a_hostname", async (t) => {
 test("run_with_an_invalid_queue_rejects", async (t) => {
   const { raftq, task } = setUp(t);
   const worker = raftq.worker({ queues: ["bad queue"] }).handle(task, () => null);
-  await assert.rejects(worker.run(), { code: "invalid", details: { field: "queues" } });
+  const details = { field: "queues", cause: "malformed", kind: "queue_name" };
+  await assert.rejects(worker.run(), { code: "invalid", details });
 });
 
 test("run_without_a_cluster_reports_the_outage_and_keeps_running", async (t) => {

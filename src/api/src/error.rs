@@ -1,15 +1,16 @@
 //! Errors as clients get them: `{"error": {"code", "message", "details"}}`, and the HTTP status for each code.
 
-mod stored_texts;
-mod wording;
+mod cause;
 
 use std::borrow::Cow;
 
-#[cfg(test)]
-use crate::openapi::untyped;
-use raftq_types::refusal::Refusal;
+use raftq_types::refusal::{Refusal, legacy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+
+pub use self::cause::CauseDetails;
+#[cfg(test)]
+use crate::openapi::untyped;
 
 /// A code for programs, a sentence for people, and details that depend on the code.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -52,11 +53,15 @@ impl std::fmt::Display for ErrorBody {
 
 impl From<&Refusal> for ErrorBody {
     fn from(refusal: &Refusal) -> Self {
-        let details = match details(refusal) {
-            Value::Object(details) => details,
-            _ => Map::new(),
-        };
-        Self { code: Cow::Borrowed(refusal.code()), message: wording::describe(refusal), details }
+        let upgraded = legacy::upgrade(refusal);
+        let refusal = upgraded.as_ref().unwrap_or(refusal);
+        let mut merged = Map::new();
+        for details in [details(refusal), json!(CauseDetails::of(refusal))] {
+            if let Value::Object(details) = details {
+                merged.extend(details);
+            }
+        }
+        Self { code: Cow::Borrowed(refusal.code()), message: refusal.to_string(), details: merged }
     }
 }
 
@@ -69,7 +74,7 @@ impl From<Refusal> for ErrorBody {
 fn details(refusal: &Refusal) -> Value {
     match refusal {
         Refusal::WorkerAlive { held, wait_ms, .. } => json!({ "held": held, "wait_ms": wait_ms }),
-        Refusal::Invalid { field, .. } => json!({ "field": field }),
+        Refusal::Invalid { field, .. } | Refusal::Field { field, .. } => json!({ "field": field }),
         Refusal::NotFound { id } | Refusal::Changed { id } => json!({ "id": id }),
         Refusal::NoSchedule { name }
         | Refusal::NoResourceGroup { name }
@@ -84,6 +89,7 @@ fn details(refusal: &Refusal) -> Value {
         | Refusal::NotFinal { status } => json!({ "status": status.name() }),
         Refusal::Claimed { owner } => json!({ "owner": owner }),
         Refusal::NotClaimable { status, why } => json!({ "status": status.name(), "why": why }),
+        Refusal::Claim { status, cause } => json!({ "status": status.name(), "why": cause.to_string() }),
         Refusal::KeyExpired { oldest } => json!({ "oldest": oldest }),
         Refusal::QueueFull { limit } => json!({ "limit": limit }),
         Refusal::Drained { by, reason, since_ms } => json!({ "by": by, "reason": reason, "since": since_ms }),
@@ -92,6 +98,7 @@ fn details(refusal: &Refusal) -> Value {
         Refusal::NoToken { id } => json!({ "name": id }),
         Refusal::Aborted
         | Refusal::Conflict { .. }
+        | Refusal::State(_)
         | Refusal::Canceling
         | Refusal::TooLarge { .. }
         | Refusal::Busy { .. }
@@ -139,7 +146,12 @@ pub fn status_of(code: &str) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use raftq_types::job::Status;
+    use raftq_types::{
+        access::{Role, Roles, denial::Denial},
+        feature_level::FeatureLevel,
+        job::Status,
+        limits,
+    };
 
     use super::*;
 
@@ -151,5 +163,27 @@ mod tests {
             r#"{"error":{"code":"stale_lease","message":"the lease is no longer valid: the job is running and leased to w2","details":{"owner":"w2","status":"running"}}}"#
         );
         assert_eq!(status_of("stale_lease"), 409);
+    }
+
+    #[test]
+    fn typed_cause_has_the_same_details_at_every_level() {
+        let refusal = limits::check_range("retries", 9, 0, 5).unwrap_err();
+        let details = json!({ "field": "retries", "cause": "out_of_range", "min": 0, "max": 5 });
+        for level in [FeatureLevel::FIRST, FeatureLevel::NEWEST] {
+            let error = ErrorBody::from(refusal.clone().for_level(level.rules()));
+            assert_eq!((&*error.message, &json!(error.details)), ("retries: must be from 0 to 5", &details));
+        }
+    }
+
+    /// Users search the documentation for the message that they received.
+    #[test]
+    fn documentation_quotes_denial_messages() {
+        let page = include_str!("../../../docs/operations/security.md");
+        let role = Denial::Role { needs: Role::Operate, has: Roles::from_roles([Role::Submit]) };
+        let queue = Denial::Queue { queue: "prod".into(), reach: "build".into() };
+        for message in [role, queue].map(|denial| Refusal::Denied(denial).to_string()) {
+            let quoted = message.split("; allowed queues: ").next().unwrap_or_default();
+            assert!(page.contains(&format!("`{quoted}")), "{quoted}");
+        }
     }
 }

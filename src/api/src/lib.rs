@@ -37,6 +37,8 @@ mod tests;
 
 pub use crate::json::explain as explain_json;
 pub use crate::spec::exec_args::{ExecArgs, SleepArgs};
+#[doc(hidden)]
+pub use error::CauseDetails;
 pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
 pub use filter::text_search::Words;
 pub use filter::{Filter, Times};
@@ -109,7 +111,7 @@ pub use messages::workers::{
     WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
 };
 pub use plain_text::summary_line;
-pub use raftq_types::applied::KEPT;
+pub use raftq_types::job::DEFERRED_CODE as KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;
 pub use raftq_types::{

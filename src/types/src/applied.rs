@@ -11,17 +11,13 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::TokenId,
     command::EntryClocks,
-    feature_level::FeatureLevel,
+    feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{CancelSignal, ChildResult, LeaderTerm, Status},
-    limits,
     refusal::Refusal,
     schedule::Taken,
     settings::{Drain, Pool},
 };
-
-/// The code that marks a deferred job in the parent's result.
-pub const KEPT: &str = "kept";
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +59,28 @@ pub enum CommandResponse {
         removed: bool,
         jobs: Vec<JobId>,
     },
+}
+
+impl CommandResponse {
+    /// Converts all rejections to the form that every member produces under these rules.
+    pub fn for_level(mut self, rules: &Rules) -> Self {
+        fn downgrade_all<T>(results: &mut [Result<T, Refusal>], rules: &Rules) {
+            results.iter_mut().filter_map(|result| result.as_mut().err()).for_each(|refusal| refusal.downgrade(rules));
+        }
+
+        match &mut self {
+            Self::Refused(refusal) => refusal.downgrade(rules),
+            Self::Submitted(results) => downgrade_all(results, rules),
+            Self::Claimed(results) => downgrade_all(results, rules),
+            Self::Leases { results, claimed } => {
+                downgrade_all(results, rules);
+                downgrade_all(claimed, rules);
+            }
+            Self::Jobs(results) | Self::Chunk { results, .. } => downgrade_all(results, rules),
+            Self::Done | Self::Archived { .. } | Self::Drain(_) | Self::Pool(_) | Self::Evicted { .. } => {}
+        }
+        self
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,12 +225,11 @@ pub struct ObservedDenial {
     pub reason: &'static str,
 }
 
-/// The maximum stored size of a child job's rejection message. The parent's result contains all of these messages.
-const CHILD_REJECTION_BYTES_MAX: usize = 500;
-
 /// Converts the submission results of child jobs into the form stored in the parent's result.
-pub fn to_child_results(results: Vec<Result<Submitted, Refusal>>, level: FeatureLevel) -> Vec<ChildResult> {
-    let most = if level.rules().bounded_job_texts { CHILD_REJECTION_BYTES_MAX } else { usize::MAX };
-    let told = |refusal: Refusal| (refusal.code().into(), limits::truncate_text(&refusal.to_string(), most).into());
-    results.into_iter().map(|result| result.map(|submitted| submitted.id).map_err(told)).collect()
+pub fn to_child_results(results: Vec<Result<Submitted, Refusal>>, rules: &Rules) -> Vec<ChildResult> {
+    let convert = |result: Result<Submitted, Refusal>| match result {
+        Ok(submitted) => ChildResult::Submitted(submitted.id),
+        Err(refusal) => ChildResult::rejected(refusal, rules),
+    };
+    results.into_iter().map(convert).collect()
 }

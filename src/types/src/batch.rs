@@ -2,7 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{command::BatchItem, ids::JobId, job::JobRef, refusal::Refusal};
+use crate::{
+    command::BatchItem,
+    ids::JobId,
+    job::JobRef,
+    refusal::{Constraint, FieldCause, Refusal},
+};
 
 /// The job that a dependency refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,18 +46,18 @@ pub fn index_names(jobs: &[BatchItem]) -> BatchNames<'_> {
     names
 }
 
-pub fn resolve_reference(on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, String> {
+pub fn resolve_reference(on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, FieldCause> {
     match on {
         JobRef::Id(id) => Ok(DependencyTarget::Job(*id)),
-        JobRef::Back(0) => Err("a job cannot wait for itself".to_owned()),
+        JobRef::Back(0) => Err(FieldCause::NotAllowed { kind: Constraint::SelfDependency }),
         JobRef::Back(distance) => match at.checked_sub(*distance as usize) {
             Some(member) => Ok(DependencyTarget::Member(member)),
-            None => Err(format!("-{distance} points before the first job of this batch")),
+            None => Err(FieldCause::BeforeBatch { distance: u64::from(*distance) }),
         },
         JobRef::Named(name) => match names.get(&**name) {
-            Some(member) if *member == at => Err("a job cannot wait for itself".to_owned()),
+            Some(member) if *member == at => Err(FieldCause::NotAllowed { kind: Constraint::SelfDependency }),
             Some(member) => Ok(DependencyTarget::Member(*member)),
-            None => Err(format!("no job of this batch says \"as\": \"{name}\"")),
+            None => Err(FieldCause::UnknownBatchName { name: (&**name).into() }),
         },
         JobRef::Group(_) => Ok(DependencyTarget::Group),
     }
@@ -60,7 +65,7 @@ pub fn resolve_reference(on: &JobRef, at: usize, names: &BatchNames) -> Result<D
 
 /// Returns the error for a job that depends on the rejected job at position `at` of its batch.
 pub fn rejected_dependency_error(at: usize) -> Refusal {
-    Refusal::invalid("depends", format!("job {} of the batch, for which it waits, is refused", at + 1))
+    FieldCause::DependencyRejected { position: at as u64 + 1 }.at("depends")
 }
 
 pub fn batch_targets(link: &Result<Vec<DependencyTarget>, Refusal>) -> impl Iterator<Item = usize> {

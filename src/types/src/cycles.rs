@@ -4,7 +4,7 @@ use crate::{
     batch::{self, BatchDependencies, DependencyTarget, batch_targets},
     command::BatchItem,
     feature_level::FeatureLevel,
-    refusal::Refusal,
+    refusal::{BatchLabel, Cycle, FieldCause, Refusal},
 };
 
 /// The maximum number of jobs that a cycle's error message lists. Every job in the cycle receives that message.
@@ -69,19 +69,15 @@ fn reject_each(jobs: &[BatchItem], links: &mut BatchDependencies, circles: Vec<V
     }
 }
 
-/// Builds the error for a cycle, for example `these wait for each other: @a waits for @b waits for @a`.
 fn cycle_error(jobs: &[BatchItem], circle: &[usize], level: FeatureLevel) -> Refusal {
-    // Before feature level 6, the message lists every job in the cycle.
-    let is_short = level.rules().bounded_job_texts;
-    let more = if is_short { circle.len().saturating_sub(LISTED_JOBS_MAX) } else { 0 };
-    let named = if more > 0 { LISTED_JOBS_MAX } else { circle.len() + 1 };
-    let labels = circle.iter().chain(circle.first()).take(named).map(|at| label(jobs, *at));
-    let mut text = format!("these wait for each other: {}", labels.collect::<Vec<_>>().join(" waits for "));
-    if more > 0 {
-        text += &format!(", and so on with {more} more");
-    }
-    let refusal = Refusal::invalid("depends", text);
-    if is_short { refusal.short() } else { refusal }
+    // Before feature level 6, the error lists every job in the cycle.
+    let omitted = if level.rules().bounded_job_texts { circle.len().saturating_sub(LISTED_JOBS_MAX) } else { 0 };
+    let listed = if omitted > 0 { LISTED_JOBS_MAX } else { circle.len() + 1 };
+    let labels = circle.iter().chain(circle.first()).take(listed).map(|at| label(jobs, *at));
+    let cycle = Cycle { jobs: labels.collect(), omitted: omitted as u64 };
+    let refusal = FieldCause::DependencyCycle { cycle }.at("depends");
+    // Older levels truncate the text instead of the list.
+    if level.rules().typed_rejections { refusal.short() } else { refusal }
 }
 
 /// Marks the jobs that a topological sort cannot order: the members of cycles and their dependents.
@@ -127,9 +123,9 @@ fn find_cycles(links: &BatchDependencies, open: &[bool]) -> Vec<Vec<usize>> {
     circles
 }
 
-fn label(jobs: &[BatchItem], at: usize) -> String {
+fn label(jobs: &[BatchItem], at: usize) -> BatchLabel {
     match jobs[at].as_ref().ok().and_then(|spec| spec.batch_name.as_deref()) {
-        Some(name) => format!("@{name}"),
-        None => format!("job {} of the batch", at + 1),
+        Some(name) => BatchLabel::Name(name.into()),
+        None => BatchLabel::Position(at as u64 + 1),
     }
 }

@@ -234,6 +234,8 @@ rules! {
         lost_prefetch_is_recorded,
         /// A token can have the role `backup`.
         backup_role,
+        /// Responses and rows contain the typed cause of a rejection instead of text ([`crate::refusal`]).
+        typed_rejections,
     }
 }
 

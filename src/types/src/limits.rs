@@ -1,6 +1,10 @@
 //! The limits of the state machine, each with its rationale. A rejection reports the limit that was exceeded.
 
-use crate::{command::IdempotencyKey, ids::NUMBER_LIMIT, refusal::Refusal};
+use crate::{
+    command::IdempotencyKey,
+    ids::NUMBER_LIMIT,
+    refusal::{Bound, FieldCause, Refusal, Syntax},
+};
 
 pub use crate::text::{truncate_for_quote, truncate_text};
 
@@ -124,10 +128,10 @@ pub const KEY_SINGLES_CHUNK: usize = 2_048;
 /// Validates a user-chosen name: 1 to 200 bytes of printable UTF-8.
 pub fn check_name(field: &str, name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(Refusal::invalid(field, format!("must have 1 to {NAME_BYTES_MAX} bytes")));
+        return Err(FieldCause::InvalidLength { max: NAME_BYTES_MAX as u64 }.at(field));
     }
     if name.chars().any(char::is_control) {
-        return Err(Refusal::invalid(field, "must not contain control characters"));
+        return Err(Syntax::Printable.at(field));
     }
     Ok(())
 }
@@ -135,11 +139,11 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Refusal> {
 /// Validates a queue name with the rules of beanstalkd.
 pub fn check_queue(field: &str, name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > QUEUE_NAME_BYTES_MAX {
-        return Err(Refusal::invalid(field, format!("must have 1 to {QUEUE_NAME_BYTES_MAX} bytes")));
+        return Err(FieldCause::InvalidLength { max: QUEUE_NAME_BYTES_MAX as u64 }.at(field));
     }
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-+/;.$_()".contains(&byte);
     if !name.bytes().all(allowed) || name.starts_with('-') {
-        return Err(Refusal::invalid(field, "may contain A-Z a-z 0-9 - + / ; . $ _ ( ) and not begin with -"));
+        return Err(Syntax::QueueName.at(field));
     }
     Ok(())
 }
@@ -147,22 +151,23 @@ pub fn check_queue(field: &str, name: &str) -> Result<(), Refusal> {
 /// Validates free-form text: any characters, up to `max` bytes.
 pub fn check_text(field: &str, text: Option<&str>, max: usize) -> Result<(), Refusal> {
     match text {
-        Some(text) if text.len() > max => Err(Refusal::invalid(field, format!("must have at most {max} bytes"))),
+        Some(text) if text.len() > max => Err(FieldCause::TooLong { max: max as u64 }.at(field)),
         _ => Ok(()),
     }
 }
 
 /// Validates a number against inclusive bounds.
-pub fn check_range<N: PartialOrd + std::fmt::Display>(field: &str, value: N, min: N, max: N) -> Result<(), Refusal> {
+pub fn check_range<N: PartialOrd + TryInto<i64>>(field: &str, value: N, min: N, max: N) -> Result<(), Refusal> {
     if value < min || value > max {
-        return Err(Refusal::invalid(field, format!("must be from {min} to {max}")));
+        let bound = |number: N| Bound::Integer(number.try_into().unwrap_or(i64::MAX));
+        return Err(FieldCause::OutOfRange { min: bound(min), max: bound(max) }.at(field));
     }
     Ok(())
 }
 
 pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), Refusal> {
     if count > max {
-        return Err(Refusal::invalid(field, format!("at most {max} are allowed")));
+        return Err(FieldCause::TooMany { max: max as u64 }.at(field));
     }
     Ok(())
 }

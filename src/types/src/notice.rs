@@ -9,7 +9,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    feature_level::Rules,
     ids::{Index, JobId, WallMs},
+    refusal::{Refusal, legacy},
     text,
 };
 
@@ -31,6 +33,25 @@ pub enum FailureNotice {
         at: WallMs,
         why: Box<str>,
     },
+    /// The job of this occurrence was rejected. Requires feature level 12.
+    RejectedSlot {
+        #[serde(deserialize_with = "text::shared")]
+        schedule: Arc<str>,
+        at: WallMs,
+        /// The occurrence in the schedule's time zone.
+        slot: Box<str>,
+        refusal: Refusal,
+    },
+}
+
+impl FailureNotice {
+    pub fn rejected_slot(schedule: Arc<str>, at: WallMs, slot: &str, refusal: Refusal, rules: &Rules) -> Self {
+        if !rules.typed_rejections {
+            let why = format!("slot {slot} got no job: {}", legacy::stored_text(&refusal, rules)).into();
+            return Self::Slot { schedule, at, why };
+        }
+        Self::RejectedSlot { schedule, at, slot: slot.into(), refusal }
+    }
 }
 
 /// The notices for which no job has been submitted yet, oldest first.

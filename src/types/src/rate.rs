@@ -8,7 +8,11 @@ use std::{collections::VecDeque, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::ClusterMs, limits, refusal::Refusal};
+use crate::{
+    ids::ClusterMs,
+    limits,
+    refusal::{FieldCause, Refusal},
+};
 
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
@@ -39,7 +43,11 @@ pub struct RateWindow {
 
 impl Rate {
     pub fn check(self, field: &str) -> Result<(), Refusal> {
-        if self.is_valid() { Ok(()) } else { Err(Refusal::invalid(field, InvalidRate.to_string())) }
+        if self.is_valid() {
+            Ok(())
+        } else {
+            Err(FieldCause::InvalidRate { max_days: limits::RATE_PERIOD_DAYS_MAX }.at(field))
+        }
     }
 
     fn is_valid(self) -> bool {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     limits::{self, check_count, check_range},
-    refusal::Refusal,
+    refusal::{Bound, FieldCause, Refusal, Syntax},
 };
 
 /// The name of the resource that `--gpus` requests.
@@ -163,7 +163,7 @@ pub fn check_requests(requests: &ResourceRequests) -> Result<(), Refusal> {
         let field = format!("resources.{name}");
         check_amount(&field, *amount, 1)?;
         if **name == *GPU && *amount > UNIT_MILLI && !amount.is_multiple_of(UNIT_MILLI) {
-            return Err(Refusal::invalid(field, "expected a fraction of one GPU or a whole number of GPUs"));
+            return Err(Syntax::GpuAmount.at(field));
         }
     }
     Ok(())
@@ -173,7 +173,7 @@ pub fn check_requests(requests: &ResourceRequests) -> Result<(), Refusal> {
 pub fn check_resource_name(field: &str, name: &str) -> Result<(), Refusal> {
     limits::check_name(field, name)?;
     if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte)) {
-        return Err(Refusal::invalid(field, "expected a name that consists of A-Z a-z 0-9 - _ . /"));
+        return Err(Syntax::ResourceName.at(field));
     }
     Ok(())
 }
@@ -182,8 +182,8 @@ fn check_amount(field: &str, milli: u64, min_milli: u64) -> Result<(), Refusal> 
     if (min_milli..=limits::RESOURCE_AMOUNT_MAX * UNIT_MILLI).contains(&milli) {
         return Ok(());
     }
-    let message = format!("expected an amount from {} to {}", format_milli(min_milli), limits::RESOURCE_AMOUNT_MAX);
-    Err(Refusal::invalid(field, message))
+    let (min, max) = (Bound::Thousandths(min_milli), Bound::Integer(limits::RESOURCE_AMOUNT_MAX as i64));
+    Err(FieldCause::AmountOutOfRange { min, max }.at(field))
 }
 
 /// Formats thousandths as a decimal number, for example `64` or `1.5`.

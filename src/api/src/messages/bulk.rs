@@ -92,10 +92,11 @@ impl BulkDo {
     /// The command that applies the verb to these jobs.
     pub fn command(&self, ids: Vec<JobId>) -> Result<Command, Refusal> {
         match self {
-            BulkDo::Verb(verb) => build_command(verb, &Map::new(), ids)
-                .map_err(|refusal| rename_error_field(refusal, top_level_field_name)),
+            BulkDo::Verb(verb) => {
+                build_command(verb, &Map::new(), ids).map_err(|refusal| refusal.rename_field(top_level_field_name))
+            }
             BulkDo::Beside(verb, fields) => {
-                build_command(verb, fields, ids).map_err(|refusal| rename_error_field(refusal, top_level_field_name))
+                build_command(verb, fields, ids).map_err(|refusal| refusal.rename_field(top_level_field_name))
             }
             BulkDo::With(fields) => {
                 let mut fields = fields.clone();
@@ -103,7 +104,7 @@ impl BulkDo {
                     return Err(Refusal::invalid("do.verb", "expected the name of an action"));
                 };
                 build_command(&verb, &fields, ids)
-                    .map_err(|refusal| rename_error_field(refusal, |field| format!("do.{field}")))
+                    .map_err(|refusal| refusal.rename_field(|field| format!("do.{field}")))
             }
         }
     }
@@ -112,13 +113,6 @@ impl BulkDo {
 /// Returns the name of an invalid field as the client wrote it. In this form, `do` itself holds the action.
 fn top_level_field_name(field: &str) -> String {
     if field == "verb" { "do".to_owned() } else { field.to_owned() }
-}
-
-fn rename_error_field(refusal: Refusal, place: impl Fn(&str) -> String) -> Refusal {
-    match refusal {
-        Refusal::Invalid { field, message } => Refusal::invalid(place(&field), message),
-        other => other,
-    }
 }
 
 fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Result<Command, Refusal> {

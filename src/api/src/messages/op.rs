@@ -111,10 +111,10 @@ impl Serialize for ChildrenDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut list = serializer.serialize_seq(Some(self.0.len()))?;
         for child in self.0 {
-            match child {
-                Ok(id) => list.serialize_element::<(bool, JobId)>(&(true, *id))?,
-                Err((code, message)) => {
-                    list.serialize_element(&(false, json!({ "code": code, "message": message })))?;
+            match child.id() {
+                Some(id) => list.serialize_element::<(bool, JobId)>(&(true, id))?,
+                None => {
+                    list.serialize_element(&(false, json!({ "code": child.code(), "message": child.to_string() })))?
                 }
             }
         }

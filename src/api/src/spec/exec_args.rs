@@ -47,11 +47,11 @@ pub struct SleepArgs {
 }
 
 /// One year. Longer delays should use `run_at_ms`.
-const SLEEP_S_MAX: f64 = 31_536_000.0;
+pub(super) const SLEEP_S_MAX: f64 = 31_536_000.0;
 /// Shorter timeouts are rejected because they would round to 0 ms, which most readers interpret as "no timeout".
-const TIMEOUT_S_MIN: f64 = 0.001;
+pub(super) const TIMEOUT_S_MIN: f64 = 0.001;
 /// Ten years. A longer timeout indicates the wrong unit.
-const TIMEOUT_S_MAX: f64 = 316_224_000.0;
+pub(super) const TIMEOUT_S_MAX: f64 = 316_224_000.0;
 
 /// The longest string that Linux passes to a command, including the terminating NUL byte (`MAX_ARG_STRLEN`).
 pub const STRING_BYTES_MAX: usize = 128 << 10;

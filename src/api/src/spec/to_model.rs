@@ -13,13 +13,14 @@ use raftq_types::{
         QUEUE_DEFAULT, Reason, RunPolicy, StartTime, is_command,
     },
     limits,
-    refusal::Refusal,
+    refusal::{Bound, FieldCause, Refusal},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use super::{
     Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
+    exec_args::{SLEEP_S_MAX, TIMEOUT_S_MAX, TIMEOUT_S_MIN},
     limit_groups::{self, LimitGroups},
     op_args::encode_args,
     resources::to_requests,
@@ -208,7 +209,7 @@ fn check_delay(delay_ms: u64) -> Result<(), Refusal> {
 fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
     let most = u64::from(limits::CORES_MILLI_MAX);
     if needs.cores.milli > most {
-        return Err(Refusal::invalid("needs.cores", format!("must be from 0 to {}", most / 1000)));
+        return Err(FieldCause::OutOfRange { min: Bound::Integer(0), max: Bound::Thousandths(most) }.at("needs.cores"));
     }
     Ok(needs)
 }
@@ -344,7 +345,10 @@ impl OpSpec {
             env_file: self.env_file,
             run_as: self.run_as,
         };
-        args.check().map_err(|(field, message)| Refusal::invalid(field, message))?;
+        args.check().map_err(|(field, message)| match field {
+            "timeout_s" => seconds_out_of_range(TIMEOUT_S_MIN, TIMEOUT_S_MAX).at(field),
+            _ => Refusal::invalid(field, message),
+        })?;
         Ok((kind(&args), encode_args(&args)))
     }
 
@@ -355,7 +359,7 @@ impl OpSpec {
             (Some(args), None) => checked_args(args, SleepArgs::check).map(|(_, payload)| payload),
             (None, Some(seconds)) => {
                 let args = SleepArgs { seconds };
-                args.check().map_err(|(_, message)| Refusal::invalid("sleep", message))?;
+                args.check().map_err(|_| seconds_out_of_range(0.0, SLEEP_S_MAX).at("sleep"))?;
                 Ok(encode_args(&args))
             }
             (None, None) => Err(Refusal::invalid("args", "a sleep op needs {\"seconds\": n}")),
@@ -395,6 +399,11 @@ fn checked_args<T: DeserializeOwned + Serialize>(
     check(&read).map_err(|(field, message)| Refusal::invalid(format!("args.{field}"), message))?;
     let payload = if decodes_as_written { stored_args(args)? } else { encode_args(&read) };
     Ok((read, payload))
+}
+
+fn seconds_out_of_range(min: f64, max: f64) -> FieldCause {
+    let bound = |seconds: f64| Bound::Thousandths((seconds * 1000.0).round() as u64);
+    FieldCause::OutOfRange { min: bound(min), max: bound(max) }
 }
 
 fn decode_args<T: DeserializeOwned>(args: &RawValue) -> Result<T, Refusal> {

@@ -39,7 +39,7 @@ fn refused_field(text: &str) -> String {
 
 fn field_of(refusal: Refusal) -> String {
     match refusal {
-        Refusal::Invalid { field, .. } => field.into(),
+        Refusal::Invalid { field, .. } | Refusal::Field { field, .. } => field.into(),
         other => panic!("not invalid: {other}"),
     }
 }

@@ -1,8 +1,11 @@
 //! Rewrites API errors in command-line terms: flags instead of fields, and limits in the flags' units. The limits are
 //! defined only in the API, which uses milliseconds and megabytes.
 
-use raftq_api::ErrorBody;
+use raftq_api::{CauseDetails, ErrorBody};
 use raftq_client::ClientError;
+use raftq_types::refusal::Refusal;
+use serde::Deserialize;
+use serde_json::Number;
 
 use crate::error::CliError;
 
@@ -47,25 +50,27 @@ impl CliError {
 }
 
 fn translate_error(error: ErrorBody) -> ErrorBody {
-    let translated = error.details.get("field").and_then(|field| translate_message(field.as_str()?, &error.message));
-    match translated {
+    match message_for_flag(&error) {
         Some(message) => ErrorBody { message, ..error },
         None => error,
     }
 }
 
-/// Turns `delay_ms: must be from 0 to 316224000000` into `--delay: must be from 0 to 3660d`.
-///
-/// The limits are parsed from the message because older nodes report them nowhere else.
-fn translate_message(field: &str, message: &str) -> Option<String> {
-    let what = message.strip_prefix(field)?.strip_prefix(": ")?;
+/// Describes an invalid field as its flag, such as `--delay: must be from 0 to 3660d` for `delay_ms`.
+fn message_for_flag(error: &ErrorBody) -> Option<String> {
+    let field = error.details.get("field")?.as_str()?;
     let (flag, unit) = flag_for_field(field.strip_prefix("spec.").unwrap_or(field))?;
-    let bounds = what.strip_prefix("must be from ").and_then(|bounds| bounds.split_once(" to "));
-    let what = match bounds.map(|(least, most)| (unit.format(least), unit.format(most))) {
-        Some((Some(least), Some(most))) => format!("must be from {least} to {most}"),
-        _ => what.replace("run_at_ms", "--run-at"),
+    let problem = error.message.strip_prefix(field)?.strip_prefix(": ")?;
+    // An older node reports no cause. Converting its rejection recovers the cause.
+    let details = match error.details.contains_key("cause") {
+        true => error.details.clone(),
+        false => ErrorBody::from(Refusal::invalid(field, problem)).details,
     };
-    Some(format!("--{flag}: {what}"))
+    let CauseDetails { min, max, .. } = CauseDetails::deserialize(details).ok()?;
+    Some(match (unit.format(min), unit.format(max)) {
+        (Some(min), Some(max)) => format!("--{flag}: must be from {min} to {max}"),
+        _ => format!("--{flag}: {}", problem.replace("run_at_ms", "--run-at")),
+    })
 }
 
 fn flag_for_field(field: &str) -> Option<(String, Unit)> {
@@ -77,15 +82,16 @@ fn flag_for_field(field: &str) -> Option<(String, Unit)> {
 }
 
 impl Unit {
-    fn format(self, number: &str) -> Option<String> {
+    fn format(self, number: Option<Number>) -> Option<String> {
+        let number = number?;
         let steps: &[(&str, f64)] = match self {
-            Unit::Plain => return Some(number.to_owned()),
+            Unit::Plain => return Some(number.to_string()),
             Unit::Milliseconds | Unit::Seconds => {
                 &[("d", 86_400_000.0), ("h", 3_600_000.0), ("m", 60_000.0), ("s", 1000.0), ("ms", 1.0)]
             }
             Unit::Megabytes => &[("T", 1_048_576.0), ("G", 1024.0), ("M", 1.0)],
         };
-        let number: f64 = number.parse().ok()?;
+        let number = number.as_f64()?;
         let number = if matches!(self, Unit::Seconds) { (number * 1000.0).round() } else { number };
         if number == 0.0 {
             return Some("0".to_owned());
@@ -112,7 +118,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_displayed_in_flag_syntax() {
+    fn bounds_from_details_are_displayed_in_flag_syntax() {
+        let error = ErrorBody::new("invalid", "lease_ms: any wording").with("field", "lease_ms");
+        let error = error.with("cause", "out_of_range").with("min", 1000).with("max", 86_400_000);
+        assert_eq!(translate_error(error).message, "--lease: must be from 1s to 1d");
+    }
+
+    #[test]
+    fn errors_of_older_nodes_are_displayed_in_flag_syntax() {
         for (field, message, translated) in [
             ("needs.cores", "must be from 0 to 4096", "--cores: must be from 0 to 4096"),
             ("needs.ram_mb", "must be from 0 to 67108864", "--ram: must be from 0 to 64T"),
@@ -123,10 +136,11 @@ mod tests {
             ("timeout_s", "must be from 0.001 to 316224000", "--time-limit: must be from 1ms to 3660d"),
             ("resources.gpu", "expected a whole number", "--gpus: expected a whole number"),
             ("every_ms", "must be at least a second", "--every: must be at least a second"),
+            ("queue", "is too short", "queue: is too short"),
             ("delay_ms", "give it as run_at_ms", "--delay: give it as --run-at"),
         ] {
-            assert_eq!(translate_message(field, &format!("{field}: {message}")).as_deref(), Some(translated));
+            let error = ErrorBody::new("invalid", format!("{field}: {message}")).with("field", field);
+            assert_eq!(translate_error(error).message, translated);
         }
-        assert_eq!(translate_message("queue", "queue: may contain letters"), None);
     }
 }

@@ -1,6 +1,12 @@
 //! Stores responses by idempotency key and returns them when a request is retried.
 
-use raftq_types::{applied::CommandResponse, command::IdempotencyKey, ids::ClusterMs, limits, refusal::Refusal};
+use raftq_types::{
+    applied::CommandResponse,
+    command::IdempotencyKey,
+    ids::ClusterMs,
+    limits,
+    refusal::{Refusal, StateCause},
+};
 
 use crate::{
     rows::{Row, RowKey, SingleUseKey, StoredResponse},
@@ -45,7 +51,7 @@ fn look_up_single_use(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
     }
     let has_room =
         step.state.keys.name_count() < limits::KEY_NAMES_MAX || free_single_use_location(step, key).is_some();
-    if has_room { KeyLookup::New } else { KeyLookup::Rejected(too_many_names()) }
+    if has_room { KeyLookup::New } else { KeyLookup::Rejected(StateCause::TooManyIdempotencyNames.into()) }
 }
 
 /// Returns the stored entry if the key's name is a single-use name.
@@ -67,13 +73,7 @@ fn replay_or_conflict(key: &IdempotencyKey, kept: StoredResponse) -> KeyLookup {
     if kept.digest == key.digest {
         return KeyLookup::Replay(kept.answer);
     }
-    let message = format!("idempotency key {}/{} was used for another request; use a new number", key.name, key.number);
-    KeyLookup::Rejected(Refusal::Conflict { message: message.into() })
-}
-
-fn too_many_names() -> Refusal {
-    let message = "too many idempotency names are in use; repeat under a name that is known, or wait";
-    Refusal::Busy { message: message.into() }
+    KeyLookup::Rejected(StateCause::IdempotencyKeyReused { name: (&*key.name).into(), number: key.number }.into())
 }
 
 /// Stores the response for a key.
@@ -86,7 +86,8 @@ pub fn store_response(step: &mut ApplyContext, key: &IdempotencyKey, answer: &Co
         CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return,
         _ => {}
     }
-    let kept = StoredResponse { number: key.number, digest: key.digest, index: step.index, answer: answer.clone() };
+    let answer = answer.clone().for_level(step.state.rules());
+    let kept = StoredResponse { number: key.number, digest: key.digest, index: step.index, answer };
     if step.state.keys.get(&step.principal, &key.name).is_none() {
         if let Some(place) = free_single_use_location(step, key) {
             let (principal, name) = (step.principal.clone(), key.name.clone());

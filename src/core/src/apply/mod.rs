@@ -36,8 +36,9 @@ impl State {
         pieces: ApplyUnits,
     ) -> ApplyResult {
         self.pieces = pieces;
+        let rules = self.rules();
         let mut step = ApplyContext::begin(self, rows, index, entry);
-        let answers = entry.requests.iter().map(|request| apply_request(&mut step, request)).collect();
+        let answers = entry.requests.iter().map(|request| apply_request(&mut step, request).for_level(rules)).collect();
         let effects = step.into_effects();
         // The unit tracking is only needed after a panic.
         self.pieces = ApplyUnits::default();

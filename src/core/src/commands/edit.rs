@@ -8,7 +8,7 @@ use raftq_types::{
     command::JobEdit,
     ids::{Index, JobId},
     job::{Job, JobShape, OpSpec, OpStatus, Spec, Status},
-    refusal::Refusal,
+    refusal::{Constraint, Refusal, StateCause},
     template::SubmittedAt,
 };
 
@@ -36,8 +36,7 @@ pub fn check_version(step: &ApplyContext, id: JobId, version: Index) -> Result<(
     if now == version {
         return Ok(());
     }
-    let message = format!("job {id} has changed since version {version}: it is at {now}; read it again");
-    Err(Refusal::Conflict { message: message.into() })
+    Err(StateCause::VersionMismatch { id, expected: version.0, version: now.0 }.into())
 }
 
 pub fn edit_one(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> Result<JobBrief, Refusal> {
@@ -82,14 +81,14 @@ fn check(step: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), R
         return Err(attempt::too_large());
     }
     if new.ops.len() != old.ops.len() {
-        return Err(Refusal::invalid("ops", "an edit changes ops, their number stays"));
+        return Err(Constraint::OpCountChanged.at("ops"));
     }
     for (at, (op, (old, new))) in job.ops.iter().zip(old.ops.iter().zip(&new.ops)).enumerate() {
         if op.status != OpStatus::Queued && old != new {
-            return Err(Refusal::invalid(format!("ops[{at}]"), "this op has ended already"));
+            return Err(Constraint::FinishedOpChanged.at(format!("ops[{at}]")));
         }
         if old.depends != new.depends {
-            return Err(Refusal::invalid(format!("ops[{at}].depends"), "cannot be edited; submit a new job"));
+            return Err(Constraint::DependenciesChanged.at(format!("ops[{at}].depends")));
         }
     }
     let taken = new
@@ -98,11 +97,8 @@ fn check(step: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), R
         .filter(|_| new.unique != old.unique)
         .and_then(|unique| step.state.indexes.job_with_unique_key(unique));
     match taken.filter(|holder| *holder != job.id) {
-        Some(holder) if !step.can_disclose(holder) => Err(Refusal::unique_key_taken()),
-        Some(holder) => {
-            let message = format!("unique: job {holder} has this key");
-            Err(Refusal::Conflict { message: message.into() })
-        }
+        Some(holder) if !step.can_disclose(holder) => Err(StateCause::UniqueKeyTaken.into()),
+        Some(holder) => Err(StateCause::NewKeyTaken { id: holder }.into()),
         None => cardinality::check_cardinality(step, new),
     }
 }

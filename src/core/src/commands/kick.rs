@@ -15,7 +15,7 @@ use raftq_types::{
     ids::{JobId, OptionalWallMs},
     job::{Dependency, Job, NotBefore, OpStatus, StartTime, Status, WaitState, dependency},
     limits,
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
         legacy,
         submit::{cardinality, depend},
     },
-    query::{deferred_children, resubmitted_list},
+    query::deferred_children,
     rows::{Row, RowKey},
     step::{
         ApplyContext,
@@ -163,11 +163,12 @@ pub fn kick_buried(step: &mut ApplyContext, id: JobId) -> bool {
 fn satisfiable_deps(step: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
     let deps = refreshed_deps(step, job);
     let Some(failed) = dependency::first_failed(&deps, job.current()) else { return Ok(deps) };
-    let message = match step.can_disclose(failed.on) {
-        true => format!("{}; it would end again: kick both, or submit it anew", failed.failure_message()),
-        false => "what it waits for did not end as required; it would end again: submit it anew".to_owned(),
-    };
-    Err(Refusal::Conflict { message: message.into() })
+    let (status, required) = (failed.outcome.expect("a failed dependency has an outcome"), failed.accept);
+    Err(Refusal::State(match failed.group_position() {
+        _ if !step.can_disclose(failed.on) => StateCause::HiddenDependencyFailed,
+        Some(_) => StateCause::GroupFailed { status, required },
+        None => StateCause::DependencyFailed { id: failed.on, status, required },
+    }))
 }
 
 /// Refreshes the dependencies of a kicked job. The job waits again for live dependencies. A finished dependency retains
@@ -209,28 +210,21 @@ fn check_key(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     let holder = job.extras().unique.as_ref().and_then(|unique| step.state.indexes.job_with_unique_key(unique));
     match holder.filter(|holder| *holder != job.id) {
         None => Ok(()),
-        Some(other) if !step.can_disclose(other) => Err(Refusal::unique_key_taken()),
-        Some(other) => {
-            let message = format!("its unique key is now that of job {other}; cancel or wait for that one first");
-            Err(Refusal::Conflict { message: message.into() })
-        }
+        Some(other) if !step.can_disclose(other) => Err(StateCause::UniqueKeyTaken.into()),
+        Some(other) => Err(StateCause::OwnKeyTaken { id: other }.into()),
     }
 }
 
 fn check_revival(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     step.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
     // The successor has taken over the work, so a kick would run the work twice.
-    let replaced = job.extras().replaced_by.map(|new| resubmitted_list::replacement_reason(new).into());
-    if step.state.rules().list_replacement
-        && let Some(reason) = replaced.or_else(|| legacy::kick::replacement_reason(step, job))
-    {
-        let message = format!("{reason}; kick or rerun that one instead");
-        return Err(Refusal::Conflict { message: message.into() });
+    if let Some(id) = job.extras().replaced_by {
+        return Err(StateCause::Replaced { id }.into());
     }
+    legacy::kick::check_not_replaced(step, job)?;
     check_key(step, job)?;
     if step.state.dependencies.is_waking(job.id) {
-        let message = "jobs that wait for it are still being told how it ended; repeat in a moment";
-        return Err(Refusal::Busy { message: message.into() });
+        return Err(StateCause::DependentsPending.into());
     }
     let limit = step.state.settings.live_jobs_max;
     if step.state.live.len() as u64 + deferred_children::reserved_capacity(step.state) >= limit {

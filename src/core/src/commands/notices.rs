@@ -7,7 +7,6 @@ use raftq_types::{
     command::{Notification, PolicyChange},
     job::Spec,
     limits,
-    refusal::Refusal,
 };
 
 use crate::{
@@ -62,5 +61,5 @@ fn try_submit(step: &mut ApplyContext, job: &Arc<Spec>) -> bool {
     let submitter = job.submitted_by.clone().filter(|_| step.state.rules().failure_hooks_run_as_submitter);
     let submit = |step: &mut ApplyContext| submit::submit_batch(step, &[Ok(job)], false).remove(0);
     let result = step.with_permissions_of(submitter.as_deref(), submit);
-    !matches!(result, Err(Refusal::QueueFull { .. } | Refusal::Busy { .. }))
+    !result.is_err_and(|refusal| matches!(refusal.code(), "queue_full" | "busy"))
 }

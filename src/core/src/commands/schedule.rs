@@ -12,7 +12,8 @@ use raftq_types::{
     ids::{JobId, WallMs},
     job::{Reason, Spec, StartTime, Status},
     limits,
-    refusal::Refusal,
+    notice::FailureNotice,
+    refusal::{ClusterLimit, Constraint, Refusal, StateCause},
     schedule::{NextSlot, Overlap, Schedule, SlotOutcome, Taken, Timing},
 };
 
@@ -28,9 +29,7 @@ const REASON_SOURCE: &str = "schedule";
 
 pub fn change_schedule(step: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
     let named = match change {
-        ScheduleChange::Put { name, .. } => step
-            .check_schedule(name)
-            .map_err(|_| Refusal::Conflict { message: "another schedule has this name".into() }),
+        ScheduleChange::Put { name, .. } => step.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into()),
         ScheduleChange::Remove { name } | ScheduleChange::Pause { name, .. } | ScheduleChange::Run { name } => {
             step.check_schedule(name)
         }
@@ -59,12 +58,12 @@ fn put(step: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_abs
     let old = step.state.schedules.all().get(name).cloned();
     check(step, name, definition)?;
     if if_absent && old.is_some() {
-        let message = format!("there is a schedule {name} already; replace it, or take another name");
-        return Err(Refusal::Conflict { message: message.into() });
+        return Err(StateCause::ScheduleExists { name: (&**name).into() }.into());
     }
     if old.is_none() && step.state.schedules.all().len() >= limits::SCHEDULES_MAX {
-        let message = format!("there are {} schedules already; remove some", limits::SCHEDULES_MAX);
-        return Err(Refusal::Busy { message: message.into() });
+        return Err(
+            StateCause::LimitReached { kind: ClusterLimit::Schedules, max: limits::SCHEDULES_MAX as u64 }.into()
+        );
     }
     store_spec(step, name, &definition.spec);
     let old = old.unwrap_or_else(|| new_schedule(step, definition));
@@ -135,13 +134,13 @@ fn check(step: &ApplyContext, name: &str, definition: &Definition) -> Result<(),
 fn check_spec(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     spec.check_under(step.state.rules())?;
     if let StartTime::RunAt(_) = spec.when {
-        return Err(Refusal::invalid("run_at_ms", "the schedule says when its jobs run; leave this out"));
+        return Err(Constraint::ScheduleWithStartTime.at("run_at_ms"));
     }
     if spec.ops.iter().any(|op| !op.depends.is_empty()) {
-        return Err(Refusal::invalid("depends", "jobs of a schedule wait for no other jobs; leave this out"));
+        return Err(Constraint::ScheduleWithDependencies.at("depends"));
     }
     if spec.batch_name.is_some() {
-        return Err(Refusal::invalid("as", "a job of a schedule is alone in its batch; leave this out"));
+        return Err(Constraint::ScheduleWithBatchName.at("as"));
     }
     environment::check(step, spec)
 }
@@ -212,15 +211,14 @@ fn advance(step: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal>
         let outcome = fire_slot(step, &to.name, &moved, slot);
         match &outcome {
             SlotOutcome::Missed => {
-                notices::record_skipped_slot(step, &to.name, slot.at, &format!("slot {} was missed", slot.text));
+                let why = format!("slot {} was missed", slot.text).into();
+                let notice = FailureNotice::Slot { schedule: to.name.clone(), at: slot.at, why };
+                notices::record_skipped_slot(step, &to.name, notice);
             }
             SlotOutcome::Refused(refusal) => {
-                notices::record_skipped_slot(
-                    step,
-                    &to.name,
-                    slot.at,
-                    &format!("slot {} got no job: {refusal}", slot.text),
-                );
+                let (schedule, rules) = (to.name.clone(), step.state.rules());
+                let notice = FailureNotice::rejected_slot(schedule, slot.at, &slot.text, refusal.clone(), rules);
+                notices::record_skipped_slot(step, &to.name, notice);
             }
             SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => {}
         }
@@ -251,7 +249,7 @@ fn check_slot(step: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Result<(
     };
     match slot.at <= step.wall() && is_new && before_next {
         true => Ok(()),
-        false => Err(Refusal::invalid("slot", "its time has not come, or has gone")),
+        false => Err(Constraint::SlotNotDue.at("slot")),
     }
 }
 
@@ -265,7 +263,7 @@ fn fire_slot(step: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &Du
     match submit(step, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
         Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
         Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
-        Err(refusal) => SlotOutcome::Refused(refusal),
+        Err(refusal) => SlotOutcome::Refused(refusal.for_level(step.state.rules())),
     }
 }
 

@@ -11,7 +11,7 @@ use raftq_types::{
     ids::ClusterMs,
     job::Json,
     limits,
-    refusal::Refusal,
+    refusal::{ClusterLimit, Refusal, StateCause},
 };
 
 use crate::{
@@ -110,9 +110,7 @@ fn queues_in_scope(step: &ApplyContext, queues: &[Arc<str>]) -> Vec<Arc<str>> {
 /// reports only once per leader term.
 fn check_not_pool(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
     match step.state.workers.all().get(id) {
-        Some(worker) if worker.is_pool() => Err(Refusal::Conflict {
-            message: format!("{id} is the pool of a member; give the worker another name").into(),
-        }),
+        Some(worker) if worker.is_pool() => Err(StateCause::PoolNameTaken { name: (&**id).into() }.into()),
         _ => Ok(()),
     }
 }
@@ -120,9 +118,7 @@ fn check_not_pool(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
 /// Rejects changes to a registration that another user's token created.
 pub(super) fn check_owner(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
     let Some(owner) = step.state.workers.owner(id) else { return Ok(()) };
-    step.check_owner(owner, || Refusal::Conflict {
-        message: format!("{id} is the worker of another user; give yours another name").into(),
-    })
+    step.check_owner(owner, || StateCause::WorkerNameTaken { name: (&**id).into() }.into())
 }
 
 fn check(step: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusal> {
@@ -130,8 +126,7 @@ fn check(step: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusal> 
     limits::check_text("info", Some(info), limits::META_BYTES_MAX)?;
     let known = step.state.workers.all();
     if known.len() >= limits::WORKERS_MAX && !known.contains_key(id) {
-        let message = format!("there are {} workers already; remove some", limits::WORKERS_MAX);
-        return Err(Refusal::Busy { message: message.into() });
+        return Err(StateCause::LimitReached { kind: ClusterLimit::Workers, max: limits::WORKERS_MAX as u64 }.into());
     }
     Ok(())
 }

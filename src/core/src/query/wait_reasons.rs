@@ -54,7 +54,7 @@ pub enum WaitReason {
     NoFittingWorker,
 }
 
-/// The sentences of `held_by`. Released clients match them and rejections store them, so they must not change.
+/// The sentences of `held_by`. Released clients match them, so they must not change.
 impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -5,7 +5,7 @@ use raftq_types::{
     ids::{ClusterMs, JobId, WallMs},
     job::{Attempt, Job, LogLine, NotBefore, OnFailure, PRECEDING_OP, Reason, Suspension, WaitState},
     limits::{self, OUTPUT_OMITTED},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use crate::{
@@ -103,8 +103,7 @@ pub fn fits_size_limit(job: &Job, bytes: u64) -> bool {
 }
 
 pub fn too_large() -> Refusal {
-    let message = format!("spec, outputs and results of a job must have at most {} bytes", limits::JOB_TOTAL_BYTES_MAX);
-    Refusal::TooLarge { message: message.into() }
+    StateCause::JobTooLarge { max: limits::JOB_TOTAL_BYTES_MAX }.into()
 }
 
 /// Returns whether a replacement spec of this size fits the job's size limit.

@@ -18,7 +18,7 @@ use raftq_types::{
     command::Command,
     ids::{JobId, LeaseId},
     job::Job,
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use crate::{
@@ -132,7 +132,7 @@ impl RequestPermissions {
     fn check_key_holder(&self, holder: Option<&Job>) -> Result<(), Refusal> {
         self.enforce(match holder.is_none_or(|job| self.token.reaches(&job.shape.queue)) {
             true => Ok(()),
-            false => Err(Refusal::unique_key_taken()),
+            false => Err(StateCause::UniqueKeyTaken.into()),
         })
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    ids::{JobId, WallMs},
+    ids::JobId,
     job::{FailureRule, RunPolicy, Status},
     notice::{FailureNotice, NoticeId},
 };
@@ -21,10 +21,10 @@ pub fn record_job_failure(step: &mut ApplyContext, id: JobId, policy: &RunPolicy
 }
 
 /// Stores a notice that a schedule did not submit a job for a slot.
-pub fn record_skipped_slot(step: &mut ApplyContext, schedule: &Arc<str>, at: WallMs, why: &str) {
+pub fn record_skipped_slot(step: &mut ApplyContext, schedule: &Arc<str>, notice: FailureNotice) {
     let Some(Row::Spec(spec)) = step.read(&RowKey::ScheduleSpec(schedule.clone())) else { return };
     if has_failure_command(step, &spec.policy.on_failure) {
-        store(step, FailureNotice::Slot { schedule: schedule.clone(), at, why: why.into() });
+        store(step, notice);
     }
 }
 

@@ -34,7 +34,7 @@ fn text(bytes: usize) -> Box<str> {
 #[track_caller]
 fn names(refused: Result<(), Refusal>, wanted: &str) {
     match refused {
-        Err(Refusal::Invalid { field, .. }) => assert_eq!(&*field, wanted),
+        Err(Refusal::Field { field, .. }) => assert_eq!(&*field, wanted),
         other => panic!("{wanted}: {other:?}"),
     }
 }
@@ -119,10 +119,10 @@ fn batch_of_more_than_ten_thousand_is_rejected() {
     let one = Arc::new(spec(""));
     let jobs = vec![Ok(one); limits::JOBS_PER_REQUEST_MAX + 1];
     let answer = bench.apply("t", None, Command::Submit { jobs, atomic: false }).answers.remove(0);
-    assert!(matches!(answer, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &*field == "jobs"));
+    assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "jobs"));
     let ids = vec![JobId(1); limits::JOBS_PER_REQUEST_MAX + 1];
     let answer = bench.apply("t", None, Command::Kick { ids }).answers.remove(0);
-    assert!(matches!(answer, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &*field == "ids"));
+    assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "ids"));
 }
 
 #[test]
@@ -298,5 +298,5 @@ fn environment_beyond_its_limit_is_rejected_by_name() {
     };
     assert_eq!(kept(limits::ENVIRONMENT_BYTES_MAX), CommandResponse::Done);
     let refused = kept(limits::ENVIRONMENT_BYTES_MAX + 1);
-    assert!(matches!(refused, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &*field == "environment"));
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "environment"));
 }

@@ -63,7 +63,7 @@ fn each<T>(text: &mut String, results: &[Result<T, Refusal>], show: fn(&T) -> St
 fn line(text: &mut String, result: Result<String, &Refusal>) {
     let _ = match result {
         Ok(shown) => writeln!(text, "{shown}"),
-        Err(refusal) => writeln!(text, "{}: {refusal}", refusal.code()),
+        Err(refusal) => writeln!(text, "{}: {}", refusal.code(), old(refusal)),
     };
 }
 
@@ -199,4 +199,9 @@ pub fn format_row(key: &RowKey, row: &Row) -> Option<String> {
         ),
         _ => return None,
     })
+}
+
+fn old(refusal: &Refusal) -> String {
+    raftq_types::job::ChildResult::rejected(refusal.clone(), raftq_types::feature_level::FeatureLevel(5).rules())
+        .to_string()
 }

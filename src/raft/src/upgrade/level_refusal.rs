@@ -1,12 +1,12 @@
 //! Explains why a feature is not available yet, if the reason can be a pinned feature level.
 
-use raftq_types::{refusal::Refusal, spec::validate::ALL_MEMBERS_UPGRADED};
+use raftq_types::refusal::{ALL_MEMBERS_UPGRADED, Refusal, StateCause, needs_upgrade_message};
 
 use crate::node_core::NodeCore;
 
 impl NodeCore {
     pub(crate) fn explain_level_refusal(&self, refusal: Refusal) -> Refusal {
-        let Refusal::Busy { message } = &refusal else { return refusal };
+        let Refusal::State(StateCause::NeedsUpgrade { feature }) = &refusal else { return refusal };
         let active = self.replica.summary().feature_level;
         let condition = match self.level_pin().filter(|pin| pin.max <= active) {
             Some(pin) => {
@@ -20,10 +20,11 @@ impl NodeCore {
                     Some(_) | None => unpinned,
                 }
             }
-            None if self.own_leadership().is_some() => return refusal,
+            None if self.own_leadership().is_some() => ALL_MEMBERS_UPGRADED.to_owned(),
             // Only the leader knows the pins of other members.
             None => format!("{ALL_MEMBERS_UPGRADED} and none of them has pinned the level with feature_level_max"),
         };
-        Refusal::Busy { message: message.replace(ALL_MEMBERS_UPGRADED, &condition).into() }
+        // The rejection can reach the log or a peer, so it must use a variant that older members can decode.
+        Refusal::Busy { message: needs_upgrade_message(feature, &condition).into() }
     }
 }

@@ -80,28 +80,3 @@ impl Denial {
         }
     }
 }
-
-/// These texts are written into replicated rows and must never change. `raftq_api` words denials for people.
-impl std::fmt::Display for Denial {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Unknown => f.write_str("there is no such token; ask whoever operates the cluster for a new one"),
-            Self::Expired { .. } => f.write_str("the token has ended; `raftq token renew` makes a new one"),
-            Self::Revoked { .. } => {
-                f.write_str("the token was revoked; ask whoever operates the cluster for a new one")
-            }
-            Self::Role { needs, has } => {
-                write!(f, "this needs a token with the role {}; yours has: {has}", needs.name())
-            }
-            Self::Queue { queue, reach } if **queue == *ALL_QUEUES => {
-                write!(f, "this concerns all queues, and this token reaches only: {reach}")
-            }
-            Self::Queue { queue, reach } => write!(f, "this token does not reach the queue {queue}, only: {reach}"),
-            Self::OtherSubmitter { id } => {
-                write!(f, "job {id} is not yours; a token with the role operate may do this to everybody's jobs")
-            }
-            Self::OtherHolder => f.write_str("another user's token holds this lease"),
-            Self::Anonymous => f.write_str("this cluster requires a token"),
-        }
-    }
-}

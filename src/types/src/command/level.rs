@@ -33,7 +33,8 @@ impl Command {
         }
     }
 
-    /// Rejects the jobs that an older member cannot decode, because that member would stop.
+    /// Rejects the jobs that an older member cannot decode, because that member would stop. Also converts the
+    /// rejections that the command carries to a form that every member can decode.
     pub fn refuse_newer(&mut self, level: FeatureLevel) {
         self.refuse_newer_with(level, &|refusal| refusal);
     }
@@ -43,6 +44,9 @@ impl Command {
         let refuse = |job: &mut BatchItem| {
             if let Some(refusal) = job.as_ref().ok().and_then(|spec| spec.check_level(level).err()) {
                 *job = Err(explain(refusal));
+            }
+            if let Err(refusal) = job {
+                refusal.downgrade(level.rules());
             }
         };
         match self {
@@ -55,6 +59,9 @@ impl Command {
                     && let Err(refusal) = spec.check_level(level)
                 {
                     edit.spec = Err(explain(refusal));
+                }
+                if let Err(refusal) = &mut edit.spec {
+                    refusal.downgrade(level.rules());
                 }
             }
             Self::IfVersion { command, .. } | Self::As(_, command) | Self::Anonymous(command) => {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{ClusterMs, Index, JobId},
     job::Job,
-    refusal::Refusal,
+    refusal::{FieldCause, Refusal},
 };
 
 /// The message for a job that is suspended after a panic.
@@ -121,7 +121,5 @@ impl ApplyUnits {
 
 /// Returns the rejection for a skipped unit.
 pub fn panic_rejection() -> Refusal {
-    let message =
-        "raftq itself has failed on this, and nothing was changed; the log of its nodes says more. Please report it";
-    Refusal::invalid("request", message)
+    FieldCause::Panicked.at("request")
 }

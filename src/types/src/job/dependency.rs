@@ -47,6 +47,12 @@ impl FinalStatuses {
         if self.is_empty() { Status::Success } else { actual() }
     }
 
+    /// Returns the names of the accepted statuses.
+    pub fn names(self) -> Vec<&'static str> {
+        let statuses = [Status::Success, Status::Error, Status::Canceled].into_iter();
+        statuses.filter(|status| self.allows(*status)).map(Status::name).collect()
+    }
+
     /// An empty list accepts success and error.
     pub fn allows(self, outcome: Status) -> bool {
         match outcome {
@@ -73,13 +79,7 @@ impl Dependency {
     pub fn failure_message(&self) -> String {
         let outcome = self.outcome.expect("a failed dependency has an outcome");
         let subject = self.group_position().map_or_else(|| format!("job {}", self.on), |_| "the group".to_owned());
-        format!("{subject} ended as {}, required was {}", outcome.name(), self.required_statuses())
-    }
-
-    fn required_statuses(&self) -> String {
-        let named =
-            [Status::Success, Status::Error, Status::Canceled].into_iter().filter(|status| self.accepts(*status));
-        named.map(Status::name).collect::<Vec<_>>().join(" or ")
+        format!("{subject} ended as {}, required was {}", outcome.name(), self.accept.names().join(" or "))
     }
 
     /// Returns whether the outcome is still unknown.

@@ -8,6 +8,7 @@
 //! two allocations, and fields that are needed only for running ([`RunStats`], [`Lease`]) or are rarely set
 //! ([`JobExtras`]) are boxed.
 
+mod child_result;
 pub mod dependency;
 mod lifecycle;
 mod stored_wait;
@@ -26,6 +27,7 @@ use crate::{
     order::order_by,
     resources::ResourceRequests,
 };
+pub use child_result::{ChildResult, DEFERRED_CODE};
 
 /// The status of an op. Statuses that require a lease contain the lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -330,6 +332,3 @@ pub struct OpResult {
     pub result: Option<Json>,
     pub jobs: Vec<ChildResult>,
 }
-
-/// The ID of a child job, or the code and message of its rejection.
-pub type ChildResult = Result<JobId, (Box<str>, Box<str>)>;

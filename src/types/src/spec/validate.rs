@@ -13,12 +13,9 @@ use crate::{
         Depends, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, StartTime, needs_override,
     },
     limits::{self, check_count, check_name, check_queue, check_range, check_text},
-    refusal::Refusal,
+    refusal::{Constraint, Refusal, StateCause, Syntax},
     resources,
 };
-
-/// The condition that every rejection for a low feature level states.
-pub const ALL_MEMBERS_UPGRADED: &str = "all members of the cluster run this version";
 
 /// Rejects failure hooks until every member can decode them.
 pub fn check_failure_commands(level: FeatureLevel) -> Result<(), Refusal> {
@@ -35,27 +32,19 @@ pub fn require(is_active: bool, feature: &str) -> Result<(), Refusal> {
     if is_active {
         return Ok(());
     }
-    // This rejection can be written to the log, so it must use a variant that older members can decode.
-    let message = format!("{feature} can be used once {ALL_MEMBERS_UPGRADED}");
-    Err(Refusal::Busy { message: message.into() })
+    Err(StateCause::NeedsUpgrade { feature: feature.into() }.into())
 }
 
 /// Rejects token edits until every member can decode them.
 pub fn check_token_edits(level: FeatureLevel) -> Result<(), Refusal> {
-    if level.rules().token_edits {
-        return Ok(());
-    }
-    Err(Refusal::Busy { message: format!("tokens can be edited once {ALL_MEMBERS_UPGRADED}").into() })
+    require(level.rules().token_edits, "token edits")
 }
 
 impl Spec {
     /// Rejects a spec that requires a higher feature level than `level`.
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let rules = level.rules();
-        if !rules.group_dependencies && self.names_a_group() {
-            let message = format!("a job can wait for a group once {ALL_MEMBERS_UPGRADED}");
-            return Err(Refusal::Busy { message: message.into() });
-        }
+        require(rules.group_dependencies || !self.names_a_group(), "a dependency on a group")?;
         let mut depends = self.ops.iter().flat_map(|op| &op.depends);
         let awaits_outcome = depends.any(|depend| matches!(depend.on, JobRef::Group(_)) && !depend.accept.is_empty());
         require(rules.failure_hooks || self.policy.on_failure.command().is_none(), "on_failure_run")?;
@@ -85,8 +74,7 @@ impl Spec {
         self.check_ops(rules)?;
         self.check_scheduling()?;
         if self.bytes() > limits::JOB_BYTES_MAX {
-            let message = format!("a job's spec must have at most {} bytes", limits::JOB_BYTES_MAX);
-            return Err(Refusal::TooLarge { message: message.into() });
+            return Err(StateCause::SpecTooLarge { max: limits::JOB_BYTES_MAX as u64 }.into());
         }
         Ok(())
     }
@@ -109,15 +97,12 @@ impl Spec {
         for (name, rate) in &self.rates {
             rate.check("limits")?;
             if !self.limits.iter().any(|(limit, _)| limit == name) {
-                return Err(Refusal::invalid(
-                    "limits",
-                    "expected each group with a rate to be one of the job's limits",
-                ));
+                return Err(Constraint::RateWithoutLimit.at("limits"));
             }
         }
         check_range("max_fails", self.policy.max_fails.unwrap_or(1), 1, u32::MAX)?;
         if self.policy.max_fails.is_some() && self.groups.is_empty() {
-            return Err(Refusal::invalid("max_fails", "expected a job with a group, whose failures are counted"));
+            return Err(Constraint::MaxFailsWithoutGroup.at("max_fails"));
         }
         Ok(())
     }
@@ -143,7 +128,7 @@ impl Spec {
 
     fn check_ops(&self, rules: &Rules) -> Result<(), Refusal> {
         if self.ops.is_empty() {
-            return Err(Refusal::invalid("ops", "a job needs at least one op"));
+            return Err(Constraint::NoOps.at("ops"));
         }
         check_count("ops", self.ops.len(), limits::OPS_MAX)?;
         self.ops
@@ -187,7 +172,7 @@ impl Depends {
     fn check(&self, rules: &Rules) -> Result<(), Refusal> {
         match &self.on {
             JobRef::Group(_) if !self.accept.is_empty() && !rules.group_outcomes => {
-                Err(Refusal::invalid("depends", "a group is waited for until its jobs have ended, however they end"))
+                Err(Constraint::GroupOutcome.at("depends"))
             }
             JobRef::Group(name) => check_name("depends", name),
             JobRef::Id(_) | JobRef::Back(_) | JobRef::Named(_) => Ok(()),
@@ -320,19 +305,18 @@ pub fn check_priority(field: &str, priority: Option<Priority>) -> Result<(), Ref
 pub fn check_token_permissions(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> Result<(), Refusal> {
     let reaches_all = queues.is_empty() || queues.iter().any(|reach| matches_queue_pattern(reach, ALL_QUEUES));
     if roles.allows(Role::Admin) && !reaches_all {
-        let message = "an administrator reaches all queues: leave this out, or take the role operate";
-        return Err(Refusal::invalid("queues", message));
+        return Err(Constraint::AdminWithQueues.at("queues"));
     }
     if roles.allows(Role::Backup) && !reaches_all {
-        return Err(Refusal::invalid("queues", "a backup contains all queues, so the role backup cannot be limited"));
+        return Err(Constraint::BackupWithQueues.at("queues"));
     }
     let Some(user) = run_as else { return Ok(()) };
     if user.is_empty() || user.contains(|char: char| char.is_control() || char == ':') {
-        return Err(Refusal::invalid("run_as", "name a user of the machines that run commands"));
+        return Err(Syntax::UserName.at("run_as"));
     }
     // A token with the work role could introduce commands for any user.
     match roles.allows(Role::Work) {
-        true => Err(Refusal::invalid("run_as", "this is for tokens that submit, without the roles work and admin")),
+        true => Err(Constraint::WorkerWithRunAs.at("run_as")),
         false => Ok(()),
     }
 }

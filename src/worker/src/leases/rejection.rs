@@ -47,10 +47,7 @@ pub enum RejectionKind {
 
 impl From<&Refusal> for LeaseRejection {
     fn from(refusal: &Refusal) -> Self {
-        let field = match refusal {
-            Refusal::Invalid { field, .. } => Some(field.clone()),
-            _ => None,
-        };
+        let field = refusal.field().map(Into::into);
         Self { code: refusal.code().into(), field, message: refusal.to_string().into() }
     }
 }

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::{AuthMode, ID_BYTES, Role, Roles, Token, TokenId, TokenValidity},
+    access::{AuthMode, ID_BYTES, Roles, Token, TokenId, TokenValidity},
     applied::{CommandResponse, Effect},
     command::{NewToken, TokenChange, TokenEdit},
-    feature_level::Rules,
     limits::{self, check_count, check_name, check_text},
-    refusal::Refusal,
+    refusal::{Constraint, Refusal, StateCause, Syntax},
     spec::validate::check_token_permissions,
 };
 
@@ -37,10 +36,10 @@ pub fn change_token(step: &mut ApplyContext, change: &TokenChange) -> CommandRes
 }
 
 fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
-    check(id, new, step.state.rules())?;
+    check(id, new)?;
     let tokens = &step.state.access.tokens;
     if tokens.contains_key(id) {
-        return Err(Refusal::Conflict { message: format!("there is a token {id} already; draw another id").into() });
+        return Err(StateCause::TokenExists { name: (&**id).into() }.into());
     }
     check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?;
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
@@ -62,21 +61,19 @@ fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), R
     Ok(())
 }
 
-fn check(id: &str, new: &NewToken, rules: &Rules) -> Result<(), Refusal> {
+fn check(id: &str, new: &NewToken) -> Result<(), Refusal> {
     if id.len() != ID_BYTES || !id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7')) {
-        return Err(Refusal::invalid("id", "the id of a token is 8 of the characters a-z and 2-7"));
+        return Err(Syntax::TokenId.at("id"));
     }
     check_name("name", &new.name)?;
     check_name("user", &new.user)?;
     check_text("run_as", new.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
-    check_fields(new.roles, &new.queues, rules)
+    check_fields(new.roles, &new.queues)
 }
 
-fn check_fields(roles: Roles, queues: &[Arc<str>], rules: &Rules) -> Result<(), Refusal> {
+fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
     if roles.granted().next().is_none() {
-        let known = Role::ALL.into_iter().filter(|role| *role != Role::Backup || rules.backup_role);
-        let roles = known.map(Role::name).collect::<Vec<_>>().join(", ");
-        return Err(Refusal::invalid("roles", format!("a token has at least one role: {roles}")));
+        return Err(Constraint::NoRoles.at("roles"));
     }
     check_count("queues", queues.len(), limits::TOKEN_QUEUES_MAX)?;
     queues.iter().try_for_each(|reach| match reach.strip_suffix('*') {
@@ -102,7 +99,7 @@ fn edit(step: &mut ApplyContext, id: &TokenId, edit: impl FnOnce(&mut Token)) ->
 fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Result<(), Refusal> {
     let mut token = Token::clone(step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
     if token.revoked_at.is_some() {
-        return Err(Refusal::Conflict { message: format!("the token {id} was revoked; make a new one").into() });
+        return Err(StateCause::TokenRevoked { name: (&**id).into() }.into());
     }
     let TokenEdit { name, roles, queues, run_as } = edit.clone();
     token.name = name.unwrap_or(token.name);
@@ -111,7 +108,7 @@ fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Resul
     token.run_as = run_as.unwrap_or(token.run_as);
     check_name("name", &token.name)?;
     check_text("run_as", token.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
-    check_fields(token.roles, &token.queues, step.state.rules())?;
+    check_fields(token.roles, &token.queues)?;
     check_token_permissions(token.roles, &token.queues, token.run_as.as_deref())?;
     store(step, id, token);
     Ok(())
@@ -122,7 +119,7 @@ fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Resul
 fn forget(step: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
     let token = step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?;
     if token.state_at(step.wall()) == TokenValidity::Valid {
-        return Err(Refusal::Conflict { message: format!("the token {id} is still valid; revoke it first").into() });
+        return Err(StateCause::TokenStillValid { name: (&**id).into() }.into());
     }
     step.state.access.tokens.remove(id);
     step.state.changes.delete(RowKey::Token(id.clone()));

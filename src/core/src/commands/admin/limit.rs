@@ -14,7 +14,7 @@ use raftq_types::{
     job::{JobShape, Spec},
     limits,
     rate::RateWindow,
-    refusal::Refusal,
+    refusal::{Constraint, Refusal},
 };
 
 use crate::{commands::legacy, rows::LimitGroup, state::State, step::ApplyContext};
@@ -106,7 +106,7 @@ pub fn groups_to_delay(shape: &JobShape, name: Option<&Arc<str>>) -> Result<Vec<
     let groups: Vec<Arc<str>> =
         shape.limits.iter().filter(|own| name.is_none_or(|name| name == *own)).cloned().collect();
     match name {
-        Some(_) if groups.is_empty() => Err(Refusal::invalid("delay_limit.name", "expected a limit group of this job")),
+        Some(_) if groups.is_empty() => Err(Constraint::ForeignLimitGroup.at("delay_limit.name")),
         _ => Ok(groups),
     }
 }

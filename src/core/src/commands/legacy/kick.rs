@@ -1,6 +1,9 @@
 //! Kicks at earlier feature levels.
 
-use raftq_types::job::{Dependency, Job, Status};
+use raftq_types::{
+    job::{Dependency, Job, Status},
+    refusal::Refusal,
+};
 
 use crate::{
     commands::{kick, submit::depend},
@@ -8,6 +11,14 @@ use crate::{
     rows::{Row, RowKey},
     step::ApplyContext,
 };
+
+/// Rejects the kick of a job that was replaced at feature level 10.
+pub fn check_not_replaced(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
+    match replacement_reason(step, job).filter(|_| step.state.rules().list_replacement) {
+        Some(reason) => Err(Refusal::Conflict { message: format!("{reason}; kick or rerun that one instead").into() }),
+        None => Ok(()),
+    }
+}
 
 /// Returns the cancellation reason of a job that was replaced at feature level 10, which does not store the successor.
 pub fn replacement_reason(step: &ApplyContext, job: &Job) -> Option<Box<str>> {

@@ -14,7 +14,7 @@ use raftq_types::{
     command::{Claim, ClaimTarget, panic_record},
     ids::JobId,
     job::{Job, LeaseOwner, Status, dependency},
-    refusal::Refusal,
+    refusal::{ClaimCause, Refusal},
 };
 
 use crate::{
@@ -149,32 +149,39 @@ fn follows_constrained_job(step: &ApplyContext, queues: &[Arc<str>], next: Rank)
 fn claim_by_id(step: &mut ApplyContext, taker: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
     let job = step.find_authorized(id)?.require_waiting()?;
     match obstacle(step, taker, job) {
-        Some(why) => Err(Refusal::NotClaimable { status: job.status(), why: why.into() }),
+        Some(cause) => Err(Refusal::Claim { status: job.status(), cause }),
         None => taker.try_grant(step, id).ok_or_else(panic_record::panic_rejection),
     }
 }
 
-fn obstacle(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> Option<String> {
+fn obstacle(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> Option<ClaimCause> {
     let takes_any = matches!(taker.claim.wanted, ClaimTarget::AnyState(_));
     let is_held_back = matches!(job.status(), Status::Delayed | Status::Buried);
     if job.status() != Status::Queued && !(takes_any && is_held_back) {
-        return step.state.wait_reasons(job.id).first().map(|held| match held {
-            WaitReason::Job(id) if !step.can_disclose(*id) => "it waits for a job out of this token's reach".to_owned(),
-            held => held.to_string(),
+        return step.state.wait_reasons(job.id).first().map(|reason| match reason {
+            WaitReason::Buried => ClaimCause::Failed,
+            WaitReason::Held => ClaimCause::OnHold,
+            WaitReason::Unschedulable => ClaimCause::Unschedulable,
+            WaitReason::Delay => ClaimCause::Delay,
+            WaitReason::RunAt => ClaimCause::StartTime,
+            WaitReason::Job(id) if step.can_disclose(*id) => ClaimCause::Dependency { id: *id },
+            WaitReason::Job(_) => ClaimCause::HiddenDependency,
+            WaitReason::Group(name) => ClaimCause::Group { name: (&**name).into() },
+            reason => panic!("{reason:?} applies only to ready or leased jobs"),
         });
     }
     if is_held_back && !dependency::are_met(step.state.dependencies.for_job(job.id), job.current()) {
-        return Some("it also waits for other jobs".to_owned());
+        return Some(ClaimCause::PendingDependencies);
     }
     if !takes_any && step.state.is_paused(&job.shape.queue) {
-        return Some(format!("claims from queue {} are paused", job.shape.queue));
+        return Some(ClaimCause::QueuePaused { name: (&*job.shape.queue).into() });
     }
     if step.state.is_worker_paused(&taker.claim.worker) {
-        return Some(format!("worker {} is paused", taker.claim.worker));
+        return Some(ClaimCause::WorkerPaused { name: (&*taker.claim.worker).into() });
     }
     // An excluded worker can still ask for the job explicitly.
     if matches!(step.state.place_on_claim(job, taker.claim, &taker.capacity), None | Some(Fit::TooSmall)) {
-        return Some("its kind, resource group or needs do not fit this claim".to_owned());
+        return Some(ClaimCause::Mismatch);
     }
-    step.state.first_full_limit(&job.shape, job.id).map(|limit| format!("limit group {limit} is full"))
+    step.state.first_full_limit(&job.shape, job.id).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
 }

@@ -8,7 +8,7 @@ use raftq_types::{
     job::{Job, JobShape, Spec},
     limits,
     needs::LearnedUsage,
-    refusal::Refusal,
+    refusal::{ClusterLimit, Refusal, StateCause},
 };
 
 use crate::{
@@ -35,18 +35,12 @@ impl NewNames {
             return Ok(());
         }
         let (known, max) = (state.indexes.queues().len(), limits::QUEUES_MAX);
-        CardinalityLimit { known, max, advice: "queues already; use those, or wait until one is empty" }
-            .check(&self.queues, &brought.queues)?;
+        CardinalityLimit { known, max, kind: ClusterLimit::Queues }.check(&self.queues, &brought.queues)?;
         let (known, max) = (state.shared.shapes.all().count(), legacy::cardinality::SHAPES_MAX);
-        CardinalityLimit {
-            known,
-            max,
-            advice: "kinds of needs and limits already; use those, or wait until one is unused",
-        }
-        .check(&self.shapes, &brought.shapes)?;
+        CardinalityLimit { known, max, kind: ClusterLimit::Shapes }.check(&self.shapes, &brought.shapes)?;
         check_limits(state, &self.limits, &brought.limits)?;
         let (known, max) = (state.learned.len(), limits::RESOURCE_GROUPS_MAX);
-        CardinalityLimit { known, max, advice: "resource groups already; use one of those, or forget one" }
+        CardinalityLimit { known, max, kind: ClusterLimit::ResourceGroups }
             .check(&self.resource_groups, &brought.resource_groups)?;
         self.extend(brought);
         Ok(())
@@ -88,7 +82,7 @@ pub fn check_cardinality(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal
 struct CardinalityLimit {
     known: usize,
     max: usize,
-    advice: &'static str,
+    kind: ClusterLimit,
 }
 
 impl CardinalityLimit {
@@ -98,8 +92,7 @@ impl CardinalityLimit {
         if new == 0 || self.known + so_far.len() + new <= self.max {
             return Ok(());
         }
-        let message = format!("there are {} {}", self.max, self.advice);
-        Err(Refusal::Busy { message: message.into() })
+        Err(StateCause::LimitReached { kind: self.kind, max: self.max as u64 }.into())
     }
 }
 
@@ -114,7 +107,7 @@ fn new_limits(state: &State, spec: &Spec) -> BTreeSet<Arc<str>> {
 
 fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
     let (known, max) = (state.limits.all().len(), limits::LIMIT_GROUPS_MAX);
-    CardinalityLimit { known, max, advice: "limit groups already; remove one" }.check(so_far, more)
+    CardinalityLimit { known, max, kind: ClusterLimit::LimitGroups }.check(so_far, more)
 }
 
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with

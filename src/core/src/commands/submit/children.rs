@@ -10,7 +10,7 @@ use raftq_types::{
     ids::{JobId, Priority},
     job::{ChildResult, Job, Reason, Spec},
     limits,
-    refusal::Refusal,
+    refusal::{FieldCause, Refusal},
 };
 
 use crate::{
@@ -65,7 +65,7 @@ fn submit_authorized(
     let faults = results.iter().filter_map(|result| result.as_ref().err());
     match faults.into_iter().find(|fault| **fault != Refusal::Aborted) {
         Some(fault) if atomic => Err(fault.clone()),
-        _ => Ok(to_child_results(results, step.state.level)),
+        _ => Ok(to_child_results(results, step.state.rules())),
     }
 }
 
@@ -94,7 +94,7 @@ fn submit_or_defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<BatchItem>)
         Some((at, fault)) => Err(child_error(at, fault)),
         None => {
             let results = submit::submit_batch(step, &jobs, false);
-            Ok(to_child_results(results, step.state.level))
+            Ok(to_child_results(results, step.state.rules()))
         }
     }
 }
@@ -104,9 +104,7 @@ fn submit_or_defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<BatchItem>)
 fn scope_denial_to_invalid(step: &ApplyContext, fault: Refusal) -> Refusal {
     match fault {
         Refusal::Denied(Denial::Queue { queue, reach }) if step.state.rules().children_belong_to_submitter => {
-            let message =
-                format!("the user who has submitted this job does not reach the queue {queue}, only: {reach}");
-            Refusal::invalid("queue", message)
+            FieldCause::QueueOutOfScope { queue, allowed: reach }.at("queue")
         }
         fault => fault,
     }

@@ -7,7 +7,7 @@ use raftq_types::{
     command::JobEdit,
     ids::JobId,
     job::{Job, OnConflict, Spec},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use crate::{
@@ -82,8 +82,7 @@ fn replacement(step: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Re
     let (old, _) = step.spec(holder.id).expect("a live job has a spec");
     let keeps_dependencies = new.awaited().next().is_none() || new.awaited().eq(old.awaited());
     let Some(merged) = resubmitted_list::merged_spec(holder, &old, new).filter(|_| keeps_dependencies) else {
-        let message = format!("cannot replace job {}: its number of ops or its dependencies differ", holder.id);
-        return Err(Refusal::Conflict { message: message.into() });
+        return Err(StateCause::NotReplaceable { id: holder.id }.into());
     };
     Ok(Spec { when: new.when, ..merged })
 }

@@ -19,12 +19,11 @@ use std::{
 
 use raftq_types::{
     applied,
-    applied::KEPT,
     batch::{self, DependencyTarget},
     command::BatchItem,
     ids::JobId,
     job::{ChildResult, Depends, FinalStatuses, Job, JobRef, Spec},
-    refusal::Refusal,
+    refusal::{FieldCause, Refusal, StateCause},
 };
 
 use crate::{
@@ -38,18 +37,11 @@ use crate::{
 /// not been submitted yet.
 pub fn defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<ChildResult> {
     let op = step.live_job(parent).expect("a job under a lease is live").current() as u32;
-    let told = vec![Err((KEPT.into(), message(closed).into())); jobs.len()];
+    let told = vec![ChildResult::deferred(closed, step.state.rules()); jobs.len()];
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &step.principal)).collect();
     step.state.kept_jobs.insert(parent, op, &jobs);
     step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs));
     told
-}
-
-fn message(closed: &Refusal) -> &'static str {
-    match closed {
-        Refusal::QueueFull { .. } => "the queue is full; this job is kept, and submitted once there is room",
-        _ => "submissions are closed; this job is kept, and submitted once they are open",
-    }
 }
 
 /// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
@@ -58,8 +50,7 @@ pub fn check_deletion(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     if !is_awaited || !step.state.rules().deferred_dependencies_are_protected {
         return Ok(());
     }
-    let message = "a job that is kept until the queue takes it waits for this one; cancel it first";
-    Err(Refusal::Conflict { message: message.into() })
+    Err(StateCause::DeferredDependent.into())
 }
 
 /// A placeholder in a deferred job for a dependency that was deleted without reaching the required status. No job has
@@ -102,7 +93,7 @@ pub fn submit_next(step: &mut ApplyContext) {
     }
     let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
     let results = submit::submit_deferred(step, &jobs);
-    let told = applied::to_child_results(results, step.state.level);
+    let told = applied::to_child_results(results, step.state.rules());
     store_child_results(step, parent, op, told);
 }
 
@@ -121,10 +112,10 @@ fn submit_part(step: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec
     let part: Vec<BatchItem> = part.collect();
     let results = submit::submit_deferred(step, &part);
     let mut told: BTreeMap<usize, ChildResult> =
-        now.iter().copied().zip(applied::to_child_results(results, step.state.level)).collect();
+        now.iter().copied().zip(applied::to_child_results(results, step.state.rules())).collect();
     reject_dependents(step, &awaited, &mut told);
     let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !told.contains_key(at)).collect();
-    let submitted = |on: usize| told.get(&on).and_then(|child| child.as_ref().ok()).copied();
+    let submitted = |on: usize| told.get(&on).and_then(ChildResult::id);
     let kept: Vec<_> = left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
     if !kept.is_empty() {
         step.state.kept_jobs.insert(parent, op, &kept);
@@ -203,7 +194,7 @@ fn drop_deleted_references(step: &ApplyContext, mut spec: Arc<Spec>) -> BatchIte
     if step.state.rules().deferred_dependencies_are_protected
         && spec.awaited().any(|on| *on == JobRef::Id(UNMET_DEPENDENCY))
     {
-        return Err(Refusal::invalid("depends", "a job that it waits for did not end as required, and was deleted"));
+        return Err(FieldCause::DependencyDeleted.at("depends"));
     }
     let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if step.find_unchecked(*id).is_none());
     if spec.ops.iter().flat_map(|op| &op.depends).any(|depends| is_gone(&depends.on)) {
@@ -219,16 +210,15 @@ fn drop_deleted_references(step: &ApplyContext, mut spec: Arc<Spec>) -> BatchIte
 
 /// Rejects the remaining jobs that depend on a rejected job, as a regular request does.
 fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], told: &mut BTreeMap<usize, ChildResult>) {
-    let mut refused = told.values().filter(|child| child.is_err()).count();
+    let mut refused = told.values().filter(|child| child.id().is_none()).count();
     while refused > 0 {
         refused = 0;
         for (at, on) in awaited.iter().enumerate() {
-            let is_refused = |on: &&usize| told.get(on).is_some_and(Result::is_err);
+            let is_refused = |on: &&usize| told.get(on).is_some_and(|child| child.id().is_none());
             if !told.contains_key(&at)
                 && let Some(on) = on.iter().flatten().find(is_refused)
             {
-                let refusal = Err(batch::rejected_dependency_error(*on));
-                told.insert(at, applied::to_child_results(vec![refusal], step.state.level).remove(0));
+                told.insert(at, ChildResult::rejected(batch::rejected_dependency_error(*on), step.state.rules()));
                 refused += 1;
             }
         }
@@ -240,7 +230,7 @@ fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], told: 
 fn update_deferred_results(step: &mut ApplyContext, parent: JobId, op: u32, told: BTreeMap<usize, ChildResult>) {
     let Some(Row::Result(result)) = step.read(&RowKey::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
-    let kept = jobs.iter_mut().filter(|job| matches!(job, Err((code, _)) if &**code == KEPT));
+    let kept = jobs.iter_mut().filter(|job| job.is_deferred());
     for (at, job) in kept.enumerate() {
         if let Some(child) = told.get(&at) {
             job.clone_from(child);

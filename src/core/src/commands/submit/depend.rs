@@ -9,7 +9,7 @@ use raftq_types::{
     cycles,
     ids::JobId,
     job::{FinalStatuses, JobRef, Spec, Status},
-    refusal::Refusal,
+    refusal::{Constraint, FieldCause, Refusal},
 };
 
 use crate::{commands::submit::environment, step::ApplyContext};
@@ -41,14 +41,13 @@ fn reject_groups_with_forward_references(links: &mut BatchDependencies) {
         return;
     }
     for link in links.iter_mut().filter(|link| link.iter().flatten().any(|target| *target == DependencyTarget::Group)) {
-        let message = "a job that waits for a group needs a request in which no job waits for a later one";
-        *link = Err(Refusal::invalid("depends", message));
+        *link = Err(Constraint::GroupWithForwardReference.at("depends"));
     }
 }
 
 fn check_name(spec: &Spec, at: usize, names: &BatchNames) -> Result<(), Refusal> {
     match spec.batch_name.as_deref() {
-        Some(name) if names.get(name) != Some(&at) => Err(Refusal::invalid("as", "another member has this name")),
+        Some(name) if names.get(name) != Some(&at) => Err(Constraint::DuplicateBatchName.at("as")),
         _ => Ok(()),
     }
 }
@@ -59,15 +58,15 @@ fn targets(step: &ApplyContext, spec: &Spec, at: usize, names: &BatchNames) -> R
         for (position, depend) in depends.depends.iter().enumerate() {
             let target = target(step, &depend.on, at, names);
             let field = || format!("ops[{op}].depends[{position}]");
-            targets.push(target.map_err(|message| Refusal::invalid(field(), message))?);
+            targets.push(target.map_err(|cause| cause.at(field()))?);
         }
     }
     Ok(targets)
 }
 
-fn target(step: &ApplyContext, on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, String> {
+fn target(step: &ApplyContext, on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, FieldCause> {
     match resolve_reference(on, at, names)? {
-        DependencyTarget::Job(id) if !step.is_visible(id) => Err(format!("there is no job {id}")),
+        DependencyTarget::Job(id) if !step.is_visible(id) => Err(FieldCause::UnknownJob { id }),
         target => Ok(target),
     }
 }

@@ -4,7 +4,7 @@ use raftq_types::{
     applied::CommandResponse,
     job::{Json, Spec},
     limits,
-    refusal::Refusal,
+    refusal::{FieldCause, Refusal, StateCause},
 };
 
 use crate::{
@@ -23,8 +23,7 @@ pub fn store_environment(step: &mut ApplyContext, digest: u128, value: &Json) ->
     }
     let full = state.environments.count() >= limits::ENVIRONMENTS_MAX;
     if full && !state.environments.evict_unused(&mut state.changes) {
-        let message = "too many distinct environments are kept; submit without one, or delete jobs that name them";
-        return CommandResponse::Refused(Refusal::Busy { message: message.into() });
+        return CommandResponse::Refused(StateCause::TooManyEnvironments.into());
     }
     state.environments.add(&mut state.changes, digest);
     state.changes.put(RowKey::Environment(digest), Row::Json(value.clone()));
@@ -35,7 +34,7 @@ pub fn store_environment(step: &mut ApplyContext, digest: u128, value: &Json) ->
 pub fn check(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     match spec.environment {
         Some(digest) if !step.state.environments.contains(digest) => {
-            Err(Refusal::invalid("environment", "is not kept any more; send it again"))
+            Err(FieldCause::UnknownEnvironment.at("environment"))
         }
         _ => Ok(()),
     }

@@ -45,12 +45,12 @@ fn token_edit_applies_in_place_without_hidden_escalation() {
     let admin = TokenEdit { roles: Some(Roles::from_roles([Role::Admin])), ..TokenEdit::default() };
     let refused = ask(&mut bench, edit(admin));
     assert!(
-        matches!(&refused, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "queues"),
+        matches!(&refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &**field == "queues"),
         "{refused:?}"
     );
     ask(&mut bench, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
     let refused = ask(&mut bench, edit(TokenEdit::default()));
-    assert!(matches!(refused, CommandResponse::Refused(Refusal::Conflict { .. })), "{refused:?}");
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "{refused:?}");
 }
 
 /// Denials are recorded separately for the worker's token and the submitter's token.

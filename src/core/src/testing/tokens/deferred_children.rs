@@ -37,7 +37,7 @@ fn submit_later(
 /// Returns the children's outcomes from the parent's result, with the error code for each rejected child.
 fn told(bench: &TestReplica, parent: JobId) -> Vec<&str> {
     let Some(Row::Result(result)) = bench.rows.rows.get(&RowKey::Result(parent, 0)) else { panic!("it has a result") };
-    result.jobs.iter().map(|job| job.as_ref().map_or_else(|(code, _)| &**code, |_| "submitted")).collect()
+    result.jobs.iter().map(|job| job.code().unwrap_or("submitted")).collect()
 }
 
 /// Otherwise the user would learn the outcome of the hidden job.

@@ -47,7 +47,7 @@ fn asked(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
 #[test]
 fn rejection_does_not_reveal_hidden_job() {
     let mut bench = bench();
-    let taken = Refusal::Conflict { message: "another job has this unique key".into() };
+    let taken = Refusal::State(StateCause::UniqueKeyTaken);
     let [kick, edit, claim] = asked(&mut bench);
     assert!(kick[0].to_string().contains("that of job 3") && kick[1] == taken, "{kick:?}");
     assert!(edit[0].to_string().contains("job 3 has this key") && edit[1] == taken, "{edit:?}");

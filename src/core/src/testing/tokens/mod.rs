@@ -19,7 +19,7 @@ use raftq_types::{
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
     schedule::{Missed, Overlap, Timing},
 };
 
@@ -180,7 +180,7 @@ fn unique_key_reveals_nothing_about_out_of_scope_jobs() {
     let CommandResponse::Submitted(results) = by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))) else {
         panic!("it is judged")
     };
-    assert!(matches!(results[0], Err(Refusal::Conflict { .. })), "{results:?}");
+    assert!(matches!(results[0], Err(Refusal::State(_))), "{results:?}");
 }
 
 #[test]
@@ -224,19 +224,19 @@ fn invalid_tokens_are_rejected_by_field() {
     ] {
         let answer = ask(&mut bench, Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) }));
         assert!(
-            matches!(&answer, CommandResponse::Refused(Refusal::Invalid { field: of, .. }) if &**of == field),
+            matches!(&answer, CommandResponse::Refused(Refusal::Field { field: of, .. }) if &**of == field),
             "{answer:?}"
         );
     }
     let taken = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(good()) };
-    assert!(matches!(ask(&mut bench, Command::Token(taken)), CommandResponse::Refused(Refusal::Conflict { .. })));
+    assert!(matches!(ask(&mut bench, Command::Token(taken)), CommandResponse::Refused(Refusal::State(_))));
 }
 
 #[test]
 fn key_of_out_of_scope_job_conflicts_for_every_command() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    let taken = Refusal::Conflict { message: "another job has this unique key".into() };
+    let taken = Refusal::State(StateCause::UniqueKeyTaken);
     // An edit.
     let far = submitted(ask(&mut bench, submission_of(keyed("prod"))));
     let own = submit(&mut bench, "aaaaaaaa", "build").expect("in reach");
@@ -314,7 +314,7 @@ fn queue_operator_cannot_access_other_schedules_or_history() {
     assert_eq!(ask(&mut bench, put("nightly", "prod")), CommandResponse::Done);
     assert_eq!(by(&mut bench, "cccccccc", put("hourly", "build")), CommandResponse::Done);
     let replaced = by(&mut bench, "cccccccc", put("nightly", "build"));
-    assert!(matches!(replaced, CommandResponse::Refused(Refusal::Conflict { .. })), "{replaced:?}");
+    assert!(matches!(replaced, CommandResponse::Refused(Refusal::State(_))), "{replaced:?}");
     for change in [
         ScheduleChange::Run { name: "nightly".into() },
         ScheduleChange::Pause { name: "nightly".into(), paused: true },
@@ -343,7 +343,7 @@ fn worker_cannot_defer_child_to_out_of_scope_queue() {
     };
     let refused = results.remove(0);
     // The error must be permanent, so that the lease holder does not retry forever.
-    assert!(matches!(&refused, Err(Refusal::Invalid { field, .. }) if &**field == "jobs[0].queue"), "{refused:?}");
+    assert!(matches!(&refused, Err(Refusal::Field { field, .. }) if &**field == "jobs[0].queue"), "{refused:?}");
 }
 
 /// Finishes the job, deferring any child that cannot be submitted now. Without a `worker`, the call comes from the
@@ -383,7 +383,7 @@ fn child_jobs_are_authorized_as_parent_submitter() {
         let CommandResponse::Leases { results, .. } = finish_with(&mut bench, worker, held, "prod") else {
             panic!("judged")
         };
-        assert!(matches!(results[..], [Err(Refusal::Invalid { .. })]), "{results:?}");
+        assert!(matches!(results[..], [Err(Refusal::Field { .. })]), "{results:?}");
         let CommandResponse::Leases { results, .. } = finish_with(&mut bench, worker, held, "test-7") else {
             panic!("judged")
         };
@@ -426,7 +426,7 @@ fn other_users_cannot_inspect_leases_or_modify_workers() {
     assert_eq!(by(&mut bench, "wwwwwwww", put()), CommandResponse::Done);
     for change in [put(), remove()] {
         let refused = by(&mut bench, "vvvvvvvv", change);
-        assert!(matches!(refused, CommandResponse::Refused(Refusal::Conflict { .. })), "{refused:?}");
+        assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "{refused:?}");
     }
     assert_eq!(by(&mut bench, "wwwwwwww", put()), CommandResponse::Done, "its own user goes on");
     assert_eq!(by(&mut bench, "aaaaaaaa", remove()), CommandResponse::Done);

@@ -99,10 +99,10 @@ fn child_jobs_use_scope_of_valid_user_token() {
     }
     assert_eq!(child(&mut bench, "prod"), Ok(()));
     revoke(&mut bench, "aaaaaaaa");
-    assert!(matches!(child(&mut bench, "prod"), Err(Refusal::Invalid { .. })));
+    assert!(matches!(child(&mut bench, "prod"), Err(Refusal::Field { .. })));
     assert_eq!(child(&mut bench, "test"), Ok(()));
     revoke(&mut bench, "bbbbbbbb");
-    assert!(matches!(child(&mut bench, "test"), Err(Refusal::Invalid { .. })), "none of her tokens is valid");
+    assert!(matches!(child(&mut bench, "test"), Err(Refusal::Field { .. })), "none of her tokens is valid");
     for id in ["aaaaaaaa", "bbbbbbbb"] {
         assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: id.into() })), CommandResponse::Done);
     }
@@ -117,7 +117,7 @@ fn child_jobs_of_tokenless_users_use_gateway_scope() {
     for _ in 0..2 {
         submitted(by_ann(&mut bench, "gggggggg", None, submission("build")));
     }
-    assert!(matches!(child(&mut bench, "prod"), Err(Refusal::Invalid { .. })));
+    assert!(matches!(child(&mut bench, "prod"), Err(Refusal::Field { .. })));
     assert_eq!(child(&mut bench, "test"), Ok(()));
 }
 
@@ -168,7 +168,7 @@ fn pattern_matches_prefix_and_name_matches_exactly() {
         let edit = TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) };
         let refused = ask(&mut bench, Command::Token(edit));
         assert!(
-            matches!(&refused, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "queues"),
+            matches!(&refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &**field == "queues"),
             "{queue}"
         );
     }

@@ -42,7 +42,7 @@ fn scheduled_run_matches_unique_key_in_any_queue() {
     define(&mut bench, keyed("build"));
     let run = Command::Schedule(ScheduleChange::Run { name: "hourly".into() });
     let refused = by(&mut bench, "cccccccc", run);
-    assert!(matches!(refused, CommandResponse::Refused(Refusal::Conflict { .. })), "here a token asks: {refused:?}");
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "here a token asks: {refused:?}");
     assert_eq!(take_slot(&mut bench), Some(SlotOutcome::Existed(far)));
 }
 

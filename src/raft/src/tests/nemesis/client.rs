@@ -215,7 +215,7 @@ impl RandomClient {
                             observations.abandoned_jobs.extend(is_mortal.then_some(job.id));
                         }
                         // A member's version is too old for this job.
-                        Err(Refusal::Busy { .. }) => {}
+                        Err(refusal) if refusal.code() == "busy" => {}
                         Err(refusal) => observations.faults.push(format!("a job was refused: {refusal}")),
                     }
                 }
@@ -328,7 +328,8 @@ impl RandomClient {
 
     async fn send_and_record(&mut self, job: JobId, operation: Operation, command: Command) {
         let Some((answer, span)) = self.send_or_give_up(command).await else { return };
-        if matches!(&answer, Some(CommandResponse::Jobs(results)) if matches!(results[0], Err(Refusal::Busy { .. }))) {
+        if matches!(&answer, Some(CommandResponse::Jobs(results)) if matches!(&results[0], Err(refusal) if refusal.code() == "busy"))
+        {
             // The node has not yet learned that all members support this spec.
             return;
         }
@@ -387,7 +388,7 @@ impl RandomClient {
 
 /// Whether the request had no effect and can be retried, because the node has not yet learned what all members support.
 fn is_too_early(answer: &CommandResponse) -> bool {
-    matches!(answer, CommandResponse::Refused(Refusal::Busy { .. }))
+    matches!(answer, CommandResponse::Refused(refusal) if refusal.code() == "busy")
 }
 
 fn live_spec(reading: &ReadGuard, id: JobId) -> Option<Arc<Spec>> {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use raftq_types::{
     access::{AuthMode, Role, Roles},
     command::{NewToken, TokenChange},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use super::{super::*, TICK, client::SharedState};
@@ -58,8 +58,11 @@ async fn applied_at(shared: &SharedState, step: &Command) -> Option<u64> {
     let leader = shared.nodes().into_iter().find(makes_tokens)?;
     let committed = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await.ok()?;
     // A conflict means that an earlier attempt created the token.
-    let is_done =
-        matches!(committed.answer, CommandResponse::Done | CommandResponse::Refused(Refusal::Conflict { .. }));
+    let is_done = matches!(
+        committed.answer,
+        CommandResponse::Done
+            | CommandResponse::Refused(Refusal::Conflict { .. } | Refusal::State(StateCause::TokenExists { .. }))
+    );
     is_done.then_some(committed.index)
 }
 

@@ -332,7 +332,7 @@ mod tests {
             (FORWARD, "yes"),
         ] {
             match read(&[(name, value)]) {
-                Err(ApiError::Rejected(Refusal::Invalid { field, .. })) => assert_eq!(&*field, name),
+                Err(ApiError::Rejected(refusal)) => assert_eq!(refusal.field(), Some(name)),
                 other => panic!("{name}: {value}: {other:?}"),
             }
         }

@@ -51,13 +51,17 @@ impl FailureReport {
     pub fn read(state: &State, rows: &dyn RowReader, notice: &FailureNotice) -> Option<Self> {
         match notice {
             FailureNotice::Job(id) => Self::from_job(state, rows, *id),
-            FailureNotice::Slot { schedule, why, .. } => {
-                let Some(Row::Spec(spec)) = rows.get(&RowKey::ScheduleSpec(schedule.clone())) else { return None };
-                let submitted_by = state.schedules().all().get(schedule).map(|known| known.created_by.clone());
-                let report = Self { submitted_by, ..Self::from_spec(&spec) };
-                Some(Self { schedule: Some(schedule.clone()), reason: why.to_string(), ..report })
+            FailureNotice::Slot { schedule, why, .. } => Self::from_slot(state, rows, schedule, why.to_string()),
+            FailureNotice::RejectedSlot { schedule, slot, refusal, .. } => {
+                Self::from_slot(state, rows, schedule, format!("slot {slot} got no job: {refusal}"))
             }
         }
+    }
+
+    fn from_slot(state: &State, rows: &dyn RowReader, schedule: &Arc<str>, reason: String) -> Option<Self> {
+        let Some(Row::Spec(spec)) = rows.get(&RowKey::ScheduleSpec(schedule.clone())) else { return None };
+        let submitted_by = state.schedules().all().get(schedule).map(|known| known.created_by.clone());
+        Some(Self { submitted_by, schedule: Some(schedule.clone()), reason, ..Self::from_spec(&spec) })
     }
 
     fn from_job(state: &State, rows: &dyn RowReader, id: JobId) -> Option<Self> {

@@ -81,7 +81,7 @@ fn supports_atomic_resubmit(call: &ApiRequest) -> bool {
 pub(crate) async fn store_environment(call: &ApiRequest, digest: u128, value: Json) -> Result<bool, ApiError> {
     let command = Command::Environment { digest, value };
     match call.propose_until(None, command, call.context.deadline).await?.answer {
-        CommandResponse::Refused(Refusal::Busy { .. }) => Ok(false),
+        CommandResponse::Refused(refusal) if refusal.code() == "busy" => Ok(false),
         CommandResponse::Refused(refusal) => Err(refusal.into()),
         _ => Ok(true),
     }

@@ -1,0 +1,304 @@
+//! The typed causes of rejections. Responses and rows contain them since feature level 12.
+//!
+//! The names of the variants are public as `details.cause` and `details.kind`. Append new variants, and return them
+//! only under a new rule, because older members cannot decode them.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::JobId,
+    job::{FinalStatuses, Status},
+};
+
+/// Why a field is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FieldCause {
+    OutOfRange {
+        min: Bound,
+        max: Bound,
+    },
+    /// The amount of a named resource is out of range.
+    AmountOutOfRange {
+        min: Bound,
+        max: Bound,
+    },
+    /// A name is empty or has more than `max` bytes.
+    InvalidLength {
+        max: u64,
+    },
+    /// A text has more than `max` bytes.
+    TooLong {
+        max: u64,
+    },
+    TooMany {
+        max: u64,
+    },
+    Malformed {
+        kind: Syntax,
+    },
+    NotAllowed {
+        kind: Constraint,
+    },
+    InvalidRate {
+        max_days: u64,
+    },
+    /// The submitter of a parent job cannot access the queue of a child job.
+    QueueOutOfScope {
+        queue: Box<str>,
+        allowed: Box<str>,
+    },
+    UnknownEnvironment,
+    UnknownJob {
+        id: JobId,
+    },
+    /// No job of the batch has this name.
+    UnknownBatchName {
+        name: Box<str>,
+    },
+    /// A relative dependency points before the start of the batch.
+    BeforeBatch {
+        distance: u64,
+    },
+    /// The job depends on a rejected job of its batch. The first job has position 1.
+    DependencyRejected {
+        position: u64,
+    },
+    /// A dependency of a deferred job was deleted without reaching the required status.
+    DependencyDeleted,
+    DependencyCycle {
+        cycle: Cycle,
+    },
+    /// Applying the request caused a panic ([`crate::command::panic_record`]).
+    Panicked,
+}
+
+/// Why the current state rules out a valid request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StateCause {
+    IdempotencyKeyReused {
+        name: Box<str>,
+        number: u64,
+    },
+    VersionMismatch {
+        id: JobId,
+        expected: u64,
+        version: u64,
+    },
+    /// Another job has the unique key. The request's token cannot see that job.
+    UniqueKeyTaken,
+    /// Job `id` has the unique key that an edit would set.
+    NewKeyTaken {
+        id: JobId,
+    },
+    /// Job `id` has acquired the unique key of the job to retry.
+    OwnKeyTaken {
+        id: JobId,
+    },
+    /// Job `id` has the unique key, but its ops or dependencies differ from those of its replacement.
+    NotReplaceable {
+        id: JobId,
+    },
+    /// Job `id` has replaced the job to retry.
+    Replaced {
+        id: JobId,
+    },
+    /// The job to retry depends on job `id`, which finished with the wrong status.
+    DependencyFailed {
+        id: JobId,
+        status: Status,
+        required: FinalStatuses,
+    },
+    GroupFailed {
+        status: Status,
+        required: FinalStatuses,
+    },
+    /// Like `DependencyFailed`, but the request's token cannot see the dependency.
+    HiddenDependencyFailed,
+    /// The outcome of the job to retry has not reached all of its dependents yet.
+    DependentsPending,
+    /// A deferred child job depends on the job to delete.
+    DeferredDependent,
+    TokenExists {
+        name: Box<str>,
+    },
+    TokenRevoked {
+        name: Box<str>,
+    },
+    TokenStillValid {
+        name: Box<str>,
+    },
+    ScheduleExists {
+        name: Box<str>,
+    },
+    /// A schedule that the request's token cannot see has the name.
+    ScheduleNameTaken,
+    /// A pool has the worker's name.
+    PoolNameTaken {
+        name: Box<str>,
+    },
+    /// Another user's worker has the worker's name.
+    WorkerNameTaken {
+        name: Box<str>,
+    },
+    LimitReached {
+        kind: ClusterLimit,
+        max: u64,
+    },
+    TooManyIdempotencyNames,
+    TooManyEnvironments,
+    SpecTooLarge {
+        max: u64,
+    },
+    /// The spec, outputs and results of a job together have more than `max` bytes.
+    JobTooLarge {
+        max: u64,
+    },
+    /// The feature level is too low.
+    NeedsUpgrade {
+        feature: Box<str>,
+    },
+}
+
+/// Why a job cannot be claimed by its ID.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClaimCause {
+    Failed,
+    OnHold,
+    Unschedulable,
+    Delay,
+    StartTime,
+    Dependency {
+        id: JobId,
+    },
+    /// The job depends on a job that the request's token cannot see.
+    HiddenDependency,
+    Group {
+        name: Box<str>,
+    },
+    /// The claim accepts delayed and buried jobs, but this one also has pending dependencies.
+    PendingDependencies,
+    QueuePaused {
+        name: Box<str>,
+    },
+    WorkerPaused {
+        name: Box<str>,
+    },
+    /// The job's kind, resource group or resource requests do not match the claim.
+    Mismatch,
+    LimitFull {
+        name: Box<str>,
+    },
+}
+
+/// The syntax that a malformed field must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Syntax {
+    Printable,
+    QueueName,
+    ResourceName,
+    UserName,
+    TokenId,
+    GpuAmount,
+}
+
+/// The constraint that a well-formed field violates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Constraint {
+    NoOps,
+    RateWithoutLimit,
+    MaxFailsWithoutGroup,
+    DuplicateBatchName,
+    SelfDependency,
+    /// A batch contains both a dependency on a group and a dependency on a later job.
+    GroupWithForwardReference,
+    /// A dependency requires an outcome of a group before feature level 11.
+    GroupOutcome,
+    OpCountChanged,
+    FinishedOpChanged,
+    DependenciesChanged,
+    ScheduleWithStartTime,
+    ScheduleWithDependencies,
+    ScheduleWithBatchName,
+    SlotNotDue,
+    /// A lease holder delays a limit group that its job does not have.
+    ForeignLimitGroup,
+    NoRoles,
+    AdminWithQueues,
+    BackupWithQueues,
+    WorkerWithRunAs,
+}
+
+/// The things whose number is limited per cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClusterLimit {
+    Queues,
+    Shapes,
+    LimitGroups,
+    ResourceGroups,
+    Schedules,
+    Workers,
+}
+
+/// An inclusive bound of a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Bound {
+    Integer(i64),
+    Thousandths(u64),
+}
+
+/// The jobs of a batch that depend on each other. Each job depends on the next job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cycle {
+    /// If no jobs are omitted, the list ends with its first job again.
+    pub jobs: Arc<[BatchLabel]>,
+    pub omitted: u64,
+}
+
+/// Identifies a job within its batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BatchLabel {
+    Name(Box<str>),
+    /// The first job has position 1.
+    Position(u64),
+}
+
+impl StateCause {
+    pub(super) fn code(&self) -> &'static str {
+        match self {
+            Self::SpecTooLarge { .. } | Self::JobTooLarge { .. } => "too_large",
+            Self::DependentsPending
+            | Self::LimitReached { .. }
+            | Self::TooManyIdempotencyNames
+            | Self::TooManyEnvironments
+            | Self::NeedsUpgrade { .. } => "busy",
+            _ => "conflict",
+        }
+    }
+}
+
+impl Cycle {
+    /// Omits the jobs whose names do not fit into `max_bytes`.
+    pub(super) fn truncate(self, max_bytes: usize) -> Self {
+        let mut bytes = 0;
+        let fitting = self.jobs.iter().take_while(|label| {
+            bytes += if let BatchLabel::Name(name) = label { name.len() } else { 0 };
+            bytes <= max_bytes
+        });
+        let listed = fitting.count();
+        if listed == self.jobs.len() {
+            return self;
+        }
+        let distinct = self.jobs.len() - usize::from(self.omitted == 0);
+        // At least one job is omitted, because a list without omissions is a closed cycle.
+        let listed = listed.min(distinct - 1);
+        Self { jobs: self.jobs[..listed].into(), omitted: self.omitted + (distinct - listed) as u64 }
+    }
+}

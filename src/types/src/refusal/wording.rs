@@ -1,0 +1,350 @@
+//! Words rejections for people.
+//!
+//! The state machine must never store these texts, so that they can change without a feature level. A message states
+//! the problem and then the remedy, in one lowercase sentence without a period.
+
+use std::fmt::{self, Display, Formatter};
+
+use super::{
+    BatchLabel, Bound, ClaimCause, ClusterLimit, Constraint, Cycle, FieldCause, Refusal, StateCause, Syntax, legacy,
+};
+use crate::{
+    access::{
+        Role,
+        denial::{ALL_QUEUES, Denial},
+    },
+    ids::JobId,
+    job::{ChildResult, Status},
+    resources::format_milli,
+};
+
+/// The condition for raising the feature level. Released clients match "once all members".
+pub const ALL_MEMBERS_UPGRADED: &str = "all members of the cluster run this version";
+
+/// States the condition under which a feature becomes available.
+pub fn needs_upgrade_message(feature: &str, condition: &str) -> String {
+    format!("{feature} can be used once {condition}")
+}
+
+impl Display for Refusal {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(&describe(legacy::upgrade(self).as_ref().unwrap_or(self)))
+    }
+}
+
+impl Display for ChildResult {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Submitted(id) => write!(f, "submitted as job {id}"),
+            Self::Legacy { message, .. } => f.write_str(message),
+            Self::Rejected(refusal) => refusal.fmt(f),
+            Self::AwaitsCapacity => f.write_str("the queue is full; this job is deferred until there is capacity"),
+            Self::AwaitsUndrain => f.write_str("submissions are closed; this job is deferred until they are open"),
+        }
+    }
+}
+
+fn describe(refusal: &Refusal) -> String {
+    match refusal {
+        // Released clients strip the prefix "FIELD: ".
+        Refusal::Invalid { field, message } => format!("{field}: {message}"),
+        Refusal::Field { field, cause } => format!("{field}: {}", describe_field(cause)),
+        Refusal::State(cause) => describe_state(cause),
+        Refusal::Conflict { message } | Refusal::TooLarge { message } | Refusal::Busy { message } => {
+            message.to_string()
+        }
+        Refusal::Aborted => "another job in this atomic batch was rejected, so no job was submitted".to_owned(),
+        Refusal::StaleLease { status, owner } => {
+            let lessee = owner.as_ref().map(|owner| format!(" and leased to {owner}")).unwrap_or_default();
+            format!("the lease is no longer valid: the job {}{lessee}", predicate(*status))
+        }
+        Refusal::NotClaimed { status } => format!("the job has no lease: it {}; claim it first", predicate(*status)),
+        Refusal::Claimed { owner } => {
+            format!("the job is running on {owner}; wait for it to finish, or stop it with `raftq cancel --kill`")
+        }
+        Refusal::Claim { status: Status::Buried, .. } => {
+            format!("cannot claim the job: it {}; retry or unhold it first", predicate(Status::Buried))
+        }
+        Refusal::NotClaimable { why, .. } => format!("cannot claim the job: {why}"),
+        Refusal::Claim { cause, .. } => format!("cannot claim the job: {cause}"),
+        // Released clients replace "with kill, or after_op" by their flags.
+        Refusal::NotCancelable { status } => {
+            format!("the job {}; cancel it with kill, or after_op to let the current op finish", predicate(*status))
+        }
+        Refusal::Finished { status } => format!("the job has already finished: it {}", predicate(*status)),
+        Refusal::NotFinal { status } => format!("the job has not finished: it {}", predicate(*status)),
+        Refusal::KeyExpired { oldest } => format!(
+            "this idempotency number is too old (the oldest retained number is {oldest}); use increasing numbers"
+        ),
+        Refusal::QueueFull { limit } => {
+            format!("the limit of {limit} live jobs is reached; retry after some jobs have finished")
+        }
+        Refusal::InUse { by: JobId(0) } => "a job that this token cannot access still depends on it".to_owned(),
+        Refusal::InUse { by } => {
+            format!("job {by} still depends on it; delete that job first, or delete both together")
+        }
+        Refusal::NoQueue { name } => format!("there are no statistics for queue {name}"),
+        Refusal::Changed { id } => format!("job {id} was changed concurrently; check the job and retry"),
+        Refusal::EnvironmentGone => "too many environments were submitted concurrently; retry the request".to_owned(),
+        Refusal::Denied(denial) => describe_denial(denial),
+        // Released clients match "wait for undrain".
+        Refusal::Drained { by, reason, .. } => {
+            let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            format!("submissions are closed (drained by {by}{reason}); wait for undrain")
+        }
+        Refusal::WorkerAlive { worker, wait_ms, .. } => {
+            let wait_s = wait_ms.div_ceil(1000);
+            format!("cannot evict worker {worker}: it holds jobs and may be alive; retry in {wait_s} s, or use force")
+        }
+        Refusal::Canceling => "the job is being canceled".to_owned(),
+        Refusal::NotFound { id } => format!("there is no job {id}"),
+        Refusal::NoToken { id } => format!("there is no token {id}"),
+        Refusal::NoSchedule { name } => format!("there is no schedule {name}"),
+        Refusal::NoResourceGroup { name } => format!("there is no resource group {name}"),
+        Refusal::NoWorker { name } => format!("there is no worker {name}"),
+    }
+}
+
+fn describe_field(cause: &FieldCause) -> String {
+    match cause {
+        // Released clients parse the bounds.
+        FieldCause::OutOfRange { min, max } => format!("must be from {min} to {max}"),
+        FieldCause::AmountOutOfRange { min, max } => format!("expected an amount from {min} to {max}"),
+        FieldCause::InvalidLength { max } => format!("must have 1 to {max} bytes"),
+        FieldCause::TooLong { max } => format!("must have at most {max} bytes"),
+        FieldCause::TooMany { max } => format!("at most {max} are allowed"),
+        FieldCause::Malformed { kind } => describe_syntax(*kind).to_owned(),
+        FieldCause::NotAllowed { kind } => describe_constraint(*kind),
+        FieldCause::InvalidRate { .. } => crate::rate::InvalidRate.to_string(),
+        FieldCause::QueueOutOfScope { queue, allowed } => {
+            format!("the user who submitted this job cannot access the queue {queue}; allowed queues: {allowed}")
+        }
+        FieldCause::UnknownEnvironment => "is no longer stored; send it again".to_owned(),
+        FieldCause::UnknownJob { id } => format!("there is no job {id}"),
+        FieldCause::UnknownBatchName { name } => format!("no job in this batch has \"as\": \"{name}\""),
+        FieldCause::BeforeBatch { distance } => format!("-{distance} points before the first job of this batch"),
+        FieldCause::DependencyRejected { position } => {
+            format!("it depends on job {position} of the batch, which was rejected")
+        }
+        FieldCause::DependencyDeleted => "a dependency was deleted without having the required outcome".to_owned(),
+        FieldCause::DependencyCycle { cycle } => format!("dependency cycle: {cycle}"),
+        FieldCause::Panicked => {
+            "raftq panicked on this request, and nothing was changed; see the node logs, and please report the bug"
+                .to_owned()
+        }
+    }
+}
+
+fn describe_syntax(syntax: Syntax) -> &'static str {
+    match syntax {
+        Syntax::Printable => "must not contain control characters",
+        Syntax::QueueName => "must contain only A-Z a-z 0-9 - + / ; . $ _ ( ) and must not begin with -",
+        Syntax::ResourceName => "expected a name that consists of A-Z a-z 0-9 - _ . /",
+        Syntax::UserName => "expected the name of a user on the machines that run commands",
+        Syntax::TokenId => "expected 8 characters from a-z and 2-7",
+        Syntax::GpuAmount => "expected a fraction of one GPU or a whole number of GPUs",
+    }
+}
+
+fn describe_constraint(constraint: Constraint) -> String {
+    let text = match constraint {
+        Constraint::NoOps => "a job needs at least one op",
+        Constraint::RateWithoutLimit => "expected each group with a rate to be one of the job's limits",
+        Constraint::MaxFailsWithoutGroup => "expected a job with a group, whose failures are counted",
+        Constraint::DuplicateBatchName => "another job in the batch has this name",
+        Constraint::SelfDependency => "a job cannot wait for itself",
+        Constraint::GroupWithForwardReference => {
+            "cannot depend on a group in a request in which a job depends on a later job; reorder the jobs"
+        }
+        Constraint::GroupOutcome => "cannot require an outcome of a group at this feature level",
+        Constraint::OpCountChanged => "cannot add or remove ops; submit a new job",
+        Constraint::FinishedOpChanged => "cannot edit an op that has already finished",
+        Constraint::DependenciesChanged => "cannot be edited; submit a new job",
+        Constraint::ScheduleWithStartTime => {
+            "cannot be set in a schedule, which determines when its jobs run; omit this field"
+        }
+        Constraint::ScheduleWithDependencies => "scheduled jobs cannot have dependencies; omit this field",
+        Constraint::ScheduleWithBatchName => "scheduled jobs cannot have a batch name; omit this field",
+        Constraint::SlotNotDue => "the occurrence is not due, or was already processed",
+        Constraint::ForeignLimitGroup => "expected a limit group of this job",
+        Constraint::NoRoles => {
+            return format!("expected at least one of the roles {}", Role::ALL.map(Role::name).join(", "));
+        }
+        Constraint::AdminWithQueues => {
+            "an administrator has access to all queues; omit this field, or use the role operate"
+        }
+        Constraint::BackupWithQueues => "a backup contains all queues, so the role backup cannot be limited",
+        Constraint::WorkerWithRunAs => {
+            "applies only to tokens that submit jobs and have neither the role work nor the role admin"
+        }
+    };
+    text.to_owned()
+}
+
+fn describe_state(cause: &StateCause) -> String {
+    match cause {
+        StateCause::IdempotencyKeyReused { name, number } => {
+            format!("idempotency key {name}/{number} was used for another request; use a new number")
+        }
+        StateCause::VersionMismatch { id, expected, version } => {
+            format!(
+                "job {id} has changed since version {expected}: it is at version {version}; fetch the job and retry"
+            )
+        }
+        StateCause::UniqueKeyTaken => "another job has this unique key".to_owned(),
+        StateCause::NewKeyTaken { id } => format!("unique: job {id} has this key"),
+        StateCause::OwnKeyTaken { id } => format!(
+            "cannot retry the job: its unique key now belongs to job {id}; cancel that job or wait for it to finish"
+        ),
+        StateCause::NotReplaceable { id } => {
+            format!("cannot replace job {id}: its number of ops or its dependencies differ")
+        }
+        StateCause::Replaced { id } => {
+            format!("its list was resubmitted, and job {id} replaces it; retry or rerun that job instead")
+        }
+        StateCause::DependencyFailed { id, status, required } => {
+            describe_failed_dependency(&format!("job {id}"), *status, &required.names())
+        }
+        StateCause::GroupFailed { status, required } => {
+            describe_failed_dependency("the group", *status, &required.names())
+        }
+        StateCause::HiddenDependencyFailed => {
+            "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
+        }
+        StateCause::DependentsPending => "the job's dependents are still being updated; retry shortly".to_owned(),
+        StateCause::DeferredDependent => {
+            "a deferred child job depends on this job; cancel the child job first".to_owned()
+        }
+        StateCause::TokenExists { name } => format!("token {name} already exists; generate another ID"),
+        StateCause::TokenRevoked { name } => format!("the token {name} was revoked; create a new token"),
+        StateCause::TokenStillValid { name } => format!("the token {name} is still valid; revoke it first"),
+        // Released clients match "already; replace it,".
+        StateCause::ScheduleExists { name } => {
+            format!("there is a schedule {name} already; replace it, or choose another name")
+        }
+        StateCause::ScheduleNameTaken => "another schedule has this name".to_owned(),
+        StateCause::PoolNameTaken { name } => {
+            format!("{name} is the name of a node's pool; choose another worker name")
+        }
+        StateCause::WorkerNameTaken { name } => {
+            format!("{name} is the name of another user's worker; choose another worker name")
+        }
+        // Released clients match the prefix "there are ".
+        StateCause::LimitReached { kind, max } => format!("there are {max} {}", describe_limit(*kind)),
+        StateCause::TooManyIdempotencyNames => {
+            "too many idempotency key names are in use; reuse an existing name, or retry later".to_owned()
+        }
+        StateCause::TooManyEnvironments => {
+            "too many distinct environments are stored; submit without an environment, or delete the jobs that use them"
+                .to_owned()
+        }
+        StateCause::SpecTooLarge { max } => format!("a job's spec must have at most {max} bytes"),
+        StateCause::JobTooLarge { max } => format!("spec, outputs and results of a job must have at most {max} bytes"),
+        StateCause::NeedsUpgrade { feature } => needs_upgrade_message(feature, ALL_MEMBERS_UPGRADED),
+    }
+}
+
+fn describe_failed_dependency(subject: &str, status: Status, required: &[&str]) -> String {
+    format!(
+        "cannot retry the job: {subject} finished as {}, but the dependency requires {}; retry both jobs, or rerun \
+         this job",
+        status.name(),
+        required.join(" or ")
+    )
+}
+
+fn describe_limit(limit: ClusterLimit) -> &'static str {
+    match limit {
+        ClusterLimit::Queues => "queues already; use those, or wait until one is empty",
+        ClusterLimit::Shapes => {
+            "distinct combinations of resource requests and limits already; reuse a combination, or wait until one is \
+             unused"
+        }
+        ClusterLimit::LimitGroups => "limit groups already; remove one",
+        ClusterLimit::ResourceGroups => "resource groups already; use or remove an existing group",
+        ClusterLimit::Schedules => "schedules already; remove some",
+        ClusterLimit::Workers => "workers already; remove some",
+    }
+}
+
+impl Display for ClaimCause {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed => f.write_str("it has failed"),
+            Self::OnHold => f.write_str("it is on hold"),
+            Self::Unschedulable => f.write_str("no worker satisfies its resource requests"),
+            Self::Delay => f.write_str("its delay or backoff has not elapsed"),
+            Self::StartTime => f.write_str("its start time has not been reached"),
+            Self::Dependency { id } => write!(f, "waits for job {id}"),
+            Self::HiddenDependency => f.write_str("it depends on a job that this token cannot access"),
+            Self::Group { name } => write!(f, "waits for earlier jobs of group {name}"),
+            Self::PendingDependencies => f.write_str("it also waits for other jobs"),
+            Self::QueuePaused { name } => write!(f, "claims from queue {name} are paused"),
+            Self::WorkerPaused { name } => write!(f, "worker {name} is paused"),
+            Self::Mismatch => f.write_str("its kind, resource group or resource requests do not match this claim"),
+            Self::LimitFull { name } => write!(f, "limit group {name} is full"),
+        }
+    }
+}
+
+impl Display for Bound {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Integer(number) => number.fmt(f),
+            Self::Thousandths(milli) => f.write_str(&format_milli(*milli)),
+        }
+    }
+}
+
+impl Display for Cycle {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for (at, label) in self.jobs.iter().enumerate() {
+            f.write_str(if at == 0 { "" } else { " waits for " })?;
+            match label {
+                BatchLabel::Name(name) => write!(f, "@{name}")?,
+                BatchLabel::Position(position) => write!(f, "job {position} of the batch")?,
+            }
+        }
+        if self.omitted > 0 { write!(f, ", and so on with {} more", self.omitted) } else { Ok(()) }
+    }
+}
+
+fn describe_denial(denial: &Denial) -> String {
+    match denial {
+        Denial::Unknown => "there is no such token; ask an administrator for a new token".to_owned(),
+        Denial::Expired { .. } => {
+            "the token has expired; an administrator can renew it with `raftq token renew`".to_owned()
+        }
+        Denial::Revoked { .. } => "the token was revoked; ask an administrator for a new token".to_owned(),
+        Denial::Role { needs, has } => {
+            format!("this request requires a token with the role {}; your token has: {has}", needs.name())
+        }
+        Denial::Queue { queue, reach } if **queue == *ALL_QUEUES => {
+            format!("this request affects all queues, but this token can access only: {reach}")
+        }
+        Denial::Queue { queue, reach } => {
+            format!("this token cannot access the queue {queue}; allowed queues: {reach}")
+        }
+        Denial::OtherSubmitter { id } => {
+            format!("job {id} belongs to another user; acting on other users' jobs requires the role operate")
+        }
+        Denial::OtherHolder => "another user's token holds this lease".to_owned(),
+        Denial::Anonymous => "this cluster requires a token; store your token with `raftq login`, or specify its file \
+                              with --token-file or RAFTQ_TOKEN_FILE"
+            .to_owned(),
+    }
+}
+
+/// Completes "the job ..." in the vocabulary for people. The error's details contain the status as the API names it.
+fn predicate(status: Status) -> &'static str {
+    match status {
+        Status::Queued | Status::Blocked | Status::Delayed => "is waiting",
+        Status::Reserved => "is reserved",
+        Status::Running => "is running",
+        Status::Canceling => "is being canceled",
+        Status::Buried => "has failed or is on hold",
+        Status::Success => "succeeded",
+        Status::Error => "failed",
+        Status::Canceled => "was canceled",
+    }
+}
