@@ -232,6 +232,10 @@ rules! {
         anonymous_requests_are_rejected,
         /// A job's history records that the job may have run if its worker was lost after prefetching it.
         lost_prefetch_is_recorded,
+        /// A departed worker stays known even if an identical worker remains, which a job may exclude.
+        identical_workers_depart,
+        /// A leader change rechecks which jobs can run, because a different pool now claims them.
+        leader_change_rechecks_jobs,
         /// A token can have the role `backup`.
         backup_role,
         /// Responses and rows contain the typed cause of a rejection instead of text ([`crate::refusal`]).

@@ -88,6 +88,9 @@ impl<'a> ApplyContext<'a> {
             != (entry.leader_term.node, entry.leader_term.incarnation)
         {
             step.set_old_pool_deadlines();
+            if step.state.rules().leader_change_rechecks_jobs {
+                unschedulable::request_recheck(&mut step);
+            }
         }
         if step.state.rules().group_outcomes && step.state.upgrade.is_none() {
             let Counters { last_job, ended, .. } = step.state.counters;

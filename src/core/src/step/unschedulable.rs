@@ -57,11 +57,10 @@ pub fn request_recheck(step: &mut ApplyContext) {
 
 /// Remembers the previous offer of a worker that has left or now offers fewer resources.
 pub fn record_departed_offer(step: &mut ApplyContext, offer: WorkerOffer) {
+    let rules = step.state.rules();
+    let is_redundant = !rules.identical_workers_depart && step.state.workers.offers().any(|known| *known == offer);
     // A pool leaves only together with its member, so it needs no grace period.
-    if !step.state.rules().workers_declare_queues
-        || offer.is_pool
-        || step.state.workers.offers().any(|known| *known == offer)
-    {
+    if !rules.workers_declare_queues || offer.is_pool || is_redundant {
         return;
     }
     let until = step.now().after(DEPARTED_GRACE_MS);
