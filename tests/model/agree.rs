@@ -9,7 +9,7 @@ use proptest::{
     test_runner::{Config, RngSeed},
 };
 
-use crate::{agreement::Pair, generate, reference::NEWEST_MODELED_LEVEL};
+use crate::{agreement::Pair, generate};
 
 /// Small enough for a regular test run. `PROPTEST_CASES` overrides this value.
 const CASES: u32 = 500;
@@ -28,7 +28,7 @@ proptest! {
 
     #[test]
     fn apply_random_logs_matches_model(log in generate::log(1..60)) {
-        let mut pair = Pair::at(NEWEST_MODELED_LEVEL);
+        let mut pair = Pair::new();
         for (number, seed) in log.iter().enumerate() {
             pair.step(seed).map_err(|what| TestCaseError::fail(format!("entry {number}: {what}")))?;
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use raftq_core::query::wait_reasons::WaitReason;
 use raftq_types::{
-    applied::{CommandResponse, ScheduleEvent},
-    command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange},
+    applied::{CommandResponse, ScheduleEvent, SubmitOutcome},
+    command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange, WorkerChange},
     job::CancelSignal,
     refusal::Refusal,
     schedule::SlotOutcome,
@@ -13,13 +13,27 @@ use raftq_types::{
 
 use crate::{
     agreement::Pair,
-    reference::{Effects, Job, Model, NEWEST_MODELED_LEVEL},
+    reference::{Effects, Job, Model},
     simulation::{ENTRIES, log},
 };
 
 /// The responses that each command must have returned.
 const EXPECTED: &[(&str, &[&str])] = &[
-    ("submit", &["ok", "existed", "invalid", "aborted", "queue_full", "drained", "too_large"]),
+    (
+        "submit",
+        &[
+            "ok",
+            "existed",
+            "retried",
+            "replaced",
+            "conflict",
+            "invalid",
+            "aborted",
+            "queue_full",
+            "drained",
+            "too_large",
+        ],
+    ),
     ("claim", &["ok", "not_found", "claimed", "conflict", "finished", "invalid"]),
     ("start", &["ok", "stale_lease", "not_claimed", "not_found"]),
     ("touch", &["ok", "stale_lease", "not_claimed", "not_found", "invalid"]),
@@ -32,7 +46,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
         "held by",
         &[
             "worker", "delay", "run_at", "job", "group", "buried", "aside", "unable", "unserved", "place", "room",
-            "queue", "all", "limit",
+            "queue", "all", "limit", "rate",
         ],
     ),
     ("impossible", &["as it became ready", "by a tick"]),
@@ -52,6 +66,12 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("if", &["ok", "unchanged", "conflict", "not_found", "finished", "claimed", "invalid"]),
     ("piece", &["ok", "unchanged", "not_found", "not_final", "finished", "invalid"]),
     ("worker", &["ok", "invalid", "not_found"]),
+    ("evict", &["ok", "conflict", "not_found"]),
+    ("pause worker", &["ok", "not_found"]),
+    ("edit limit", &["ok", "invalid"]),
+    ("delay limit", &["ok", "invalid"]),
+    ("fair", &["ok", "invalid"]),
+    ("scheduling", &["turn", "unhealthy worker", "prefetch", "failure limit", "unneeded callback"]),
     ("settings", &["ok", "invalid"]),
     ("failure command", &["ok", "invalid"]),
     ("tell", &["ok"]),
@@ -77,7 +97,7 @@ const TIMES: u32 = 2;
 fn generate_logs_covers_every_command_and_rejection() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
-        let mut pair = Pair::at(NEWEST_MODELED_LEVEL);
+        let mut pair = Pair::new();
         for step in log(seed, ENTRIES) {
             let dropped = pair.model.names_dropped;
             let (requests, answers) = pair.model_only(&step);
@@ -88,6 +108,7 @@ fn generate_logs_covers_every_command_and_rejection() {
                 count_kept(&mut seen, job);
             }
             count_effects(&mut seen, &pair.model.effects);
+            count_scheduling(&mut seen, &pair.model);
             count_names(&mut seen, &pair.model, pair.model.names_dropped - dropped);
             for held_by in pair.model.live().flat_map(|job| pair.model.held_by(job)) {
                 *seen.entry(("held by", obstacle(&held_by))).or_default() += 1;
@@ -125,7 +146,12 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         }
         CommandResponse::Refused(refusal) => note(verb(command), refusal.code()),
         CommandResponse::Submitted(all) => all.iter().for_each(|each| {
-            let outcome = each.as_ref().map(|submitted| if submitted.existed() { "existed" } else { "ok" });
+            let outcome = each.as_ref().map(|submitted| match submitted.outcome {
+                SubmitOutcome::Created => "ok",
+                SubmitOutcome::Existing => "existed",
+                SubmitOutcome::Retried => "retried",
+                SubmitOutcome::Replaced => "replaced",
+            });
             let verb = if let Command::Schedule(_) = command { verb(command) } else { "submit" };
             note(verb, outcome.unwrap_or_else(Refusal::code));
         }),
@@ -161,6 +187,16 @@ fn count_names(seen: &mut Seen, model: &Model, dropped: u32) {
     note("used in a row", model.keys.values().any(|name| name.rises > 32));
     note("dropped", dropped > 0);
     note("too many to drop at once", dropped >= 256);
+}
+
+fn count_scheduling(seen: &mut Seen, model: &Model) {
+    let mut note = |what, is_so| *seen.entry(("scheduling", what)).or_default() += u32::from(is_so);
+    let reasons = || model.effects.news.iter().filter_map(|id| model.jobs.get(id)?.reasons.last());
+    note("turn", !model.turns.is_empty());
+    note("unhealthy worker", model.workers.values().any(|worker| worker.failure_streak.is_some()));
+    note("prefetch", model.live().any(|job| job.held().is_some_and(|(_, lease)| lease.prefetched)));
+    note("failure limit", reasons().any(|reason| &*reason.source == "max_fails"));
+    note("unneeded callback", reasons().any(|reason| reason.text.starts_with("the group")));
 }
 
 fn count_effects(seen: &mut Seen, effects: &Effects) {
@@ -205,6 +241,10 @@ fn verb(command: &Command) -> &'static str {
         Command::Chunk { .. } => "piece",
         Command::Schedule(ScheduleChange::Run { .. }) => "schedule run",
         Command::Schedule(_) => "schedule",
+        Command::Worker(WorkerChange::Evict { .. }) => "evict",
+        Command::PauseWorker { .. } => "pause worker",
+        Command::EditLimit { .. } => "edit limit",
+        Command::Fair { .. } => "fair",
         Command::Worker(_) => "worker",
         Command::Policy(_) => "settings",
         Command::PolicyAndFailureCommand(..) => "failure command",

@@ -48,8 +48,8 @@ fn apply_with_any_batching_and_restarts_is_deterministic() {
 }
 
 #[test]
-fn apply_at_newest_level_with_any_batching_and_restarts_is_deterministic() {
-    for_each_seed(4, |seed| check_replays(seed, &RandomRun::complete(SEEDS.end + seed, ENTRIES).1));
+fn apply_across_upgrade_with_any_batching_and_restarts_is_deterministic() {
+    for_each_seed(4, |seed| check_replays(seed, &RandomRun::complete(SEEDS.end + 2 * seed + 1, ENTRIES).1));
 }
 
 fn check_replays(seed: u64, log: &[Happened]) {
@@ -67,7 +67,7 @@ fn check_replays(seed: u64, log: &[Happened]) {
 
 /// Returns the entries and restores that a seed produces.
 fn real_log(seed: u64) -> Vec<Happened> {
-    let mut pair = Pair::at(simulation::level(seed));
+    let mut pair = Pair::new();
     let step = |step| pair.step(step).unwrap_or_else(|what| panic!("agreement, which is tested elsewhere: {what}"));
     simulation::log(seed, ENTRIES).iter().map(step).collect()
 }

@@ -8,12 +8,11 @@ use raftq_types::{
         CancelHow, Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem,
         QueueEntry,
     },
-    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
 };
 
-use crate::{agreement::Pair, reference::NEWEST_MODELED_LEVEL};
+use crate::agreement::Pair;
 
 /// One log for the core and the model. Every step is compared.
 pub struct Log {
@@ -24,11 +23,7 @@ pub struct Log {
 
 impl Log {
     pub fn new() -> Self {
-        Self::at(NEWEST_MODELED_LEVEL)
-    }
-
-    pub fn at(level: FeatureLevel) -> Self {
-        Self { pair: Pair::at(level), cluster_ms: 1_000, leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 } }
+        Self { pair: Pair::new(), cluster_ms: 1_000, leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 } }
     }
 
     pub fn entry(&mut self, requests: Vec<CommandRequest>) -> Vec<CommandResponse> {

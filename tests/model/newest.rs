@@ -1,25 +1,22 @@
-//! Applies random logs at the newest feature level, which the reference model does not cover.
+//! Applies random logs without the reference model, which has neither older feature levels nor upgrades.
 //!
 //! Responses are not compared with anything. The guarantees, the invariants and the size limits must hold after every
 //! entry, a restart must load the same state, and every job must be able to finish.
 
 use raftq_types::{
-    command::{CancelHow, Claim, ClaimTarget, Command, CommandRequest, LimitChange, PolicyChange, QueueEntry},
+    command::{CancelHow, Command, CommandRequest, LimitChange, PolicyChange, QueueEntry},
     feature_level::FeatureLevel,
     ids::JobId,
     job::{Job, Status},
-    resources::{Supplies, Supply},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
-    agreement::Happened,
-    generate::{EntrySeed, Hand, features},
-    log::{request, success},
+    agreement::{Happened, claim_everything},
+    generate::{EntrySeed, Hand},
+    log::success,
     promises::Promises,
     random::for_each_seed,
-    reference::NEWEST_MODELED_LEVEL,
-    replica::Replica,
+    replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
     simulation::log,
 };
 
@@ -34,28 +31,27 @@ const DAY_MS: u64 = 86_400_000;
 pub struct RandomRun {
     pub replica: Replica,
     hand: Hand,
-    random: StdRng,
+
     promises: Promises,
 }
 
 #[test]
-fn apply_random_logs_at_newest_level_preserves_guarantees() {
+fn apply_random_logs_across_upgrade_preserves_guarantees() {
     for_each_seed(8, |seed| {
-        let (mut run, _) = RandomRun::complete(seed, ENTRIES);
+        let (mut run, _) = RandomRun::complete(2 * seed + 1, ENTRIES);
         run.finish_all_jobs();
     });
 }
 
 impl RandomRun {
-    pub fn at(level: FeatureLevel, seed: u64) -> Self {
-        let random = StdRng::seed_from_u64(seed);
-        Self { replica: Replica::at(level), hand: Hand::new(), random, promises: Promises::default() }
+    pub fn at(level: FeatureLevel) -> Self {
+        Self { replica: Replica::at(level), hand: Hand::new(), promises: Promises::default() }
     }
 
     /// Applies the log of a seed and returns its entries. With an odd seed, the level rises in the middle of the log.
     pub fn complete(seed: u64, entries: usize) -> (Self, Vec<Happened>) {
-        let first_level = if seed.is_multiple_of(2) { FeatureLevel::NEWEST } else { NEWEST_MODELED_LEVEL };
-        let (mut run, mut applied) = (Self::at(first_level, seed), Vec::new());
+        let first_level = if seed.is_multiple_of(2) { FeatureLevel::NEWEST } else { PREVIOUS_SCHEDULER_LEVEL };
+        let (mut run, mut applied) = (Self::at(first_level), Vec::new());
         for (number, entry) in log(seed, entries).iter().enumerate() {
             if number == entries / 2 {
                 run.replica.state.set_level(FeatureLevel::NEWEST);
@@ -79,12 +75,8 @@ impl RandomRun {
         let per_entry = if seed.requests.len() > REQUESTS_PER_ENTRY_MAX { 1 } else { REQUESTS_PER_ENTRY_MAX };
         let (level, mut applied) = (self.replica.state.level(), Vec::new());
         for steps in seed.requests.chunks(per_entry) {
-            let mut requests: Vec<CommandRequest> =
+            let requests: Vec<CommandRequest> =
                 steps.iter().map(|(key, step)| self.hand.request(&self.replica, *key, step)).collect();
-            if level > NEWEST_MODELED_LEVEL {
-                requests.iter_mut().for_each(|request| features::extend(&mut request.command, &mut self.random));
-                requests.extend(self.random.random_bool(0.2).then(|| request(features::command(&mut self.random))));
-            }
             let entry = QueueEntry { clocks, leader_term, requests };
             self.apply(&entry);
             applied.push(Happened { level, restoration: restoration.take(), entry });
@@ -138,10 +130,4 @@ fn lift_restrictions(replica: &mut Replica) {
     let policy = Command::Policy(PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() });
     let commands: Vec<Command> = resume.chain(unlimit).chain([policy]).collect();
     commands.into_iter().for_each(|command| replica.accept(command));
-}
-
-fn claim_everything() -> Claim {
-    let queues = ClaimTarget::Queues(["default", "slow", "q.$3"].map(Into::into).to_vec());
-    let named_resources = Supplies(["gpu", "io", "avx512"].map(|name| (name.into(), Supply::Label)).into());
-    Claim { max: 1_000, start: true, named_resources, ..Claim::of("last", queues) }
 }

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{CancelHow, Claim, Command, CommandRequest, Free, IdempotencyKey, LeaseAction},
-    feature_level::FeatureLevel,
+    command::{CancelHow, Claim, Command, CommandRequest, Free, IdempotencyKey, LeaseAction, PoolChange, WorkerChange},
     ids::JobId,
-    job::{FinalStatuses, JobRef, LeaderTerm, Needs, RunPolicy, Spec, Status},
+    job::{JobRef, Json, LeaderTerm, Needs, RunPolicy, Spec, Status},
     refusal::Refusal,
 };
 
@@ -113,19 +112,6 @@ fn submit_depending_on_duplicate_of_rejected_job_is_rejected() {
     assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, false, false, true]);
 }
 
-/// Regression: the old dependencies remained in the job's row and reappeared after a restart (P9).
-#[test]
-fn kick_after_dependency_deleted_drops_dependency_permanently() {
-    let mut log = Log::at(FeatureLevel(6));
-    log.submit(vec![spec()]);
-    log.run(cancel(1, CancelHow::Waiting));
-    log.submit(vec![after(JobRef::Id(JobId(1)))]);
-    log.run(Command::Delete { ids: vec![JobId(1)] });
-    log.run(Command::Kick { ids: vec![JobId(2)] });
-    assert_eq!(log.status(2), Status::Queued);
-    log.pair.check_memory().unwrap_or_else(|what| panic!("{what}"));
-}
-
 /// Regression: the job ran although its dependency had never succeeded.
 #[test]
 fn kick_after_dependency_deleted_is_rejected() {
@@ -140,26 +126,6 @@ fn kick_after_dependency_deleted_is_rejected() {
     assert_eq!(kicked[0].as_ref().map_err(Refusal::code), Err("conflict"));
     assert_eq!(log.status(2), Status::Canceled);
     log.pair.check_memory().unwrap_or_else(|what| panic!("{what}"));
-}
-
-/// Regression: a job's second outcome replaced its first outcome, which another op had accepted.
-#[test]
-fn finish_again_after_kick_preserves_accepted_outcome() {
-    let mut log = Log::at(FeatureLevel(6));
-    log.submit(vec![spec()]);
-    let canceled = FinalStatuses { canceled: true, ..FinalStatuses::default() };
-    let mut waiter = after(JobRef::Id(JobId(1)));
-    waiter.ops.push(waiter.ops[0].clone());
-    waiter.ops[1].depends[0].accept = canceled;
-    log.submit(vec![waiter]);
-    log.run(cancel(1, CancelHow::Waiting));
-    assert_eq!(log.status(2), Status::Canceled);
-    log.run(Command::Kick { ids: vec![JobId(1), JobId(2)] });
-    for (job, lease) in [(1, 1), (2, 2), (2, 3)] {
-        log.run(Command::Claim(claim(true)));
-        log.call(job, lease, success(None));
-    }
-    assert_eq!(log.status(2), Status::Success);
 }
 
 /// Regression: the job waited for itself forever (P12).
@@ -198,4 +164,56 @@ fn submit_duplicate_of_immediately_finished_job_adds_groups() {
     let twin = Spec { groups: ["etl".into()].into(), ..unique(spec()) };
     log.submit(vec![unique(after(JobRef::Id(JobId(1)))), twin]);
     assert_eq!(log.status(2), Status::Canceled);
+}
+
+fn register(log: &mut Log, name: &str) {
+    let (info, queues) = (Json("{}".into()), vec!["default".into()]);
+    log.run(Command::Worker(WorkerChange::Serving {
+        id: name.into(),
+        info,
+        ttl_ms: 1_000_000,
+        resources: None,
+        queues,
+    }));
+}
+
+/// Submits a job that worker `w` then fails to start.
+fn exclude_worker(log: &mut Log, spec: Spec) {
+    register(log, "w");
+    log.submit(vec![spec]);
+    log.run(Command::Claim(claim(true)));
+    let (fail_reason, report) = ("cwd_missing".into(), Box::default());
+    log.call(1, 1, LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report });
+}
+
+fn is_excluded_after_tick(log: &mut Log) -> bool {
+    log.run(Command::Tick { hold_wall: false });
+    !log.pair.model.jobs[&JobId(1)].wait.placement.excluded.is_empty()
+}
+
+/// Regression: a worker was forgotten immediately if an identical worker remained, even an excluded one. Restarting the
+/// only suitable worker therefore sent the job back to a worker on which it failed.
+#[test]
+fn restart_of_identical_worker_preserves_exclusion_for_five_minutes() {
+    let mut log = Log::new();
+    log.run(Command::Pool(PoolChange { size: Some(0), ..PoolChange::default() }));
+    register(&mut log, "other");
+    exclude_worker(&mut log, spec());
+    log.run(Command::Worker(WorkerChange::Remove { id: "other".into() }));
+    assert!(is_excluded_after_tick(&mut log));
+    log.cluster_ms += 300_000;
+    assert!(!is_excluded_after_tick(&mut log));
+}
+
+/// Regression: jobs were not rechecked for the new leader's pool, so this job waited for a pool that it does not fit.
+#[test]
+fn leader_change_to_smaller_pool_lifts_exclusion() {
+    let mut log = Log::new();
+    log.run(Command::Pool(PoolChange { size: Some(1), active: Some(true), queues: Some(vec!["default".into()]) }));
+    let resources = Free { ram_mb: Some(0), ..Free::default() };
+    log.run(Command::Worker(WorkerChange::Pool { id: "pool-2".into(), info: Json("{}".into()), resources }));
+    exclude_worker(&mut log, Spec { needs: Some(Needs { ram_mb: 100, ..Needs::default() }), ..spec() });
+    assert!(is_excluded_after_tick(&mut log));
+    log.leader_term = LeaderTerm { term: 2, node: 2, incarnation: 1 };
+    assert!(!is_excluded_after_tick(&mut log));
 }

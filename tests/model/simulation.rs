@@ -6,13 +6,11 @@ use proptest::{
     strategy::{Strategy, ValueTree},
     test_runner::{Config, RngAlgorithm, TestRng, TestRunner},
 };
-use raftq_types::feature_level::FeatureLevel;
 
 use crate::{
     agreement::Pair,
     generate::{self, EntrySeed},
     random::for_each_seed,
-    reference::NEWEST_MODELED_LEVEL,
 };
 
 /// Small enough for a regular test run.
@@ -25,7 +23,7 @@ fn apply_long_logs_matches_model() {
 }
 
 fn live(seed: u64) -> Result<(), String> {
-    let mut pair = Pair::at(level(seed));
+    let mut pair = Pair::new();
     for (number, entry) in log(seed, ENTRIES).iter().enumerate() {
         pair.step(entry).map_err(|what| format!("entry {number}: {what}"))?;
         if number % 25 == 0 {
@@ -37,11 +35,6 @@ fn live(seed: u64) -> Result<(), String> {
         }
     }
     pair.run_dry()
-}
-
-/// Returns the feature level for a seed, so that the seeds cover every level of the model.
-pub fn level(seed: u64) -> FeatureLevel {
-    FeatureLevel(u32::try_from(seed % u64::from(NEWEST_MODELED_LEVEL.0)).expect("below a level") + 1)
 }
 
 /// Generates the log for a seed.

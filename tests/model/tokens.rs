@@ -21,12 +21,9 @@ use raftq_types::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{
-    agreement::Pair, newest::RandomRun, random::for_each_seed, reference::NEWEST_MODELED_LEVEL, simulation::log,
-    store::Store,
-};
+use crate::{newest::RandomRun, simulation::log, store::Store};
 
-const SEEDS: u64 = 35;
+const SEEDS: u64 = 36;
 const ENTRIES: usize = 200;
 /// How many entries are applied with tokens before the core is reset.
 const BRANCH: usize = 12;
@@ -38,17 +35,13 @@ const OLDEST: u32 = 4;
 fn apply_with_random_tokens_preserves_invariants() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
-        let levels = OLDEST..=NEWEST_MODELED_LEVEL.0;
-        let level = FeatureLevel(OLDEST + (seed % levels.count() as u64) as u32);
-        let mut random = StdRng::seed_from_u64(seed);
-        let mut pair = Pair::at(level);
-        let mut branch = Branch::of(&pair.core, &pair.store, &mut random);
-        for (number, step) in log(seed, ENTRIES).iter().enumerate() {
-            if number % BRANCH == 0 {
-                branch = Branch::of(&pair.core, &pair.store, &mut random);
+        let level = FeatureLevel(OLDEST + seed as u32 % (FeatureLevel::NEWEST.0 - OLDEST + 1));
+        let (mut run, mut random) = (RandomRun::at(level), StdRng::seed_from_u64(seed));
+        for steps in log(seed, ENTRIES).chunks(BRANCH) {
+            let mut branch = Branch::of(&run.replica.state, &run.replica.store, &mut random);
+            for happened in steps.iter().flat_map(|step| run.step(step)) {
+                branch.apply(happened.entry, &mut random, &mut seen);
             }
-            let entry = pair.step(step).unwrap_or_else(|what| panic!("seed {seed}, entry {number}: {what}")).entry;
-            branch.apply(entry, &mut random, &mut seen);
         }
     }
     for outcome in ["ok", "not_found", "forbidden"] {
@@ -57,22 +50,6 @@ fn apply_with_random_tokens_preserves_invariants() {
             assert!(times > 0, "{verb} was never answered {outcome}: {seen:?}");
         }
     }
-}
-
-#[test]
-fn apply_at_newest_level_with_random_tokens_preserves_invariants() {
-    let mut seen = BTreeMap::new();
-    for_each_seed(5, |seed| {
-        let mut random = StdRng::seed_from_u64(seed);
-        let mut run = RandomRun::at(FeatureLevel::NEWEST, seed);
-        for steps in log(seed, ENTRIES).chunks(BRANCH) {
-            let mut branch = Branch::of(&run.replica.state, &run.replica.store, &mut random);
-            for happened in steps.iter().flat_map(|step| run.step(step)) {
-                branch.apply(happened.entry, &mut random, &mut seen);
-            }
-        }
-    });
-    assert!(seen.contains_key(&("claim", "ok")) && seen.contains_key(&("claim", "forbidden")), "{seen:?}");
 }
 
 /// The core with tokens, starting at some entry.

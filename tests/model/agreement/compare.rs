@@ -6,12 +6,12 @@ use raftq_core::State;
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     ids::JobId,
-    job::{self, NotBefore},
+    job::{self, Status},
     refusal::Refusal,
 };
 
 use crate::{
-    reference::{Hold, Job, Lease, Model, Op, OpStatus},
+    reference::{Job, Lease, Model, Op, OpStatus},
     store::{Place, Store},
 };
 
@@ -82,9 +82,16 @@ fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
     for (number, (mine, theirs)) in mine.ops.iter().zip(&theirs.ops).enumerate() {
         same_op(mine, theirs).map_err(|what| format!("op {number}: {what}"))?;
     }
-    if !mine.status().is_final() && !mine.hold.allows(&theirs.wait) {
-        return Err(format!("hold: the model allows {:?}, the core has {:?}", mine.hold, theirs.wait));
-    }
+    same("start time", &mine.wait.start, &theirs.wait.not_before)?;
+    same("suspension", &mine.wait.suspension, &theirs.wait.suspension)?;
+    same("blocked", &(mine.status() == Status::Blocked), &theirs.wait.blocked)?;
+    same("placement", &mine.wait.placement, theirs.wait.placement())?;
+    same("successor", &mine.replaced_by, &theirs.extras().replaced_by)?;
+    same(
+        "raised needs",
+        &(mine.raised.ram_mb, mine.raised.time_s),
+        &(theirs.shape.ram_floor_mb, theirs.shape.time_floor_s),
+    )?;
     same("version", &mine.version, &theirs.version)?;
     same("received_at", &mine.received_at, &theirs.received_at)?;
     same("changed_at", &mine.changed_at, &theirs.changed_at)?;
@@ -136,6 +143,7 @@ fn lease_of(lease: &job::Lease) -> Lease {
         worker: lease.holder.worker.clone(),
         host: lease.holder.host.clone(),
         pid: lease.holder.pid,
+        prefetched: lease.holder.prefetched,
         leader_term: lease.holder.leader_term,
         length_ms: lease.length_ms,
         deadline: lease.deadline,
@@ -144,16 +152,13 @@ fn lease_of(lease: &job::Lease) -> Lease {
     }
 }
 
-/// Replaces the model's ranges with the core's values after the comparison.
-pub fn adopt(model: &mut Model, core: &State, store: &Store) {
-    for (place, job) in store.jobs() {
-        if let (Place::Live, Some(NotBefore::Cluster(until))) = (place, job.wait.not_before)
-            && let Some(mine) = model.jobs.get_mut(&job.id)
-        {
-            mine.hold = crate::reference::Lasting::exactly(Hold::Delayed(until));
+/// Replaces the model's ranges with the core's values, if they are in range.
+pub fn adopt_jitter(model: &mut Model, core: &State) {
+    for job in model.jobs.values_mut() {
+        if let Some(theirs) = core.job(job.id) {
+            job.wait.adopt_jitter(&theirs.wait);
         }
     }
-    model.failures.notices = core.notices().clone();
 }
 
 pub fn same<T: PartialEq + std::fmt::Debug>(what: &str, mine: &T, theirs: &T) -> Result<(), String> {

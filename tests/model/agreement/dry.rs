@@ -3,10 +3,11 @@
 use raftq_types::{
     command::{
         CancelHow, Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem,
-        PolicyChange, QueueEntry,
+        LimitChange, PolicyChange, QueueEntry,
     },
     ids::{ClusterMs, JobId, WallMs},
     job::Status,
+    resources::{Supplies, Supply},
 };
 
 use super::Pair;
@@ -19,11 +20,12 @@ const ROUNDS_OF_DELAYS: usize = 20;
 impl Pair {
     /// Removes every pause and limit, and works until no live job is left.
     pub fn run_dry(&mut self) -> Result<(), String> {
-        self.apply(&self.entry(self.opening()))?;
         for round in 0..ROUNDS_MAX {
             if self.model.live().next().is_none() {
                 return Ok(());
             }
+            // A deferred or retried job can recreate a limit group.
+            self.apply(&self.entry(self.opening()))?;
             self.apply(&self.entry(vec![Command::Tick { hold_wall: false }]))?;
             let mut ids = self.ids(Status::Buried);
             if round >= ROUNDS_OF_DELAYS {
@@ -31,7 +33,7 @@ impl Pair {
             }
             let (hopeless, ids) = ids.into_iter().partition(|id| self.model.would_end_again(*id));
             let cancel = Command::Cancel { ids: hopeless, how: CancelHow::Waiting, reason: None };
-            self.apply(&self.entry(vec![cancel, Command::Kick { ids }, claim_all()]))?;
+            self.apply(&self.entry(vec![cancel, Command::Kick { ids }, Command::Claim(claim_everything())]))?;
             self.apply(&self.entry(vec![self.finish_all()]))?;
         }
         let left: Vec<_> = self.model.live().map(|job| (job.id, job.status())).collect();
@@ -43,7 +45,8 @@ impl Pair {
             let queue = (!queue.is_empty()).then(|| queue.clone());
             Command::Pause { queue, paused: false }
         });
-        let unlimit = self.model.limits.keys().map(|name| Command::Limit { name: name.clone(), max: None });
+        let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: Some(0) };
+        let unlimit = self.model.limits.keys().map(|name| Command::EditLimit { name: name.clone(), change });
         let kill = Command::Cancel { ids: self.ids(Status::Canceling), how: CancelHow::Kill, reason: None };
         let policy = PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() };
         unpause.chain(unlimit).chain([kill, Command::Policy(policy)]).collect()
@@ -82,7 +85,9 @@ impl Pair {
     }
 }
 
-fn claim_all() -> Command {
-    let wanted = ClaimTarget::Queues(["default", "slow", "q.$3"].map(Into::into).to_vec());
-    Command::Claim(Claim { max: 1000, start: true, ..Claim::of("last", wanted) })
+/// Returns a claim of a worker that has every resource.
+pub fn claim_everything() -> Claim {
+    let queues = ClaimTarget::Queues(["default", "slow", "q.$3"].map(Into::into).to_vec());
+    let named_resources = Supplies(["gpu", "io", "avx512"].map(|name| (name.into(), Supply::Label)).into());
+    Claim { max: 1_000, start: true, named_resources, ..Claim::of("last", queues) }
 }

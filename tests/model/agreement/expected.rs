@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_core::rows::{Counters, Row, RowKey, WorkerDetails, WorkerRecord};
+use raftq_core::rows::{Counters, LimitGroup, Row, RowKey, Turn, WorkerDetails, WorkerRecord, search::SearchTerm};
 use raftq_types::{
     applied::EntryPosition,
     command::WorkerCapabilities,
@@ -12,7 +12,7 @@ use raftq_types::{
 };
 
 use super::{rows::Mine, views::as_kept};
-use crate::reference::{Job, Model};
+use crate::reference::{self, Job, Model};
 
 const RING_OF_ATTEMPTS: usize = 10;
 const RING_OF_REASONS: usize = 100;
@@ -26,12 +26,14 @@ pub fn expected(model: &Model) -> Expected<'_> {
     let mut rows = Expected::new();
     model.jobs.values().for_each(|job| expect_job(&mut rows, job));
     expect_ends(&mut rows, model);
-    expect_members(&mut rows, model);
+    expect_groups(&mut rows, model);
+    expect_search_index(&mut rows, model);
+    expect_workers(&mut rows, model);
     expect_names(&mut rows, model);
     expect_settings(&mut rows, model);
     expect_schedules(&mut rows, model);
     rows.insert(RowKey::Counters, Mine::Exactly(Row::Counters(Box::new(counters(model)))));
-    rows.insert(RowKey::LookAgain, Mine::Perhaps);
+    rows.extend([RowKey::LookAgain, RowKey::Upgrade].map(|key| (key, Mine::Perhaps)));
     if let Some(command) = &model.failures.command {
         rows.insert(RowKey::FailureCommand, Mine::Exactly(Row::FailureCommand((&**command).into())));
     }
@@ -68,7 +70,7 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
         rows.insert(RowKey::Granted(id.0 / SPAN), Mine::Perhaps);
     }
     rows.insert(RowKey::Spec(id), Mine::Spec(&job.spec));
-    rows.extend(job.spec.groups.iter().map(|group| (RowKey::Group(group.clone(), id), Mine::Exactly(Row::Mark))));
+    rows.extend(job.spec.groups.iter().map(|group| (RowKey::Group(group.clone(), id), Mine::There)));
     rows.extend(job.log_kept().map(|(serial, line)| (RowKey::Log(id, serial), Mine::Log(line))));
     for (at, reason) in newest(&job.reasons, RING_OF_REASONS) {
         rows.insert(RowKey::Reason(id, (at % RING_OF_REASONS) as u32), Mine::Reason(reason));
@@ -134,7 +136,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
         *ended.entry(by_end).or_default() |= bit;
         if let Some(unique) = &job.spec.unique {
             rows.insert(RowKey::Unique(unique.clone(), job.id), Mine::Exactly(Row::Mark));
-            if job.status() == Status::Success && model.level.rules().submit_once {
+            if job.status() == Status::Success {
                 rows.insert(RowKey::Succeeded(unique.clone(), job.id), Mine::Exactly(Row::Mark));
             }
         }
@@ -147,15 +149,37 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(ended.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
 }
 
-/// Expects the live jobs of each group, with 64 IDs per row.
-fn expect_members(rows: &mut Expected<'_>, model: &Model) {
+/// Expects the live jobs of each group, with 64 IDs per row, and the totals of its finished jobs.
+fn expect_groups(rows: &mut Expected<'_>, model: &Model) {
+    for (group, batch) in &model.batches {
+        let mut by_queue: BTreeMap<Arc<str>, BTreeMap<Status, u64>> = BTreeMap::new();
+        for (id, status) in &batch.finished {
+            *by_queue.entry(model.jobs[id].spec.queue.clone()).or_default().entry(*status).or_default() += 1;
+        }
+        let by_queue = by_queue.into_iter().map(|(queue, counts)| (queue, as_ends(&counts))).collect();
+        rows.insert(RowKey::GroupTotals(group.clone()), Mine::GroupTotals(by_queue));
+    }
     let mut members: BTreeMap<RowKey, u64> = BTreeMap::new();
-    for job in model.live().filter(|_| model.level.rules().group_dependencies) {
+    for job in model.live() {
         for group in &job.spec.groups {
             *members.entry(RowKey::Members(group.clone(), job.id.0 / SPAN)).or_default() |= 1 << (job.id.0 % SPAN);
         }
     }
     rows.extend(members.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
+}
+
+/// Expects every job under its name, and the finished jobs also under their queue and status.
+fn expect_search_index(rows: &mut Expected<'_>, model: &Model) {
+    let mut index: BTreeMap<RowKey, u64> = BTreeMap::new();
+    for job in model.jobs.values() {
+        let status = if job.archived { SearchTerm::Archived } else { SearchTerm::Finished };
+        let finished = [SearchTerm::Queue(job.spec.queue.clone()), status(job.status())];
+        let name = job.spec.name.as_deref().map(|name| SearchTerm::Name(name.into()));
+        for term in finished.into_iter().filter(|_| job.status().is_final()).chain(name) {
+            *index.entry(RowKey::Search(term, job.id.0 / SPAN)).or_default() |= 1 << (job.id.0 % SPAN);
+        }
+    }
+    rows.extend(index.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
 }
 
 fn minute(at: WallMs) -> u64 {
@@ -178,26 +202,46 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
     rows.insert(RowKey::Drain, Mine::Unless(Row::Drain(Box::new(model.drain.clone()))));
     let pause = |end: Option<_>| Mine::Exactly(end.map_or(Row::Mark, Row::PausedUntil));
     rows.extend(model.paused.iter().map(|(queue, end)| (RowKey::Paused(queue.clone()), pause(*end))));
-    let limit = |(name, max): (&Arc<str>, &u32)| {
-        let row = if model.brought_limits.contains(name) { Row::LimitOfJobs } else { Row::Limit };
-        (RowKey::Limit(name.clone()), Mine::Exactly(row(*max)))
-    };
-    rows.extend(model.limits.iter().map(limit));
-    for (id, known) in &model.workers {
-        let expires = known.expires.unwrap_or(raftq_types::ids::ClusterMs::NEVER);
-        let more = WorkerDetails { queues: known.queues.clone(), trouble: known.trouble.clone().map(Box::new) };
-        let (info, seen_at, resources) = (known.info.clone(), known.seen_at, known.has);
-        let capabilities = WorkerCapabilities::default();
-        let worker =
-            Box::new(WorkerRecord { info, expires, seen_at, resources, more: WorkerDetails::default(), capabilities });
-        let row = match more == WorkerDetails::default() {
-            true => Row::Worker(worker),
-            false => Row::WorkerAndMore(worker, None, more),
-        };
-        rows.insert(RowKey::Worker(id.clone()), Mine::Exactly(row));
+    rows.extend(
+        model.limits.iter().map(|(name, group)| (RowKey::Limit(name.clone()), Mine::Exactly(limit_row(group)))),
+    );
+    rows.extend(model.fair_queues.iter().map(|queue| (RowKey::Fair(queue.clone()), Mine::Exactly(Row::Mark))));
+    for ((queue, tenant), &(job, lease)) in &model.turns {
+        rows.insert(RowKey::Turn(queue.clone(), tenant.clone()), Mine::Exactly(Row::Turn(Turn { job, lease })));
     }
-    for group in model.resource_groups() {
-        rows.insert(RowKey::Learned(group.clone()), Mine::There);
+    rows.extend(model.resource_groups().map(|group| (RowKey::Learned(group.clone()), Mine::There)));
+}
+
+fn limit_row(group: &reference::LimitGroup) -> Row {
+    let reference::LimitGroup { max, rate, window, delayed_until, is_implicit } = group.clone();
+    match (max, rate, delayed_until) {
+        (Some(max), None, None) if is_implicit => Row::LimitOfJobs(max),
+        (Some(max), None, None) => Row::Limit(max),
+        _ => Row::LimitGroup(Box::new(LimitGroup { max, rate, window, delayed_until, is_implicit })),
+    }
+}
+
+fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
+    rows.extend(model.paused_workers.iter().map(|name| (RowKey::PausedWorker(name.clone()), Mine::Exactly(Row::Mark))));
+    for (name, worker) in model.workers.clone() {
+        let reference::Worker { expires, resources, capabilities, info, seen_at, queues, failure_streak } = worker;
+        let record = Box::new(WorkerRecord {
+            info,
+            expires: expires.unwrap_or(raftq_types::ids::ClusterMs::NEVER),
+            seen_at,
+            resources,
+            more: WorkerDetails::default(),
+            capabilities: WorkerCapabilities::default(),
+        });
+        let details = WorkerDetails { queues, trouble: failure_streak.map(Box::new) };
+        let row = if capabilities != WorkerCapabilities::default() {
+            Row::CapableWorker(record, None, details, Box::new(capabilities))
+        } else if details != WorkerDetails::default() {
+            Row::WorkerAndMore(record, None, details)
+        } else {
+            Row::Worker(record)
+        };
+        rows.insert(RowKey::Worker(name), Mine::Exactly(row));
     }
 }
 

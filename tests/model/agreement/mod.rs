@@ -8,5 +8,6 @@ mod pair;
 mod rows;
 mod views;
 
+pub use dry::claim_everything;
 pub use pair::{Happened, Pair, short};
 pub use views::{is_lack_of_worker, same_memory};

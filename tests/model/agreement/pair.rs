@@ -11,7 +11,7 @@ use raftq_types::{
 };
 
 use super::{
-    compare::{adopt, plain, same_jobs},
+    compare::{adopt_jitter, plain, same_jobs},
     effects::same_effects,
     rows::same_rows,
     views::{same_histories, same_memory, same_views},
@@ -25,7 +25,6 @@ use crate::{
 };
 
 pub struct Pair {
-    level: FeatureLevel,
     pub model: Model,
     pub core: State,
     pub store: Store,
@@ -44,13 +43,11 @@ pub struct Happened {
 }
 
 impl Pair {
-    /// Creates the core and the model at this feature level.
-    pub fn at(level: FeatureLevel) -> Self {
+    pub fn new() -> Self {
         let mut core = State::default();
-        core.set_level(level);
+        core.set_level(FeatureLevel::NEWEST);
         Self {
-            level,
-            model: Model::at(level),
+            model: Model::default(),
             core,
             store: Store::default(),
             hand: Hand::new(),
@@ -71,7 +68,7 @@ impl Pair {
         let (clocks, leader_term) = (self.model.now, self.model.leader_term);
         let entry = QueueEntry { clocks, leader_term, requests };
         self.compare(&entry, &mine)?;
-        Ok(Happened { level: self.level, restoration, entry })
+        Ok(Happened { level: FeatureLevel::NEWEST, restoration, entry })
     }
 
     /// Returns the requests that the seed produces in the model's current state, and the model's responses.
@@ -116,7 +113,7 @@ impl Pair {
 
     fn load(&mut self) {
         self.core = State::load(&self.store);
-        self.core.set_level(self.level);
+        self.core.set_level(FeatureLevel::NEWEST);
     }
 
     /// Reloads the core from the stored rows.
@@ -177,11 +174,13 @@ impl Pair {
     }
 
     fn agree(&mut self) -> Result<(), String> {
+        adopt_jitter(&mut self.model, &self.core);
         same_jobs(&self.model, &self.store)?;
         same_views(&self.model, &self.core)?;
         same_rows(&self.model, &self.store)?;
         self.check_invariants()?;
-        adopt(&mut self.model, &self.core, &self.store);
+        // The core chooses the numbers of the notices.
+        self.model.failures.notices = self.core.notices().clone();
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Compares the stored rows with the rows that the model expects, and rejects both missing and extra rows.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_core::rows::{KeyNameRecord, Row, RowKey, StoredResponse};
 use raftq_types::{
@@ -8,6 +8,7 @@ use raftq_types::{
     ids::ClusterMs,
     job::{Attempt, LogLine, OpResult, Reason, Spec},
     settings::{ClusterPolicy, Pool},
+    totals::Ends,
 };
 
 use super::{
@@ -39,6 +40,7 @@ pub enum Mine<'a> {
     Log(&'a LogLine),
     Reason(&'a Reason),
     Name(&'a Name),
+    GroupTotals(BTreeMap<Arc<str>, Ends>),
     Answer(u64, u128, &'a CommandResponse),
 }
 
@@ -96,6 +98,7 @@ impl Mine<'_> {
             (Mine::Attempt(mine), Row::Attempt(theirs)) => same("it", *mine, theirs),
             (Mine::Log(mine), Row::Log(theirs)) => same("it", *mine, theirs),
             (Mine::Reason(mine), Row::Reason(theirs)) => same("it", *mine, theirs),
+            (Mine::GroupTotals(mine), Row::GroupTotals(theirs)) => same("it", mine, &theirs.by_queue),
             (Mine::Result(mine), Row::Result(theirs)) => same_result(mine, theirs),
             (Mine::Name(mine), Row::KeyName(KeyNameRecord { highest, used })) => {
                 same("it", &(mine.highest, mine.used), &(*highest, *used))

@@ -46,6 +46,11 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     for job in model.live() {
         let mut reasons = core.wait_reasons(job.id);
         reasons.retain(|reason| !is_lack_of_worker(reason));
+        same(
+            &format!("needs of job {}", job.id),
+            &Some(model.needs(job)),
+            &core.job(job.id).map(|job| core.needs(job)),
+        )?;
         same(&format!("what holds job {}", job.id), &model.held_by(job), &reasons)?;
     }
     let (ended, pool) = (model.jobs.len() - live.len(), model.live().filter(|job| in_pool(job)).count());
@@ -67,8 +72,7 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     same_schedules(model, core)
 }
 
-/// These reasons follow the newest placement rules at every level, because no command depends on them. `outcomes`
-/// checks them instead of the model.
+/// No command depends on these reasons, so `outcomes` checks them instead of the model.
 pub fn is_lack_of_worker(reason: &WaitReason) -> bool {
     matches!(
         reason,
@@ -131,12 +135,13 @@ fn in_pool(job: &crate::reference::Job) -> bool {
 
 /// Returns the limit and the number of leases of each group that exists or is in use.
 fn limits(model: &Model) -> BTreeMap<Arc<str>, (Option<u32>, u32)> {
-    let mut limits: BTreeMap<_, _> = model.limits.iter().map(|(name, max)| (name.clone(), (Some(*max), 0))).collect();
+    let mut limits: BTreeMap<_, _> = model.limits.iter().map(|(name, group)| (name.clone(), (group.max, 0))).collect();
     for job in model.live().filter(|job| job.held().is_some()) {
         for (name, _) in &job.spec.limits {
             limits.entry(name.clone()).or_insert((None, 0)).1 += 1;
         }
     }
+    limits.retain(|_, of| *of != (None, 0));
     limits
 }
 

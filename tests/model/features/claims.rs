@@ -16,8 +16,7 @@ use super::rates::is_announced;
 use crate::{
     log::{claim, spec, success},
     random::{for_each_seed, pick},
-    reference::NEWEST_MODELED_LEVEL,
-    replica::Replica,
+    replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
 };
 
 const STEPS: usize = 400;
@@ -51,8 +50,12 @@ struct Run {
 fn claim_in_random_state_matches_scan_by_priority_and_id() {
     for_each_seed(12, |seed| {
         let groups = LIMIT_GROUPS.map(|name| (name.into(), LimitGroup::default())).into();
-        let mut run =
-            Run { replica: Replica::at(NEWEST_MODELED_LEVEL), random: StdRng::seed_from_u64(seed), groups, granted: 0 };
+        let mut run = Run {
+            replica: Replica::at(PREVIOUS_SCHEDULER_LEVEL),
+            random: StdRng::seed_from_u64(seed),
+            groups,
+            granted: 0,
+        };
         run.replica.checks_every_entry = false;
         let upgrade_step = if seed.is_multiple_of(2) { 0 } else { STEPS / 4 };
         for step in 0..STEPS {

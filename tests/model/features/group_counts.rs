@@ -17,8 +17,7 @@ use crate::{
     generate::StateView,
     log::{after, spec, success},
     random::{for_each_seed, pick},
-    reference::NEWEST_MODELED_LEVEL,
-    replica::Replica,
+    replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
 };
 
 const STEPS: usize = 300;
@@ -29,7 +28,7 @@ const QUEUES: [&str; 2] = ["default", "other"];
 fn count_group_after_random_commands_matches_scan() {
     for_each_seed(12, |seed| {
         let random = &mut StdRng::seed_from_u64(seed);
-        let mut replica = Replica::at(NEWEST_MODELED_LEVEL);
+        let mut replica = Replica::at(PREVIOUS_SCHEDULER_LEVEL);
         replica.checks_every_entry = false;
         for _ in 0..if seed.is_multiple_of(2) { 0 } else { STEPS / 2 } {
             step(&mut replica, random);
@@ -50,7 +49,7 @@ fn count_group_after_random_commands_matches_scan() {
 #[test]
 fn upgrade_with_more_finished_jobs_than_one_tick_counts_each_job_once() {
     const JOBS: u64 = 5_000;
-    let mut replica = Replica::at(NEWEST_MODELED_LEVEL);
+    let mut replica = Replica::at(PREVIOUS_SCHEDULER_LEVEL);
     replica.checks_every_entry = false;
     let ids: Vec<JobId> = replica.submit_all(vec![in_group("a"); JOBS as usize]).iter().map(|job| job.id).collect();
     replica.accept(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });

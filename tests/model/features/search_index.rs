@@ -13,8 +13,11 @@ use raftq_types::{
 };
 
 use crate::{
-    generate::StateView, log::spec, newest::RandomRun, random::for_each_seed, reference::NEWEST_MODELED_LEVEL,
-    replica::Replica,
+    generate::StateView,
+    log::spec,
+    newest::RandomRun,
+    random::for_each_seed,
+    replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
 };
 
 #[test]
@@ -62,7 +65,7 @@ fn finish_of_consecutive_jobs_writes_two_rows_per_span() {
 #[test]
 fn upgrade_with_concurrent_changes_indexes_every_job() {
     const JOBS: u64 = 4 * RETENTION_CHUNK as u64;
-    let mut replica = Replica::at(NEWEST_MODELED_LEVEL);
+    let mut replica = Replica::at(PREVIOUS_SCHEDULER_LEVEL);
     replica.checks_every_entry = false;
     replica.submit_all((0..JOBS).map(|number| named(&format!("name{}", number % 5))));
     replica.accept(cancel((1..=JOBS).filter(|id| !id.is_multiple_of(10)).map(JobId).collect()));
@@ -88,7 +91,7 @@ fn upgrade_with_concurrent_changes_indexes_every_job() {
 
 #[test]
 fn upgrade_with_only_live_jobs_indexes_their_names() {
-    let mut replica = Replica::at(NEWEST_MODELED_LEVEL);
+    let mut replica = Replica::at(PREVIOUS_SCHEDULER_LEVEL);
     replica.submit(named("old"));
     replica.state.set_level(FeatureLevel::NEWEST);
     replica.submit(named("new"));

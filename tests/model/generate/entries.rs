@@ -4,7 +4,7 @@ use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{
     steps::{Step, step},
-    storms::{squeeze, storm},
+    storms::{squeeze, squeeze_limit, storm},
 };
 
 /// The parameters of one generated entry.
@@ -16,6 +16,8 @@ pub struct EntrySeed {
     /// A restore before the entry. The value specifies whether the restore pauses all queues.
     pub restore: Option<bool>,
     pub requests: Vec<(KeySeed, Step)>,
+    /// Seeds the choices of [`super::features`]. With `None`, the requests use none of those features.
+    pub features: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,13 +61,13 @@ pub enum KeySeed {
 
 /// Generates a complete log.
 pub fn log(entries: impl Into<proptest::collection::SizeRange>) -> impl Strategy<Value = Vec<EntrySeed>> {
-    let entries_of = prop_oneof![150 => entry().prop_map(|entry| vec![entry]), 1 => minute()];
+    let entries_of = prop_oneof![90 => entry().prop_map(|entry| vec![entry]), 1 => minute()];
     vec(entries_of, entries).prop_map(|entries| entries.concat())
 }
 
 /// Generates two entries that are more than a minute apart.
 fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
-    (squeeze(), 60_000..150_000u64)
+    (prop_oneof![squeeze(), squeeze_limit()], 60_000..150_000u64)
         .prop_map(|([first, second], passed_ms)| {
             let entry = |(cluster_ms, requests)| EntrySeed {
                 cluster_ms,
@@ -73,6 +75,7 @@ fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
                 leader_term: OfficeSeed::Same,
                 restore: None,
                 requests,
+                features: None,
             };
             [(0, first), (passed_ms, second)].map(entry).to_vec()
         })
@@ -81,15 +84,17 @@ fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
 
 fn entry() -> BoxedStrategy<EntrySeed> {
     let restore = option::weighted(0.005, prop::bool::weighted(0.15));
-    let requests = prop_oneof![120 => vec((key(), step()), 0..5), 1 => storm()];
+    let features = |probability| option::weighted(probability, any::<u64>());
+    let requests = prop_oneof![90 => (vec((key(), step()), 0..5), features(0.7)), 1 => (storm(), features(0.4))];
     let entry = (cluster_ms(), wall_ms(), leader_term(), restore, requests);
     entry
-        .prop_map(|(cluster_ms, wall_ms, leader_term, restore, requests)| EntrySeed {
+        .prop_map(|(cluster_ms, wall_ms, leader_term, restore, (requests, features))| EntrySeed {
             cluster_ms,
             wall_ms,
             leader_term,
             restore,
             requests,
+            features,
         })
         .boxed()
 }

@@ -1,10 +1,10 @@
-//! Adds the features that the reference model does not cover to generated commands.
+//! Adds the scheduling features of level 11 to generated commands: tenants, rates, named resources and more.
 
 use std::sync::Arc;
 
 use raftq_types::{
     command::{
-        AttemptFacts, Claim, Command, LeaseAction, LeaseActionModifier, LimitChange, ScheduleChange,
+        AttemptFacts, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, LimitChange, ScheduleChange,
         WorkerCapabilities, WorkerChange, WorkerRegistration, pool_name,
     },
     job::{FinalStatuses, JobRef, OnConflict, Spec},
@@ -45,7 +45,7 @@ pub fn extend(command: &mut Command, random: &mut StdRng) {
     }
 }
 
-/// Returns one of the commands that the model does not have.
+/// Returns a command that changes fairness, a limit group or a worker.
 pub fn command(random: &mut StdRng) -> Command {
     let worker: Arc<str> = format!("worker{}", random.random_range(0..4)).into();
     match random.random_range(0..5) {
@@ -99,6 +99,12 @@ fn extend_claim(claim: &mut Claim, random: &mut StdRng) {
     }
     claim.named_resources = supplies(random);
     claim.largest_first = random.random_bool(0.2);
+    if let ClaimTarget::Queues(queues) = &claim.wanted
+        && claim.start
+        && random.random_bool(0.2)
+    {
+        claim.wanted = ClaimTarget::Ahead { queues: queues.clone(), slots: claim.max / 2 };
+    }
 }
 
 fn extend_action(action: &mut LeaseAction, random: &mut StdRng) {

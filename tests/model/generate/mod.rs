@@ -4,7 +4,7 @@
 //! requests for the current state, so a sequence remains meaningful after shrinking.
 
 mod entries;
-pub mod features;
+mod features;
 mod hand;
 mod leases;
 mod picks;

@@ -110,6 +110,8 @@ pub enum Step {
         change: WorkerSeed,
     },
     Environment(usize),
+    /// A command that [`super::features`] draws from this seed.
+    Feature(u64),
     /// Resets a resource group's learned values.
     Forget(usize),
     ForgetQueue(usize),
@@ -172,6 +174,7 @@ fn ordinary() -> BoxedStrategy<Step> {
         1 => (option::of(prop_oneof![Just(0u64), 1..100_000u64]), 0..4u32, any::<bool>())
             .prop_map(|(age_ms, limit, follow)| Step::Autoarchive { age_ms, limit, follow }),
         10 => setting(),
+10 => any::<u64>().prop_map(Step::Feature),
         5 => (0..4usize, worker()).prop_map(|(id, change)| Step::Worker { id, change }),
         10 => (0..3usize, schedule()).prop_map(|(name, change)| Step::Schedule { name, change }),
     ]

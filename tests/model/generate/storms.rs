@@ -9,7 +9,7 @@ use super::{
         ActionSeed, ClaimSeed, FreeSeed, ItemSeed, RefusedChildren, ReportSeed, ResultSeed, Whose, claim, item, outputs,
     },
     picks::Pick,
-    settings::{Amounts, worker},
+    settings::{Amounts, WorkerSeed, worker},
     specs::{OpSeed, SpecSeed, dependency, spec},
     steps::Step,
 };
@@ -17,7 +17,7 @@ use super::{
 type Requests = Vec<(KeySeed, Step)>;
 
 pub fn storm() -> BoxedStrategy<Requests> {
-    prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list()].boxed()
+    prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list(), 4 => relocation()].boxed()
 }
 
 /// Submits a list several times. Between submissions, some jobs fail or succeed, and lines change their keys or
@@ -60,6 +60,26 @@ fn restart() -> BoxedStrategy<Requests> {
     restart.boxed()
 }
 
+/// Offers a command to identical workers, some of which fail to start it or leave.
+fn relocation() -> BoxedStrategy<Requests> {
+    let failure = select(vec!["cwd_missing", "not_found", "start_failed", "signal"]).prop_map(|reason| {
+        ActionSeed::Failure { reason, retryable: None, delay_ms: None, report: ReportSeed::default() }
+    });
+    let attempt = (0..3usize, prop_oneof![3 => failure, 1 => item().prop_map(|item| item.action)]);
+    let attempt = attempt.prop_map(|(worker, action)| {
+        let claim = ClaimSeed { worker, ids: Some(vec![Pick::Newest]), start: true, max: 1, ..ClaimSeed::default() };
+        vec![Step::Claim(claim), Step::Leases { items: vec![ItemSeed { whose: Whose::Latest, action }], claim: None }]
+    });
+    let leave = (0..3usize).prop_map(|id| vec![Step::Worker { id, change: WorkerSeed::Remove }]);
+    let requests = (eager(), vec(prop_oneof![3 => attempt, 1 => leave], 1..6)).prop_map(|(mut spec, events)| {
+        spec.ops[0].kind = 0;
+        let register = |id| Step::Worker { id, change: WorkerSeed::Serving { has: None, queues: vec![2] } };
+        let submit = Step::Submit { specs: vec![spec], atomic: false, once: false };
+        (0..3).map(register).chain([submit]).chain(events.concat()).map(|step| (KeySeed::None, step)).collect()
+    });
+    requests.boxed()
+}
+
 /// Generates the requests of two entries. A job that needs an entire machine waits. A minute later, a worker claims a
 /// lower-priority job and then requests more jobs.
 pub fn squeeze() -> BoxedStrategy<[Requests; 2]> {
@@ -89,6 +109,25 @@ pub fn squeeze() -> BoxedStrategy<[Requests; 2]> {
                 .map(|steps| steps.into_iter().map(|step| (KeySeed::None, step)).collect::<Requests>())
         })
         .boxed()
+}
+
+/// Like [`squeeze`], but the jobs compete for the only slot of a limit group, which the lower-priority job releases.
+pub fn squeeze_limit() -> BoxedStrategy<[Requests; 2]> {
+    let with_limit = |(key, step)| match step {
+        Step::Submit { specs, atomic, once } => {
+            let specs = specs.into_iter().map(|spec| SpecSeed { limit: Some((0, None)), needs: None, ..spec });
+            (key, Step::Submit { specs: specs.collect(), atomic, once })
+        }
+        step => (key, step),
+    };
+    let requests = squeeze().prop_map(move |[mut first, mut second]| {
+        let release = ActionSeed::Release { delay_ms: 0, says: false, priority: None };
+        let items = vec![ItemSeed { whose: Whose::Latest, action: release }];
+        first.push((KeySeed::None, Step::Limit { name: 0, max: Some(1) }));
+        second.push((KeySeed::None, Step::Leases { items, claim: None }));
+        [first, second].map(|requests| requests.into_iter().map(with_limit).collect())
+    });
+    requests.boxed()
 }
 
 /// Runs a new job, within one entry, more times than the attempt history retains.

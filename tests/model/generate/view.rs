@@ -1,13 +1,12 @@
-//! What the generator reads from a state. The state is the model's if the model covers the level, and otherwise the
-//! core's.
+//! What the generator reads from a state. The state is either the model's or, in tests without the model, the core's.
 
 use std::sync::Arc;
 
 use raftq_core::rows::{Row, RowKey};
 use raftq_types::{
-    feature_level::Rules,
+    feature_level::{FeatureLevel, Rules},
     ids::{Index, JobId, LeaseId},
-    job::{self, Spec, Status},
+    job::{self, Spec},
     limits,
     notice::PendingNotices,
     schedule::NextSlot,
@@ -50,7 +49,7 @@ pub struct JobSummary {
 
 impl StateView for Model {
     fn rules(&self) -> &'static Rules {
-        self.level.rules()
+        FeatureLevel::NEWEST.rules()
     }
 
     fn index(&self) -> Index {
@@ -82,8 +81,7 @@ impl StateView for Model {
     }
 
     fn held_ram_mb(&self, worker: &str) -> Vec<u64> {
-        let held = self.live().filter(|job| job.held().is_some_and(|(_, lease)| &*lease.worker == worker));
-        held.map(|job| self.needs(job).ram_mb).collect()
+        self.leased_by(worker).map(|job| self.needs(job).ram_mb).collect()
     }
 
     fn schedule_position(&self, name: &str) -> Option<(Index, NextSlot)> {
@@ -154,7 +152,7 @@ fn summarize(job: &reference::Job) -> JobSummary {
         id: job.id,
         version: job.version,
         is_live: !status.is_final(),
-        awaits_retry: status == Status::Buried && job.has_failed(),
+        awaits_retry: job.has_failed(),
         lease: if status.is_final() { None } else { job.held().map(|(_, lease)| lease.id) },
     }
 }

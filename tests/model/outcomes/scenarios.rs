@@ -13,7 +13,7 @@ use super::{
     task::Task,
     worker::{Machine, POOL},
 };
-use crate::reference::NEWEST_MODELED_LEVEL;
+use crate::replica::PREVIOUS_SCHEDULER_LEVEL;
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -22,7 +22,7 @@ type Scenario = fn(&mut Cluster) -> JobId;
 
 #[test]
 fn run_mistyped_commands_starves_healthy_worker_only_under_previous_rules() {
-    let mut previous = Cluster::at(NEWEST_MODELED_LEVEL);
+    let mut previous = Cluster::at(PREVIOUS_SCHEDULER_LEVEL);
     let job = mistyped_commands(&mut previous);
     assert!(previous.run_for(MINUTE_MS).is_err_and(|starvation| starvation.worker == "idle"));
     assert_eq!(previous.replica.status(job), Status::Queued);
@@ -48,7 +48,7 @@ fn exceed_memory_before_large_worker_leaves_starves_job_only_under_previous_rule
 #[test]
 fn raise_level_with_starving_job_starts_the_job() {
     for scenario in [mistyped_commands, disabled_pool, departed_large_worker] {
-        let mut cluster = Cluster::at(NEWEST_MODELED_LEVEL);
+        let mut cluster = Cluster::at(PREVIOUS_SCHEDULER_LEVEL);
         let job = scenario(&mut cluster);
         assert!(cluster.run_for(10 * MINUTE_MS).is_err());
         cluster.replica.state.set_level(FeatureLevel::NEWEST);
@@ -135,7 +135,7 @@ fn run_excluded_job_elsewhere_marks_first_worker_unhealthy() {
 }
 
 fn assert_starves_under_previous_rules(scenario: Scenario) {
-    let mut cluster = Cluster::at(NEWEST_MODELED_LEVEL);
+    let mut cluster = Cluster::at(PREVIOUS_SCHEDULER_LEVEL);
     let job = scenario(&mut cluster);
     assert_eq!(cluster.run_for(10 * MINUTE_MS), Err(Starvation { job, worker: "idle" }));
 }

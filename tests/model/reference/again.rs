@@ -6,79 +6,98 @@ use raftq_types::{
     applied::CommandResponse,
     command::{BatchItem, CancelHow, JobEdit},
     ids::JobId,
-    job::{JobRef, Spec},
+    job::{JobRef, OnConflict, Spec, Suspension},
     refusal::Refusal,
 };
 
 use super::{
     Model,
     dependencies::{Latch, says},
-    hold::Hold,
-    job::{Job, OpStatus},
+    job::Job,
     plan::Plan,
+    submit::is_aborted,
 };
 
 type Plans = [Result<Plan, Refusal>];
 
-const GIVEN_AGAIN: &str = "its list was given again, and job";
-
-impl Job {
-    /// A job that was replaced can't be kicked.
-    pub fn was_replaced(&self) -> bool {
-        self.reasons.last().is_some_and(|reason| reason.text.starts_with(GIVEN_AGAIN))
-    }
-}
-
 impl Model {
     pub(super) fn submit_again(&mut self, jobs: &[BatchItem], atomic: bool, earlier: JobId) -> CommandResponse {
-        let submit = |model: &mut Model| {
-            let replaced = List { model, jobs, plans: &model.plan(jobs, true, &[]), earlier }.replaced();
-            let plans = model.plan(jobs, true, &replaced);
-            let list = List { model, jobs, plans: &plans, earlier };
-            let ids = model.future_ids(&plans);
-            let holder = |(at, spec): (usize, &Arc<Spec>)| {
-                Some((model.holder_of(spec.unique.as_ref())?, spec.clone(), ids[at]?))
-            };
-            for (id, spec, new) in list.lines().filter_map(holder).collect::<Vec<_>>() {
-                let reason = format!("{GIVEN_AGAIN} {new} takes its place");
-                match replaced.contains(&id) {
-                    true => drop(model.cancel(id, CancelHow::Waiting, Some(&reason))),
-                    false => model.take_settings(id, &spec),
+        const POLICY: OnConflict = OnConflict::SkipSucceeded;
+        self.if_open(jobs, |model| {
+            let lines = model.plan(jobs, POLICY, &[]);
+            let outdated = List { model, jobs, plans: &lines, earlier, replaceable: &|_| true }.replaced();
+            let plans = model.plan(jobs, POLICY, &outdated);
+            let mut updated = Vec::new();
+            for (at, new) in model.future_ids(&plans).into_iter().enumerate().filter(|_| !is_aborted(&plans, atomic)) {
+                match &plans[at] {
+                    Ok(Plan::Existing(spec, id)) if !updated.contains(id) => {
+                        updated.push(*id);
+                        model.take_settings(*id, spec);
+                    }
+                    _ => model.replace_if_outdated(&lines[at], new, &outdated),
                 }
-                model.bury_stirred();
             }
-            let verdicts = model.submit_each(plans, true);
-            let plans = model.plan(jobs, true, &[]);
-            if plans.iter().all(|plan| matches!(plan, Ok(Plan::Existing(..) | Plan::Done(..)))) {
-                let again = List { model, jobs, plans: &plans, earlier }.replaced();
-                assert_eq!(again, [], "a list that has all its jobs replaces none of them if it is given once more");
+            let verdicts = model.submit_unless_aborted(plans, atomic, POLICY);
+            let has_options = jobs.iter().flatten().any(|spec| spec.on_conflict.is_some() || spec.unique_until_start);
+            let plans = model.plan(jobs, POLICY, &[]);
+            if !has_options && plans.iter().all(|plan| matches!(plan, Ok(Plan::Existing(..) | Plan::Done(..)))) {
+                let again = List { model, jobs, plans: &plans, earlier, replaceable: &|_| true }.replaced();
+                assert_eq!(again, [], "a list that has all its jobs replaces none of them if it is resubmitted");
             }
-            model.replaced += replaced.len() as u32;
             verdicts
-        };
-        self.if_open(jobs, |model| model.all_or_each(atomic, submit))
+        })
     }
 
-    /// Applies the line's settings to the job. The dependencies, start time, submitter and reasons stay unchanged.
+    /// Plans a submission. A failed job cannot take new dependencies, so `retry_failed` replaces such a job.
+    pub(super) fn plan_retries(
+        &mut self,
+        jobs: &[BatchItem],
+        atomic: bool,
+        default: OnConflict,
+    ) -> Vec<Result<Plan, Refusal>> {
+        let lines = self.plan(jobs, default, &[]);
+        let is_retried = |job: &Job| {
+            let retries = |spec: &Spec| spec.on_conflict == Some(OnConflict::RetryFailed);
+            job.is_retried_by(OnConflict::RetryFailed)
+                && lines
+                    .iter()
+                    .any(|line| matches!(line, Ok(Plan::Existing(spec, id)) if *id == job.id && retries(spec)))
+        };
+        if !self.live().any(is_retried) {
+            return lines;
+        }
+        let outdated =
+            List { model: self, jobs, plans: &lines, earlier: JobId(0), replaceable: &is_retried }.replaced();
+        let plans = self.plan(jobs, default, &outdated);
+        for (line, new) in lines.iter().zip(self.future_ids(&plans)).filter(|_| !is_aborted(&plans, atomic)) {
+            self.replace_if_outdated(line, new, &outdated);
+        }
+        plans
+    }
+
+    fn replace_if_outdated(&mut self, line: &Result<Plan, Refusal>, new: Option<JobId>, outdated: &[JobId]) {
+        if let (Ok(Plan::Existing(_, id)), Some(new)) = (line, new)
+            && outdated.contains(id)
+            && self.jobs[id].replaced_by.is_none()
+        {
+            self.job_mut(*id).replaced_by = Some(new);
+            self.replaced += 1;
+            let reason = format!("its list was given again, and job {new} takes its place");
+            self.cancel(*id, CancelHow::Waiting, Some(&reason)).expect("an outdated job is waiting");
+        }
+    }
+
     fn take_settings(&mut self, id: JobId, line: &Spec) {
         let job = &self.jobs[&id];
-        let mut spec = Spec::clone(&job.spec);
-        let Spec { queue, name, priority, limits, needs, policy, meta, comment, keep_output, environment, .. } =
-            line.clone();
-        spec = Spec { queue, name, priority, limits, needs, policy, meta, comment, keep_output, environment, ..spec };
-        for ((op, new), _) in
-            spec.ops.iter_mut().zip(&line.ops).zip(&job.ops).filter(|(_, op)| op.status == OpStatus::Queued)
-        {
-            (op.kind, op.payload, op.priority) = (new.kind.clone(), new.payload.clone(), new.priority);
-        }
-        if is_left_to_the_list(job) && line.ops.len() == job.ops.len() && spec != *job.spec {
+        if let Some(spec) = job.with_settings(line).filter(|spec| is_updatable(job) && *spec != *job.spec) {
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
+            self.bury_stirred();
         }
     }
 }
 
-fn is_left_to_the_list(job: &Job) -> bool {
-    !job.status().is_final() && job.held().is_none() && job.hold.hold != Hold::Aside && !job.is_in_doubt()
+fn is_updatable(job: &Job) -> bool {
+    !job.status().is_final() && job.held().is_none() && !job.is_suspended(Suspension::OnHold) && !job.is_in_doubt()
 }
 
 struct List<'a> {
@@ -86,6 +105,7 @@ struct List<'a> {
     jobs: &'a [BatchItem],
     plans: &'a Plans,
     earlier: JobId,
+    replaceable: &'a dyn Fn(&Job) -> bool,
 }
 
 impl List<'_> {
@@ -128,7 +148,7 @@ impl List<'_> {
         let mut new: Vec<usize> =
             self.lines().map(|(at, _)| at).filter(|at| self.job(*at).is_none() && !stay.contains(at)).collect();
         let goes = |at: usize, spec: &Spec, new: &[usize]| {
-            let job = self.job(at).filter(|job| is_left_to_the_list(job) && job.current() == 0);
+            let job = self.job(at).filter(|job| is_updatable(job) && job.current() == 0 && (self.replaceable)(job));
             let is_canceled =
                 |latch: &Latch| new.iter().any(|line| self.job(*line).is_some_and(|job| job.id == latch.on));
             job.is_some_and(|job| {

@@ -15,6 +15,7 @@ use raftq_types::{
 use super::{
     Model,
     job::{Job, Op, OpStatus},
+    rejections::too_large,
 };
 
 const ATTEMPTS_KEPT: usize = 10;
@@ -99,7 +100,7 @@ impl Model {
     /// Records the attempt of a lease that is about to end.
     pub(super) fn remember(&mut self, id: JobId, op: usize, reason: Option<&str>, report: &FinishReport) {
         let wall = self.now.wall;
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         let of = &job.ops[op];
         let lease = of.lease().expect("its lease was found");
         let attempt = Attempt {
@@ -119,8 +120,8 @@ impl Model {
             stdout: report.stdout.clone(),
             stderr: report.stderr.clone(),
             shell: report.shell.clone(),
-            signal: None,
-            process_started: None,
+            signal: report.facts.signal,
+            process_started: reason.and(report.facts.process_started),
         };
         job.keep(op, attempt);
     }
@@ -135,7 +136,7 @@ impl Model {
     /// Records why an op that never ran was finished or buried.
     pub(super) fn remember_unrun(&mut self, id: JobId, op: usize, reason: &str, error: Option<&str>) {
         let ended_at = Some(self.now.wall);
-        let job = self.jobs.get_mut(&id).expect("the caller found it");
+        let job = self.job_mut(id);
         let (fail_reason, error) = (Some(reason.into()), error.map(Into::into));
         job.keep(op, Attempt { ended_at, fail_reason, error, ..Attempt::default() });
     }
@@ -144,12 +145,12 @@ impl Model {
     pub(super) fn fail_from(&mut self, id: JobId, op: usize) {
         let ops = self.jobs[&id].ops.len();
         (op + 1..ops).for_each(|later| self.remember_unrun(id, later, "preceding_op", None));
-        self.jobs.get_mut(&id).expect("the caller found it").end_unfinished(&OpStatus::Error);
+        self.job_mut(id).end_unfinished(&OpStatus::Error);
     }
 }
 
 /// Rejects a spec that is too large, alone or together with the data that the job stores.
 pub fn too_heavy(spec: &Spec, kept: usize) -> Option<Refusal> {
     let bytes = spec.bytes();
-    (bytes > SPEC_BYTES_MAX || bytes + kept > JOB_BYTES_MAX).then(|| Refusal::TooLarge { message: "".into() })
+    (bytes > SPEC_BYTES_MAX || bytes + kept > JOB_BYTES_MAX).then(too_large)
 }

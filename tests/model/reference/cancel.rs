@@ -20,7 +20,7 @@ impl Model {
                 self.add_reason(id, reason);
                 let had_failed = self.jobs[&id].has_failed();
                 self.cancel_now(id);
-                if had_failed && self.level.rules().canceled_failures_stay_counted {
+                if had_failed {
                     self.count_as_failed(id);
                 }
                 true
@@ -39,17 +39,17 @@ impl Model {
     }
 
     pub(super) fn cancel_now(&mut self, id: JobId) {
-        let job = self.jobs.get_mut(&id).expect("the caller found it");
+        let job = self.job_mut(id);
         if let Some((op, lease)) = job.held().map(|(op, lease)| (op, lease.clone())) {
             self.end_lease(id, op, &lease, LeaseEnd::Canceled);
             self.effects.leases_ended.insert((id, lease.id));
         }
-        self.jobs.get_mut(&id).expect("the caller found it").end_unfinished(&OpStatus::Canceled);
+        self.job_mut(id).end_unfinished(&OpStatus::Canceled);
         self.changed(id);
     }
 
     fn stop_running(&mut self, id: JobId, how: CancelHow, reason: Option<&str>) -> Result<bool, Refusal> {
-        let job = self.jobs.get_mut(&id).expect("the caller found it");
+        let job = self.jobs.get_mut(&id).expect("the caller found the job");
         let op = job.held().expect("a running job has a lease").0;
         let status = &mut job.ops[op].status;
         let OpStatus::Running(lease) = status else { unreachable!("it runs") };
@@ -71,7 +71,7 @@ impl Model {
 
     /// A second kill sends the stronger signal.
     fn escalate(&mut self, id: JobId, how: CancelHow) -> bool {
-        let job = self.jobs.get_mut(&id).expect("the caller found it");
+        let job = self.jobs.get_mut(&id).expect("the caller found the job");
         let op = job.held().expect("a canceling job has a lease").0;
         match &mut job.ops[op].status {
             OpStatus::Canceling(lease, signal @ CancelSignal::Term) if how == CancelHow::Kill => {

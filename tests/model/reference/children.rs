@@ -8,11 +8,11 @@ use std::{
 use raftq_types::{
     applied::Submitted,
     ids::JobId,
-    job::{ChildResult, JobRef, Spec},
+    job::{ChildResult, JobRef, OnConflict, Spec},
     refusal::Refusal,
 };
 
-use super::{Model, OpStatus, attempts::last};
+use super::{Model, OpStatus, attempts::last, rejections::invalid};
 
 /// The maximum number of reasons in a spec.
 const REASONS_MAX: usize = 100;
@@ -58,7 +58,7 @@ impl Model {
         }
         let adopted: Vec<Member> =
             jobs.iter().map(|job| job.clone().map(|spec| self.adopt(parent, op, &spec))).collect();
-        let plans = self.clone().submit_batch(&adopted, false).into_iter().enumerate();
+        let plans = self.plan(&adopted, OnConflict::Keep, &[]).into_iter().enumerate();
         let faults: Vec<(usize, Refusal)> = plans.filter_map(|(at, plan)| Some((at, plan.err()?))).collect();
         let full =
             faults.iter().map(|(_, fault)| fault).find(|fault| matches!(fault, Refusal::QueueFull { .. })).cloned();
@@ -79,37 +79,16 @@ impl Model {
         Ok(answers)
     }
 
-    /// Submits the deferred jobs of the oldest parent, if the queue is open and either has capacity for all of them or
-    /// is empty.
+    /// Submits the deferred jobs of the oldest parent, if the queue is open and has enough capacity.
     pub(super) fn submit_kept_children(&mut self) {
         let live = self.live().count() as u64;
         let Some((&(parent, op), jobs)) = self.kept_jobs.first_key_value().filter(|_| self.drained().is_none()) else {
             return;
         };
-        let max = self.settings.live_jobs_max;
-        if self.level.rules().deferred_children_submit_in_parts {
-            let jobs = jobs.clone();
-            // To avoid submitting jobs one at a time, wait until a tenth of the capacity or 256 places are free.
-            if live + (jobs.len() as u64).min(256).min((max / 10).max(1)) > max {
-                return;
-            }
-            return self.submit_part(parent, op, &jobs, max.saturating_sub(live) as usize);
-        }
-        let takes_none = max == 0 && self.level.rules().deferred_children_wait_at_zero_capacity;
-        if takes_none || live + (jobs.len() as u64).min(max) > max {
-            return;
-        }
-        let jobs: Vec<Member> =
-            self.kept_jobs.remove(&(parent, op)).expect("the key was read above").into_iter().map(Ok).collect();
-        // Deferred jobs can use the capacity that was reserved for them.
-        let others = std::mem::take(&mut self.kept_jobs);
-        let answers: Vec<ChildResult> = self.submit_batch(&jobs, false).into_iter().map(child).collect();
-        self.kept_jobs = others;
-        if let Some(job) = self.jobs.get_mut(&parent) {
-            let result = Arc::make_mut(&mut job.ops[op as usize].result);
-            if !result.jobs.is_empty() {
-                result.jobs = answers;
-            }
+        let (jobs, max) = (jobs.clone(), self.settings.live_jobs_max);
+        // To avoid submitting jobs one at a time, wait until a tenth of the capacity or 256 places are free.
+        if live + (jobs.len() as u64).min(256).min((max / 10).max(1)) <= max {
+            self.submit_part(parent, op, &jobs, max.saturating_sub(live) as usize);
         }
     }
 
@@ -122,9 +101,6 @@ impl Model {
             let may = |at: &usize| !now.contains(at) && on[*at].iter().flatten().all(|on| now.contains(on));
             let Some(at) = (0..jobs.len()).find(may) else { break };
             now.insert(at);
-        }
-        if now.is_empty() && !self.level.rules().deferred_cycles_are_rejected {
-            return;
         }
         if now.is_empty() {
             // The jobs form a dependency cycle and will be rejected.
@@ -142,7 +118,7 @@ impl Model {
             (0..jobs.len()).find(|at| !told.contains_key(at) && waits(at))
         };
         while let Some(at) = hopeless(&told) {
-            told.insert(at, child(Err(Refusal::invalid("depends", ""))));
+            told.insert(at, child(Err(invalid("depends"))));
         }
         let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !told.contains_key(at)).collect();
         let ids = told.iter().filter_map(|(at, child)| Some((*at, *child.as_ref().ok()?))).collect();
@@ -160,10 +136,8 @@ impl Model {
     }
 
     fn possible(&self, spec: &Spec) -> Member {
-        if self.level.rules().deferred_dependencies_are_protected
-            && spec.awaited().any(|on| *on == JobRef::Id(JobId(0)))
-        {
-            return Err(Refusal::invalid("depends", ""));
+        if spec.awaited().any(|on| *on == JobRef::Id(JobId(0))) {
+            return Err(invalid("depends"));
         }
         let mut spec = spec.clone();
         for op in &mut spec.ops {
@@ -177,8 +151,7 @@ impl Model {
 
     /// Returns how much of the queue's capacity is reserved for deferred jobs.
     pub(super) fn reserved(&self) -> u64 {
-        let kept = || self.kept_jobs.values().map(|jobs| jobs.len() as u64).sum();
-        if self.level.rules().deferred_children_count_as_live { kept() } else { 0 }
+        self.kept_jobs.values().map(|jobs| jobs.len() as u64).sum()
     }
 
     /// Children inherit the priority of the op that submits them, and the job's reasons, unless they set their own.
@@ -190,17 +163,14 @@ impl Model {
             let all: Vec<_> = from.spec.reasons.iter().chain(from.reasons_kept()).cloned().collect();
             spec.reasons = last(&all, REASONS_MAX).to_vec();
             // Retain the newest reasons, up to 1 KiB in total.
-            while self.level.rules().bounded_job_texts
-                && spec.reasons.iter().map(|reason| reason.text.len()).sum::<usize>() > 1024
-            {
+            while spec.reasons.iter().map(|reason| reason.text.len()).sum::<usize>() > 1024 {
                 spec.reasons.remove(0);
             }
         }
         spec.comment.get_or_insert_with(|| format!("submitted by job {parent}").into());
         spec.parent = Some(parent);
-        if self.level.rules().children_belong_to_submitter {
-            spec.submitted_by = spec.submitted_by.or(from.spec.submitted_by.clone());
-        }
+        spec.submitted_by = spec.submitted_by.or(from.spec.submitted_by.clone());
+        spec.tenant = spec.tenant.or(from.spec.tenant.clone());
         Arc::new(spec)
     }
 }

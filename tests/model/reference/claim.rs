@@ -1,114 +1,176 @@
-//! Claims. A claim takes the highest-priority eligible op, or exactly the jobs that it lists.
+//! Claims. A claim takes the first eligible jobs, or exactly the jobs that it lists.
 
 use std::sync::Arc;
 
 use raftq_types::{
     applied::ClaimGrant,
-    command::{Claim, ClaimTarget},
+    command::{Claim, ClaimTarget, Free},
     ids::{JobId, LeaseId},
     job::{Needs, Status},
     refusal::Refusal,
+    resources::{ResourceRequests, Supplies},
 };
 
 use super::{
     Model,
     dependencies::Latch,
-    hold::Hold,
-    job::{Job, Lasting, Lease, OpStatus},
+    job::{Job, Lease, OpStatus},
     limits::{allow, wrong_claim},
+    order::Rank,
+    rejections::not_claimable,
 };
+
+/// A claim in progress.
+pub struct Claimant {
+    pub claim: Claim,
+    /// The resources that remain after the grants so far.
+    pub capacity: Capacity,
+    is_prefetching: bool,
+}
+
+/// An unspecified amount in `free` is unlimited, whereas an unspecified named resource is absent.
+#[derive(Clone, Default)]
+pub struct Capacity {
+    pub free: Free,
+    pub named: Supplies,
+}
+
+impl Claimant {
+    pub(super) fn accepts(&self, job: &Job) -> bool {
+        let (claim, group) = (&self.claim, job.spec.policy.resource_group.as_ref());
+        claim.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(|kind| &**kind == job.kind()))
+            && claim.resource_groups.as_ref().is_none_or(|groups| group.is_some_and(|group| groups.contains(group)))
+    }
+}
+
+impl Capacity {
+    fn take(&mut self, needs: &Needs, resources: &ResourceRequests) {
+        self.adjust(needs, u64::saturating_sub);
+        self.named.take(resources);
+    }
+
+    pub(super) fn give(&mut self, needs: &Needs, resources: &ResourceRequests) {
+        self.adjust(needs, u64::saturating_add);
+        self.named.give(resources);
+    }
+
+    /// Time is not consumed, because jobs run concurrently.
+    fn adjust(&mut self, needs: &Needs, by: fn(u64, u64) -> u64) {
+        let free = &mut self.free;
+        free.cores_milli = free.cores_milli.map(|free| by(free, needs.cores_milli.into()));
+        free.ram_mb = free.ram_mb.map(|free| by(free, needs.ram_mb));
+        free.disk_mb = free.disk_mb.map(|free| by(free, needs.disk_mb));
+    }
+}
 
 impl Model {
     pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
         allow(wrong_claim(claim))?;
-        let claim = &mut claim.clone();
-        let max = claim.max;
-        match &claim.wanted.clone() {
+        let capacity = Capacity { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone() };
+        let claimant = &mut Claimant { claim: claim.clone(), capacity, is_prefetching: false };
+        let grants = match &claim.wanted {
             ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
-                Ok(ids.iter().map(|id| self.claim_by_id(claim, *id)).collect())
+                return Ok(ids.iter().map(|id| self.claim_by_id(claimant, *id)).collect());
             }
-            ClaimTarget::Queues(queues) => {
-                let claimed = self.claim_for_slots(claim, queues, max);
-                Ok(claimed.into_iter().map(Ok).collect())
-            }
+            _ if self.paused_workers.contains(&*claim.worker) => Vec::new(),
+            ClaimTarget::Queues(queues) => self.fill_slots(claimant, queues, claim.max as usize),
             ClaimTarget::Ahead { queues, slots } => {
-                let mut claimed = self.claim_for_slots(claim, queues, max.min(*slots));
-                if claimed.len() == *slots as usize && self.may_claim(&claim.worker) == u32::MAX {
-                    claim.pid = 0;
-                    while claimed.len() < max as usize
-                        && let Some(id) = self.first_that_may_wait(claim, queues)
-                    {
-                        claimed.push(self.grant(claim, id));
-                    }
+                let mut grants = self.fill_slots(claimant, queues, claim.max.min(*slots) as usize);
+                claimant.is_prefetching = grants.len() == *slots as usize;
+                while claimant.is_prefetching
+                    && grants.len() < claim.max as usize
+                    && let Some(id) = self.next_to_prefetch(claimant, queues)
+                {
+                    grants.push(self.grant(claimant, id));
                 }
-                Ok(claimed.into_iter().map(Ok).collect())
+                grants
             }
-        }
+        };
+        Ok(grants.into_iter().map(Ok).collect())
     }
 
-    fn claim_for_slots(&mut self, claim: &mut Claim, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
-        let max = self.may_claim(&claim.worker).min(max);
-        if max == 0 {
-            return Vec::new();
+    fn fill_slots(&mut self, claimant: &mut Claimant, queues: &[Arc<str>], slots: usize) -> Vec<ClaimGrant> {
+        let (mut grants, mut starved) = (Vec::new(), None);
+        if slots == 0 {
+            return grants;
         }
-        let claimed = self.claim_most_urgent(claim, queues, max as usize);
-        if !claimed.is_empty() {
-            self.begin_rest(&claim.worker);
-        }
-        claimed
-    }
-
-    /// Returns the highest-priority job that the pool could claim, if the job can wait for a slot without blocking
-    /// others.
-    fn first_that_may_wait(&self, claim: &Claim, queues: &[Arc<str>]) -> Option<JobId> {
-        let first = self
-            .live()
-            .filter(|job| job.status() == Status::Queued)
-            .filter(|job| queues.contains(&job.spec.queue) && !self.is_paused(&job.spec.queue))
-            .filter(|job| is_asked_for(claim, job) && !job.unable().contains(&claim.worker))
-            .min_by_key(|job| job.urgency())?;
-        let takes_a_slot_only = first.spec.limits.is_empty() && self.needs(first) == Needs::default();
-        (takes_a_slot_only && first.spec.policy.rerun_on_loss).then_some(first.id)
-    }
-
-    fn claim_most_urgent(&mut self, claim: &mut Claim, queues: &[Arc<str>], max: usize) -> Vec<ClaimGrant> {
-        let mut claimed = Vec::new();
-        let mut kept_for = None;
-        match self.room_kept(claim, queues) {
-            Some((id, false)) => kept_for = Some(self.jobs[&id].urgency()),
-            Some((id, true)) => claimed.push(self.grant(claim, id)),
+        match self.check_reservation(claimant, queues) {
+            Some((id, true)) => grants.push(self.grant(claimant, id)),
+            Some((id, false)) => starved = Some(self.rank(&self.jobs[&id])),
             None => {}
         }
-        self.keep_places(claim, queues);
-        let kept_out = kept_for.or_else(|| self.kept_out(claim, queues));
-        while claimed.len() < max {
-            let Some(id) = self.most_urgent(claim, queues) else { break };
-            if kept_out.is_some_and(|first| first < self.jobs[&id].urgency()) {
-                break;
-            }
-            claimed.push(self.grant(claim, id));
+        self.reserve_limit_slots(claimant, queues);
+        let starved = starved.or_else(|| self.find_starved(claimant, queues));
+        while grants.len() < slots
+            && let Some(id) = self.next_job(claimant, queues, starved)
+        {
+            grants.push(self.grant(claimant, id));
         }
-        if let Some((_, id)) = kept_out.filter(|_| claimed.len() < max) {
-            self.keep(id, Some(&claim.worker));
+        if let Some((.., id)) = starved.filter(|_| grants.len() < slots) {
+            self.reserve(id, Some(&claimant.claim.worker));
         }
-        claimed
+        grants
     }
 
-    /// By priority, then in the order of submission.
-    fn most_urgent(&self, claim: &Claim, queues: &[Arc<str>]) -> Option<JobId> {
-        self.live()
-            .filter(|job| job.status() == Status::Queued)
-            .filter(|job| queues.contains(&job.spec.queue))
-            .filter(|job| !self.is_paused(&job.spec.queue))
-            .filter(|job| self.limits_have_room(job))
-            .filter(|job| is_asked_for(claim, job))
-            .filter(|job| self.fits(claim, job))
-            .filter(|job| !job.unable().contains(&claim.worker))
-            .min_by_key(|job| (job.priority(), job.id))
-            .map(|job| job.id)
+    /// Only the jobs ahead of a starved job can run. With `largest_first`, a job that uses more than half of the free
+    /// cores or memory comes first, then a job that uses more than a quarter, and so on.
+    fn next_job(&self, claimant: &Claimant, queues: &[Arc<str>], starved: Option<Rank>) -> Option<JobId> {
+        let mut jobs = self.eligible(claimant, &claimant.capacity, queues);
+        jobs.retain(|job| starved.is_none_or(|starved| self.rank(job) < starved));
+        let exceeds = |job: &Job, share: u64| {
+            let (needs, free) = (self.needs(job), claimant.capacity.free);
+            free.cores_milli.is_some_and(|free| u64::from(needs.cores_milli) > free / share)
+                || free.ram_mb.is_some_and(|free| needs.ram_mb > free / share)
+        };
+        let mut shares = [2, 4, 8, 16].into_iter().filter(|_| claimant.claim.largest_first);
+        let large = shares.find_map(|share| jobs.iter().find(|job| exceeds(job, share)));
+        large.or(jobs.first()).map(|job| job.id)
     }
 
-    fn claim_by_id(&mut self, claim: &mut Claim, id: JobId) -> Result<ClaimGrant, Refusal> {
+    /// Returns the first job, if it needs nothing but a slot, can safely wait on the worker, and overtakes no other job.
+    fn next_to_prefetch(&self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<JobId> {
+        let job = *self.eligible(claimant, &Capacity::default(), queues).first()?;
+        let can_wait = job.spec.policy.rerun_on_loss && job.spec.policy.max_fails.is_none();
+        let is_first = self.constrained(queues).iter().all(|other| other.urgency() > job.urgency());
+        (can_wait && is_first && self.needs(job) == Needs::default()).then_some(job.id)
+    }
+
+    /// Returns the jobs that the claim could take with this capacity, in order.
+    pub(super) fn eligible(&self, claimant: &Claimant, capacity: &Capacity, queues: &[Arc<str>]) -> Vec<&Job> {
+        let claim = &claimant.claim;
+        let mut jobs: Vec<&Job> = (self.live())
+            .filter(|job| self.is_open_to(job, queues) && self.has_slots(job))
+            .filter(|job| claimant.accepts(job) && self.fits(capacity, job))
+            .filter(|job| !self.is_excluded(&job.wait.placement.excluded, &claim.worker, claim.pool))
+            .collect();
+        jobs.sort_by_key(|job| self.rank(job));
+        jobs
+    }
+
+    /// Returns the ready jobs that need a limit group or a named resource, by priority and ID.
+    pub(super) fn constrained(&self, queues: &[Arc<str>]) -> Vec<&Job> {
+        let mut jobs: Vec<&Job> = self.live().filter(|job| self.is_open_to(job, queues)).collect();
+        jobs.retain(|job| !job.spec.limits.is_empty() || !job.spec.resources.is_empty());
+        jobs.sort_by_key(|job| job.urgency());
+        jobs
+    }
+
+    pub(super) fn is_open_to(&self, job: &Job, queues: &[Arc<str>]) -> bool {
+        job.status() == Status::Queued && queues.contains(&job.spec.queue) && !self.is_paused(&job.spec.queue)
+    }
+
+    pub(super) fn fits(&self, capacity: &Capacity, job: &Job) -> bool {
+        let (needs, free) = (self.needs(job), capacity.free);
+        let within = |need: u64, free: Option<u64>| free.is_none_or(|free| need <= free);
+        within(needs.cores_milli.into(), free.cores_milli)
+            && within(needs.ram_mb, free.ram_mb)
+            && within(needs.disk_mb, free.disk_mb)
+            && within(needs.time_s, free.time_s)
+            && capacity.named.fits(&job.spec.resources)
+    }
+
+    /// An excluded worker can still claim a job by its ID.
+    fn claim_by_id(&mut self, claimant: &mut Claimant, id: JobId) -> Result<ClaimGrant, Refusal> {
         let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
         let status = job.status();
         if let Some((_, lease)) = job.held() {
@@ -117,76 +179,57 @@ impl Model {
         if status.is_final() {
             return Err(Refusal::Finished { status });
         }
-        let is_ready = match claim.wanted {
-            ClaimTarget::AnyState(_) if matches!(status, Status::Delayed | Status::Buried) => {
-                job.depends[job.current()].iter().all(Latch::is_met)
-            }
-            ClaimTarget::AnyState(_) => status == Status::Queued,
+        let is_ready = match claimant.claim.wanted {
+            ClaimTarget::AnyState(_) => job.depends[job.current()].iter().all(Latch::is_met),
             _ => status == Status::Queued && !self.is_paused(&job.spec.queue),
         };
-        if !is_ready || !self.limits_have_room(job) || !is_asked_for(claim, job) || !self.fits(claim, job) {
-            return Err(Refusal::NotClaimable { status, why: "".into() });
+        let is_suitable = claimant.accepts(job) && self.fits(&claimant.capacity, job);
+        if !is_ready || !is_suitable || !self.has_slots(job) || self.paused_workers.contains(&*claimant.claim.worker) {
+            return Err(not_claimable(status));
         }
-        Ok(self.grant(claim, id))
+        Ok(self.grant(claimant, id))
     }
 
-    fn grant(&mut self, claim: &mut Claim, id: JobId) -> ClaimGrant {
-        self.use_up(claim, id);
+    fn grant(&mut self, claimant: &mut Claimant, id: JobId) -> ClaimGrant {
+        let (job, claim) = (&self.jobs[&id], &claimant.claim);
+        claimant.capacity.take(&self.needs(job), &job.spec.resources);
         self.last_lease = LeaseId(self.last_lease.0 + 1);
-        let leader_term = claim.pool.then_some(self.leader_term);
-        let (now, wall) = (self.now.cluster, self.now.wall);
-        let id_of_lease = self.last_lease;
-        let job = self.jobs.get_mut(&id).expect("the job was found above");
-        job.hold = Lasting::exactly(Hold::None);
-        let number = job.current();
         let length_ms = claim.lease_ms.unwrap_or(job.spec.policy.lease_ms);
         let lease = Lease {
-            id: id_of_lease,
+            id: self.last_lease,
             worker: claim.worker.clone(),
             host: claim.host.clone(),
-            pid: claim.pid,
-            leader_term,
+            pid: if claimant.is_prefetching { 0 } else { claim.pid },
+            prefetched: claimant.is_prefetching,
+            leader_term: claim.pool.then_some(self.leader_term),
             length_ms,
-            deadline: (!claim.pool).then(|| now.after(length_ms)),
+            deadline: (!claim.pool).then(|| self.now.cluster.after(length_ms)),
             log_next: 0,
             cancel_after: false,
         };
+        self.count_against_rates(id);
+        self.end_turn(id);
+        let wall = self.now.wall;
+        let job = self.job_mut(id);
+        job.wait.suspension = None;
+        job.wait.set_start(None);
+        let number = job.current();
         let op = &mut job.ops[number];
         (op.reserved_at, op.exec_at, op.lease_ended_at) = (Some(wall), None, None);
-        job.ops[number].status = if claim.start { OpStatus::Running(lease) } else { OpStatus::Reserved(lease) };
+        op.status = if claim.start { OpStatus::Running(lease) } else { OpStatus::Reserved(lease) };
         if claim.start {
             job.count_start(number, wall);
         }
         let attempts = job.ops[number].attempts;
         self.changed(id);
-        ClaimGrant { job: id, op: number as u32, lease: id_of_lease, lease_ms: length_ms, attempts }
+        ClaimGrant { job: id, op: number as u32, lease: self.last_lease, lease_ms: length_ms, attempts }
     }
 
     pub(super) fn is_paused(&self, queue: &str) -> bool {
         self.paused.contains_key("") || self.paused.contains_key(queue)
     }
 
-    pub(super) fn limits_have_room(&self, job: &Job) -> bool {
-        job.spec.limits.iter().all(|(name, _)| self.has_room(name, job.id))
+    pub fn leased_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = &'a Job> {
+        self.jobs.values().filter(move |job| job.held().is_some_and(|(_, lease)| &*lease.worker == worker))
     }
-
-    /// Whether the group has capacity for this job, excluding the capacity that is reserved for other jobs.
-    pub(super) fn has_room(&self, group: &str, id: JobId) -> bool {
-        let Some(max) = self.limits.get(group) else { return true };
-        let kept = self.kept_for(group).filter(|job| job.id != id && !self.is_paused(&job.spec.queue)).count();
-        self.places_held(group) + kept < *max as usize
-    }
-
-    /// Counts the leases of all jobs in the group, without caching.
-    pub(super) fn places_held(&self, group: &str) -> usize {
-        let holds = |job: &&Job| job.held().is_some() && job.spec.limits.iter().any(|(of, _)| &**of == group);
-        self.jobs.values().filter(holds).count()
-    }
-}
-
-pub fn is_asked_for(claim: &Claim, job: &Job) -> bool {
-    let kind = &job.spec.ops[job.current()].kind;
-    let group = job.spec.policy.resource_group.as_ref();
-    claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind))
-        && claim.resource_groups.as_ref().is_none_or(|groups| group.is_some_and(|group| groups.contains(group)))
 }

@@ -1,10 +1,7 @@
 //! Dependencies are checked when an op is next to run, against the outcomes that were stored when the other jobs
 //! finished.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use raftq_types::{
     ids::JobId,
@@ -14,8 +11,8 @@ use raftq_types::{
 
 use super::{
     Model,
-    hold::Hold,
-    job::{Lasting, OpStatus},
+    job::{Job, OpStatus},
+    rejections::invalid,
 };
 
 /// How many dependents one entry wakes.
@@ -51,7 +48,12 @@ impl Latch {
         let (accepted, outcome) = (self.accepted(), self.outcome?);
         let all = [(accepted.success, "success"), (accepted.error, "error"), (accepted.canceled, "canceled")];
         let required: Vec<&str> = all.into_iter().filter(|(accepts, _)| *accepts).map(|(_, name)| name).collect();
-        Some(format!("job {} ended as {}, required was {}", self.on, outcome.name(), required.join(" or ")))
+        let subject = if self.group.is_some() { "the group".to_owned() } else { format!("job {}", self.on) };
+        Some(format!("{subject} ended as {}, required was {}", outcome.name(), required.join(" or ")))
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.outcome.is_some() && !self.is_met()
     }
 
     pub fn is_met(&self) -> bool {
@@ -77,6 +79,16 @@ pub enum Target {
 /// The targets of a job's dependencies, op by op.
 pub type Targets = Vec<Vec<Target>>;
 
+impl Job {
+    /// Returns the job's unresolved dependencies on a group.
+    pub(super) fn pending_on<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Latch> {
+        self.depends
+            .iter()
+            .flatten()
+            .filter(move |latch| latch.outcome.is_none() && latch.group.as_deref() == Some(group))
+    }
+}
+
 impl Model {
     /// Resolves the dependencies of a job. The error reports the first dependency that refers to no job.
     pub(super) fn targets(&self, jobs: &[Result<Arc<Spec>, Refusal>], at: usize) -> Result<Targets, Refusal> {
@@ -86,7 +98,7 @@ impl Model {
             let mut of_op = Vec::new();
             for (position, depend) in depends.depends.iter().enumerate() {
                 let target = self.target(&depend.on, jobs, at);
-                of_op.push(target.ok_or_else(|| Refusal::invalid(format!("ops[{op}].depends[{position}]"), ""))?);
+                of_op.push(target.ok_or_else(|| invalid(format!("ops[{op}].depends[{position}]")))?);
             }
             targets.push(of_op);
         }
@@ -103,39 +115,32 @@ impl Model {
         (member != at).then_some(Target::Member(member))
     }
 
-    /// Checks the dependencies of the next op, if nothing else holds the job. A failed dependency takes effect
-    /// immediately, even if other dependencies or a delay are pending.
+    /// Finishes a job whose next op has a failed dependency, even if other dependencies or a delay are pending. A job
+    /// that is leased or suspended is unaffected.
     pub(super) fn settle(&mut self, id: JobId) {
-        let job = self.jobs.get_mut(&id).expect("the caller found it");
-        let is_delayed = job.status() == Status::Delayed && self.level.rules().delayed_jobs_fail_early;
-        if job.status() != Status::Queued && !is_delayed {
+        let job = &self.jobs[&id];
+        if !matches!(job.status(), Status::Blocked | Status::Delayed) {
             return;
         }
-        let unmet: Vec<Latch> = job.depends[job.current()].iter().filter(|latch| !latch.is_met()).cloned().collect();
         let op = job.current();
-        match unmet.iter().find_map(|latch| Some((latch.outcome?, latch.mismatch()?))) {
-            Some((Status::Canceled, why)) => {
-                self.give_reason(id, "dependency", &why);
-                self.jobs.get_mut(&id).expect("the job was found above").end_unfinished(&OpStatus::Canceled);
-            }
-            Some((_, why)) => {
-                self.remember_unrun(id, op, "dependency", Some(&why));
-                self.fail_from(id, op);
-            }
-            None if unmet.is_empty() || is_delayed => return,
-            None => job.hold = Lasting::exactly(Hold::Blocked),
+        let Some(failed) = job.depends[op].iter().find(|latch| latch.has_failed()) else { return };
+        let why = failed.mismatch().expect("the dependency has an outcome");
+        // A dependent of a group is a callback, and a callback that is not needed has not failed.
+        if failed.outcome == Some(Status::Canceled) || failed.group.is_some() {
+            self.give_reason(id, "dependency", &why);
+            self.job_mut(id).end_unfinished(&OpStatus::Canceled);
+        } else {
+            self.remember_unrun(id, op, "dependency", Some(&why));
+            self.fail_from(id, op);
         }
         self.changed(id);
     }
 
     /// Returns the outcome that a dependent with these accepted statuses observes. A buried job has not finished, but
     /// counts as failed for a dependent that accepts only failure.
-    pub(super) fn outcome_for(&self, other: &super::Job, accept: FinalStatuses) -> Option<Status> {
-        let is_wanted = self.level.rules().burial_meets_failure_dependencies && wants_failure(accept);
-        match other.status() {
-            Status::Buried if other.hold.hold == Hold::Buried && is_wanted => Some(Status::Error),
-            status => Some(status).filter(|status| status.is_final()),
-        }
+    pub(super) fn outcome_for(other: &Job, accept: FinalStatuses) -> Option<Status> {
+        let is_awaited_failure = other.has_failed() && wants_failure(accept);
+        Some(if is_awaited_failure { Status::Error } else { other.status() }).filter(|status| status.is_final())
     }
 
     /// Stores a finished job's outcome in its dependents and rechecks them. If this finishes a job with a lower ID,
@@ -145,66 +150,60 @@ impl Model {
         let status = if is_buried { Status::Error } else { status };
         let hears =
             |latch: &Latch| latch.on == ended && latch.outcome.is_none() && (!is_buried || wants_failure(latch.accept));
-        let waits = |job: &&super::Job| job.depends.iter().flatten().any(hears);
+        let waits = |job: &&Job| job.depends.iter().flatten().any(hears);
         let waiting: Vec<JobId> = self.live().filter(waits).map(|job| job.id).take(self.wakes_left).collect();
         if waiting.is_empty() {
             self.ended.remove(&ended);
         }
         for id in waiting {
-            let latches = self.jobs.get_mut(&id).expect("it was found above").depends.iter_mut().flatten();
-            latches.filter(|latch| hears(latch)).for_each(|latch| latch.outcome = Some(status));
             self.wakes_left -= 1;
-            self.look_again(id);
-            self.bury_stirred();
+            self.resolve(id, |latch| hears(latch).then_some(status));
             if self.ended.keys().next() != Some(&ended) {
                 return;
             }
         }
     }
 
-    /// Whether the group has an unfinished job that was submitted before this job.
-    pub(super) fn is_open(&self, group: &Arc<str>, before: JobId) -> bool {
-        self.level.rules().group_dependencies
-            && self.live().any(|job| job.id < before && job.spec.groups.contains(group))
+    /// Returns the group's outcome once all of its jobs that were submitted before this job have finished.
+    pub(super) fn outcome_before(&self, group: &str, id: JobId, accept: FinalStatuses) -> Option<Status> {
+        self.members(group).all(|job| job.id >= id).then(|| observed(self.group_outcome(group), accept))
     }
 
-    /// Wakes the next job whose group dependency has finished. Returns false if there is no such job.
+    /// Wakes the next job whose group has finished, or else the failure callbacks of a group that has failed. Returns
+    /// false if there is no such job.
     pub(super) fn wake_for_group(&mut self) -> bool {
-        let waits = |job: &super::Job| {
-            let open = job.depends.iter().flatten().filter(|latch| latch.outcome.is_none());
-            open.filter_map(|latch| latch.group.clone()).find(|group| !self.is_open(group, job.id))
-        };
-        let Some((id, group)) = self.live().find_map(|job| Some((job.id, waits(job)?))) else { return false };
-        let latches = self.jobs.get_mut(&id).expect("it was found above").depends.iter_mut().flatten();
-        latches.filter(|latch| latch.group.as_ref() == Some(&group)).for_each(|latch| {
-            latch.outcome.get_or_insert(Status::Success);
-        });
-        self.wakes_left -= 1;
-        self.look_again(id);
-        self.bury_stirred();
+        let mut pending: Vec<(Arc<str>, JobId, FinalStatuses)> = Vec::new();
+        for job in self.live() {
+            let latches = job.depends.iter().flatten().filter(|latch| latch.outcome.is_none());
+            pending.extend(latches.filter_map(|latch| Some((latch.group.clone()?, job.id, latch.accept))));
+        }
+        pending.sort_by_key(|(group, id, _)| (group.clone(), *id));
+        let finished = pending.iter().find(|(group, id, accept)| self.outcome_before(group, *id, *accept).is_some());
+        let mut callbacks =
+            pending.iter().filter(|(group, _, accept)| wants_failure(*accept) && self.has_group_failed(group));
+        let Some((group, id, _)) = finished.or_else(|| callbacks.next()) else { return false };
+        let others = callbacks.filter(|(other, ..)| finished.is_none() && other == group).map(|(_, id, _)| *id);
+        let woken: Vec<JobId> = [*id].into_iter().chain(others).collect();
+        let outcome = self.group_outcome(group);
+        for id in woken {
+            self.wakes_left = self.wakes_left.saturating_sub(1);
+            self.resolve(id, |latch| (latch.group.as_ref() == Some(group)).then(|| observed(outcome, latch.accept)));
+        }
         true
     }
 
-    /// A job that still has pending dependencies is unchanged.
-    fn look_again(&mut self, id: JobId) {
-        let job = self.jobs.get_mut(&id).expect("the job was found above");
-        if job.status().is_final() {
-            return;
+    /// Stores outcomes in a job's pending dependencies. A job that still waits does not change.
+    fn resolve(&mut self, id: JobId, outcome: impl Fn(&Latch) -> Option<Status>) {
+        let job = self.job_mut(id);
+        let before = job.status();
+        for latch in job.depends.iter_mut().flatten().filter(|latch| latch.outcome.is_none()) {
+            latch.outcome = outcome(latch);
         }
-        let latches = &job.depends[job.current()];
-        let failed = latches.iter().any(|latch| latch.outcome.is_some() && !latch.is_met());
-        if failed && job.status() == Status::Delayed && self.level.rules().delayed_jobs_fail_early {
-            // The job can never run, so its delay is irrelevant.
-            return self.settle(id);
-        }
-        if job.hold.hold != Hold::Blocked {
-            return;
-        }
-        if failed || latches.iter().all(Latch::is_met) {
-            job.hold = Lasting::exactly(Hold::None);
+        if job.status() != before {
             self.changed(id);
-            self.settle(id);
         }
+        self.settle(id);
+        self.bury_stirred();
     }
 
     /// Recomputes the dependencies of a kicked job. The job waits for unfinished dependencies, even if they had
@@ -215,10 +214,10 @@ impl Model {
         let next = job.next_op();
         let look = |latch: &Latch| {
             let job = self.jobs.get(&latch.on);
-            let other = job.map(super::Job::status);
+            let other = job.map(Job::status);
             let outcome = match &latch.group {
-                Some(group) => (!self.is_open(group, id)).then_some(Status::Success),
-                None if other.is_some_and(|status| !status.is_final()) => self.outcome_for(job?, latch.accept),
+                Some(group) => self.outcome_before(group, id, latch.accept),
+                None if other.is_some_and(|status| !status.is_final()) => Self::outcome_for(job?, latch.accept),
                 None if latch.is_met() => latch.outcome,
                 None => Some(other.or(latch.outcome)?),
             };
@@ -230,33 +229,16 @@ impl Model {
         job.depends.iter().enumerate().map(renew).collect()
     }
 
-    /// Reopens the dependencies of a finished job that is kicked below feature level 7. Accepted outcomes remain, and
-    /// the other jobs are looked up again. A dependency on a deleted job is dropped, because its outcome can never be
-    /// known.
-    pub(super) fn reopen_dependencies(&mut self, id: JobId) {
-        let now: BTreeMap<JobId, Status> = self.jobs.values().map(|job| (job.id, job.status())).collect();
-        let groups = self.jobs[&id].depends.iter().flatten().filter_map(|latch| latch.group.clone());
-        let over: BTreeSet<Arc<str>> = groups.filter(|group| !self.is_open(group, id)).collect();
-        let job = self.jobs.get_mut(&id).expect("the caller found it");
-        for latches in &mut job.depends {
-            latches.retain(|latch| latch.is_met() || latch.group.is_some() || now.contains_key(&latch.on));
-            for latch in latches.iter_mut().filter(|latch| !latch.is_met() && latch.group.is_none()) {
-                latch.outcome = now.get(&latch.on).copied().filter(|status| status.is_final());
-            }
-            for latch in
-                latches.iter_mut().filter(|latch| latch.group.as_ref().is_some_and(|group| over.contains(group)))
-            {
-                latch.outcome.get_or_insert(Status::Success);
-            }
-        }
-    }
-
     /// Returns an unfinished job that depends on this job and is not in `going`.
     pub fn waits_for(&self, id: JobId, going: &[JobId]) -> Option<JobId> {
-        let waits =
-            |job: &&super::Job| job.depends.iter().flatten().any(|latch| latch.on == id && latch.outcome.is_none());
+        let waits = |job: &&Job| job.depends.iter().flatten().any(|latch| latch.on == id && latch.outcome.is_none());
         self.live().filter(|job| !going.contains(&job.id)).find(waits).map(|job| job.id)
     }
+}
+
+/// A dependency on a group that lists no statuses is met however the group ends.
+fn observed(outcome: Status, accept: FinalStatuses) -> Status {
+    if accept == FinalStatuses::default() { Status::Success } else { outcome }
 }
 
 fn wants_failure(accept: FinalStatuses) -> bool {

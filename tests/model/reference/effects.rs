@@ -50,7 +50,7 @@ impl Model {
 
     pub fn claimable(&self) -> Claimable {
         let ready = self.live().filter(|job| job.status() == Status::Queued);
-        let free = ready.filter(|job| !self.is_paused(&job.spec.queue) && self.limits_have_room(job));
+        let free = ready.filter(|job| !self.is_paused(&job.spec.queue) && self.has_slots(job));
         free.map(|job| (job.id, self.needs(job))).collect()
     }
 }

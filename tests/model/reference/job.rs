@@ -6,19 +6,21 @@ use raftq_types::{
     applied::JobBrief,
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     job::{
-        Attempt, CancelSignal, JobCounts, Json, LeaderTerm, LeaseEnd, LogLine, Needs, NotBefore, OpResult, Reason,
-        Spec, Status, WaitState,
+        Attempt, CancelSignal, JobCounts, Json, LeaderTerm, LeaseEnd, LogLine, Needs, OpResult, Reason, Spec, Status,
+        Suspension,
     },
 };
 
-use super::{Model, hold::Hold};
+use super::{Model, dependencies::Latch, wait::Wait};
 
 #[derive(Clone, Debug)]
 pub struct Job {
     pub id: JobId,
     pub spec: Arc<Spec>,
     pub ops: Vec<Op>,
-    pub hold: Lasting,
+    pub wait: Wait,
+    /// The job that took over this job's unique key. A replaced job cannot be kicked.
+    pub replaced_by: Option<JobId>,
     /// The time from which the job's delay is measured.
     pub submitted_at: ClusterMs,
     pub version: Index,
@@ -37,7 +39,7 @@ pub struct Job {
     /// When an op of the job was first started.
     pub started_at: Option<WallMs>,
     /// The dependencies of each op, with their known outcomes.
-    pub depends: Vec<Vec<super::dependencies::Latch>>,
+    pub depends: Vec<Vec<Latch>>,
     /// The minimum resource requests that failures have set.
     pub raised: Needs,
     /// How often the job was released, buried and kicked.
@@ -80,6 +82,8 @@ pub struct Lease {
     pub worker: Box<str>,
     pub host: Box<str>,
     pub pid: u32,
+    /// Whether the job waits on its worker for a slot.
+    pub prefetched: bool,
     /// The leader term of the pool, if a pool holds the lease.
     pub leader_term: Option<LeaderTerm>,
     pub length_ms: u64,
@@ -89,28 +93,10 @@ pub struct Lease {
     pub cancel_after: bool,
 }
 
-/// A hold, whose deadline the model may know only as a range.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lasting {
-    pub hold: Hold,
-    /// The core's deadline is at most this much later.
-    pub slack_ms: u64,
-}
-
-impl Lasting {
-    pub fn exactly(hold: Hold) -> Self {
-        Self { hold, slack_ms: 0 }
-    }
-
-    /// Whether the model allows the core's wait state.
-    pub fn allows(&self, wait: &WaitState) -> bool {
-        match (&self.hold, wait.not_before) {
-            (Hold::Delayed(earliest), Some(NotBefore::Cluster(actual))) => {
-                let is_in_range = *earliest <= actual && actual.0 - earliest.0 <= self.slack_ms;
-                is_in_range && Hold::Delayed(actual).to_wait_state() == *wait
-            }
-            (hold, _) => hold.to_wait_state() == *wait,
-        }
+impl Lease {
+    /// A pool's lease without a process also counts as prefetched.
+    pub fn is_prefetched(&self) -> bool {
+        self.prefetched || (self.leader_term.is_some() && self.pid == 0)
     }
 }
 
@@ -132,12 +118,26 @@ impl Job {
         if self.ops.iter().all(|op| op.status == OpStatus::Success) {
             return Status::Success;
         }
-        if status == Status::Queued { self.held_status() } else { status }
+        if status == Status::Queued { self.waiting_status() } else { status }
     }
 
     /// Whether the job was buried for a failure, as opposed to manually or for lack of a worker.
     pub fn has_failed(&self) -> bool {
-        self.status() == Status::Buried && self.hold.hold == Hold::Buried
+        self.is_suspended(Suspension::Failed)
+    }
+
+    pub fn is_suspended(&self, suspension: Suspension) -> bool {
+        self.wait.suspension == Some(suspension)
+    }
+
+    pub fn kind(&self) -> &str {
+        &self.spec.ops[self.current()].kind
+    }
+
+    /// The backoff doubles after each failure up to the cap. The core adds up to one base of jitter.
+    pub fn backoff_ms(&self, earlier_failures: u32) -> u64 {
+        let policy = &self.spec.policy;
+        (0..earlier_failures).fold(policy.backoff_base_ms, |ms, _| ms.saturating_mul(2)).min(policy.backoff_cap_ms)
     }
 
     /// Whether the job must not run twice and the outcome of a run is unknown.
@@ -145,12 +145,12 @@ impl Job {
         !self.spec.policy.rerun_on_loss && self.ops.iter().any(|op| op.lost > 0)
     }
 
-    fn held_status(&self) -> Status {
-        match self.hold.hold {
-            Hold::None | Hold::Elsewhere(_) | Hold::Next(_) => Status::Queued,
-            Hold::Delayed(_) | Hold::RunAt(_) => Status::Delayed,
-            Hold::Blocked => Status::Blocked,
-            Hold::Buried | Hold::Aside | Hold::Unserved => Status::Buried,
+    fn waiting_status(&self) -> Status {
+        match self.wait {
+            Wait { suspension: Some(_), .. } => Status::Buried,
+            Wait { start: Some(_), .. } => Status::Delayed,
+            _ if self.depends[self.current()].iter().all(Latch::is_met) => Status::Queued,
+            _ => Status::Blocked,
         }
     }
 
@@ -189,7 +189,7 @@ impl Job {
         for op in self.ops.iter_mut().filter(|op| !op.is_final()) {
             op.status = status.clone();
         }
-        self.hold = Lasting::exactly(Hold::None);
+        self.wait = Wait::default();
     }
 }
 
@@ -221,17 +221,13 @@ impl Model {
         let job = self.jobs.get_mut(&id).expect("only jobs that exist change");
         job.version = index;
         job.changed_at = wall;
-        match (job.status().is_final(), job.ended_at) {
-            (true, None) => {
-                job.ended_at = Some(wall);
-                let ends = self.totals.entry(job.spec.queue.clone()).or_default();
-                *ends.entry(job.status()).or_default() += 1;
-            }
-            (false, Some(_)) => job.ended_at = None,
-            (true, Some(_)) | (false, None) => {}
-        }
-        if job.status().is_final() {
-            let status = job.status();
+        let (status, spec) = (job.status(), job.spec.clone());
+        if !status.is_final() && job.ended_at.take().is_some() {
+            self.uncount_finished(id);
+        } else if status.is_final() && job.ended_at.is_none() {
+            job.ended_at = Some(wall);
+            *self.totals.entry(spec.queue.clone()).or_default().entry(status).or_default() += 1;
+            self.count_finished(id, &spec.groups);
             self.ended.insert(id, status);
         }
         self.note_burial(id);
@@ -246,18 +242,13 @@ impl Model {
         if job.status() != Status::Buried {
             self.buried.remove(&id);
             self.ended.retain(|ended, status| *ended != id || *status != Status::Buried);
-        } else if self.buried.insert(id)
-            && job.hold.hold == Hold::Buried
-            && self.level.rules().burial_meets_failure_dependencies
-        {
+        } else if self.buried.insert(id) && job.has_failed() {
             self.ended.insert(id, Status::Buried);
         }
     }
 
     pub(super) fn count(&mut self, id: JobId, add: impl Fn(&mut JobCounts)) {
-        if self.level.rules().job_counts {
-            add(&mut self.jobs.get_mut(&id).expect("the caller found it").counts);
-        }
+        add(&mut self.job_mut(id).counts);
     }
 
     pub(super) fn add_reason(&mut self, id: JobId, text: Option<&str>) {
@@ -268,9 +259,5 @@ impl Model {
     pub(super) fn give_reason(&mut self, id: JobId, source: &str, text: &str) {
         let reason = Reason { source: source.into(), text: text.into(), at: self.now.wall };
         self.jobs.get_mut(&id).expect("the caller found it").reasons.push(reason);
-    }
-
-    pub(super) fn delayed(&self, ms: u64) -> Lasting {
-        Lasting::exactly(if ms == 0 { Hold::None } else { Hold::Delayed(ClusterMs(self.now.cluster.0 + ms)) })
     }
 }

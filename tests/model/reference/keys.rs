@@ -13,6 +13,7 @@ use raftq_types::{
 use super::{
     Model,
     limits::{allow, wrong_key},
+    rejections::{busy, conflict},
 };
 
 const WINDOW: u64 = 1024;
@@ -79,11 +80,11 @@ impl Model {
                     name.use_now(now);
                     return CommandResponse::clone(&answer);
                 }
-                Some(_) => return CommandResponse::Refused(Refusal::Conflict { message: "".into() }),
+                Some(_) => return CommandResponse::Refused(conflict()),
                 None => {}
             }
         } else if self.keys.len() >= NAMES_MAX {
-            return CommandResponse::Refused(Refusal::Busy { message: "".into() });
+            return CommandResponse::Refused(busy());
         }
         let answer = self.command(command);
         match &answer {
@@ -93,7 +94,7 @@ impl Model {
             CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
             _ => {}
         }
-        let is_single = self.level.rules().single_use_keys && key.number == 0 && !self.keys.contains_key(&id);
+        let is_single = key.number == 0 && !self.keys.contains_key(&id);
         let name = self.keys.entry(id).or_default();
         name.is_single = is_single;
         name.use_now(now);

@@ -5,17 +5,20 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     command::{Claim, FinishReport, LeaseAction, LeaseActionModifier, LeaseItem},
-    ids::{ClusterMs, JobId, LeaseId},
-    job::{Json, LeaseEnd, LogLine, OnFailure, OpResult},
+    ids::{JobId, LeaseId},
+    job::{Json, LeaseEnd, LogLine, OnFailure, OpResult, StartTime, Suspension},
     refusal::Refusal,
 };
 
 use super::{
     Model,
-    hold::Hold,
-    job::{Lasting, Lease, OpStatus},
+    exclusions::STARTUP_MS,
+    job::{Job, Lease, OpStatus},
     limits::{allow, wrong_call},
+    rejections::too_large,
 };
+
+pub const START_FAILURES_MAX: u32 = 5;
 
 /// The handling of a failure with a given reason.
 struct Rule {
@@ -58,7 +61,7 @@ impl Model {
                 answer
             }
             _ if is_identical_repeat(job, item.lease, &item.action) => {
-                allow(wrong_call(&item.action, self.level)).map(|()| LeaseState { cancel: None, lease_ms: 0 })
+                allow(wrong_call(&item.action)).map(|()| LeaseState { cancel: None, lease_ms: 0 })
             }
             Some((_, lease)) => {
                 let owner = Some(lease.worker.clone());
@@ -75,13 +78,17 @@ impl Model {
         lease: &Lease,
         action: &LeaseAction,
     ) -> Result<LeaseState, Refusal> {
-        allow(wrong_call(action, self.level))?;
+        allow(wrong_call(action))?;
         let state = self.lease_state(id, op);
         match action {
             LeaseAction::Start { host, pid } => self.start(id, op, host.as_deref(), *pid),
             LeaseAction::Touch { log, log_seq, progress, checkpoint } => {
+                let started_at = self.jobs[&id].ops[op].exec_at.filter(|_| !lease.is_prefetched());
+                if started_at.is_some_and(|at| self.now.wall.0 > at.0 + STARTUP_MS) {
+                    self.blame_suspects(id);
+                }
                 self.touch(id, op, log, *log_seq);
-                let job = self.jobs.get_mut(&id).expect("its lease was found");
+                let job = self.job_mut(id);
                 job.progress = progress.clone().or(job.progress.take());
                 job.checkpoint = checkpoint.clone().or(job.checkpoint.take());
                 if progress.is_some() {
@@ -129,8 +136,10 @@ impl Model {
                     self.remove(id);
                 }
             }
-            LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => {
-                unreachable!("the model does not cover the level of this request")
+            LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {
+                let groups = self.groups_to_delay(id, name.as_ref())?;
+                self.holders_call(id, op, lease, action)?;
+                self.delay_limits(groups, *delay_ms);
             }
             LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 self.holders_call(id, op, lease, action)?;
@@ -153,10 +162,10 @@ impl Model {
 
     fn start(&mut self, id: JobId, op: usize, host: Option<&str>, pid: Option<u32>) {
         let wall = self.now.wall;
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         let lease = job.ops[op].lease_mut().expect("its lease was found");
         lease.host = host.map_or(lease.host.clone(), Into::into);
-        lease.pid = pid.unwrap_or(lease.pid);
+        (lease.pid, lease.prefetched) = (pid.unwrap_or(lease.pid), false);
         if let OpStatus::Reserved(lease) = job.ops[op].status.clone() {
             job.ops[op].status = OpStatus::Running(lease);
             job.count_start(op, wall);
@@ -187,7 +196,7 @@ impl Model {
     /// Lines with a sequence number that the lease has already seen are duplicates.
     fn log(&mut self, id: JobId, op: usize, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) {
         let at = self.now.wall;
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         let lease = job.ops[op].lease_mut().expect("its lease was found");
         if seq.is_some_and(|seq| seq < lease.log_next) {
             return;
@@ -209,19 +218,20 @@ impl Model {
         match job.ops[op].status {
             OpStatus::Canceling(..) => Ok(()),
             _ if fits => Ok(()),
-            _ => Err(Refusal::TooLarge { message: "".into() }),
+            _ => Err(too_large()),
         }
     }
 
     fn success(&mut self, id: JobId, op: usize, lease: &Lease, result: OpResult, report: &FinishReport) {
+        self.blame_suspects(id);
         self.count_start(id, op);
         self.log_report(id, op, report);
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Canceling(..)) {
             job.ops[op].result = Arc::new(result);
         }
         self.remember(id, op, None, report);
-        self.ends_trouble(&lease.worker);
+        self.mark_healthy(&lease.worker);
         if self.ends_canceled(id, op, lease, LeaseEnd::FinishedSuccess) {
             return;
         }
@@ -229,6 +239,7 @@ impl Model {
         job.ops[op].status = OpStatus::Success;
         // The progress and checkpoint were only needed for another attempt of this op.
         (job.progress, job.checkpoint) = (None, None);
+        job.wait.clear_exclusions();
         if lease.cancel_after {
             job.end_unfinished(&OpStatus::Canceled);
         }
@@ -239,8 +250,17 @@ impl Model {
     fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>) {
         // Some commands exit with 128 for any error.
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
-        let counts = is_128 && failure.retryable != Some(false) && self.level.rules().exit_128_is_retried;
-        let rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
+        let counts = is_128 && failure.retryable != Some(false);
+        let mut rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
+        if matches!(failure.reason, "ram" | "time") {
+            self.learn(id, failure.report);
+            self.raise(id, failure.reason, failure.report);
+        }
+        let outlived_worker = failure.reason == "interrupted" && failure.report.facts.worker_expired;
+        if outlived_worker && !self.request_more_time(id, failure.report) {
+            rule = table("lost_contact");
+        }
+        let relocation = self.relocate(id, lease, failure);
         // An interrupted op that must not run twice is recorded as lost, and each loss uses an attempt.
         let lost = matches!(rule.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;
         if rule.counts_as_attempt {
@@ -249,11 +269,6 @@ impl Model {
             self.uncount_start(id, op);
         }
         self.log_report(id, op, failure.report);
-        let elsewhere = self.try_elsewhere(id, op, lease, failure);
-        if matches!(failure.reason, "ram" | "time") {
-            self.learn(id, failure.report);
-            self.raise(id, failure.reason, failure.report);
-        }
         if let Retry::Released = rule.retry {
             let Failure { reason, delay_ms, report, .. } = *failure;
             let back = Return { delay_ms: delay_ms.unwrap_or(0), how: LeaseEnd::FinishedFailure, reason, report };
@@ -265,17 +280,18 @@ impl Model {
         }
         self.end_lease(id, op, lease, LeaseEnd::FinishedFailure);
         if lease.cancel_after {
-            self.jobs.get_mut(&id).expect("its lease was found").ops[op].status = OpStatus::Error;
+            self.job_mut(id).ops[op].status = OpStatus::Error;
             return self.end_all(id, &OpStatus::Canceled);
         }
-        if let Some(hold) = elsewhere {
-            let job = self.jobs.get_mut(&id).expect("its lease was found");
-            job.ops[op].start_failures += 1;
-            (job.ops[op].status, job.hold) = (OpStatus::Queued, hold);
+        if let Some(relocation) = relocation {
+            let job = self.job_mut(id);
+            job.ops[op].start_failures += u32::from(relocation.is_transient);
+            (job.ops[op].status, job.wait.placement) = (OpStatus::Queued, relocation.placement);
+            job.wait.jitter_ms = job.wait.jitter_ms.max(job.spec.policy.backoff_base_ms);
             return self.changed(id);
         }
         if let Retry::Lost = rule.retry {
-            self.jobs.get_mut(&id).expect("its lease was found").ops[op].start_failures = 0;
+            self.job_mut(id).ops[op].start_failures = 0;
             return self.lose_once(id, op);
         }
         match self.takes_retry(id, op, failure, &rule) {
@@ -286,11 +302,10 @@ impl Model {
 
     /// Consumes a retry if any remain. Returns the number of retries that were used before.
     fn takes_retry(&mut self, id: JobId, op: usize, failure: &Failure<'_>, rule: &Rule) -> Option<u32> {
-        let wall = self.now.wall;
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let ran = self.ran_ms(&self.jobs[&id], failure.report);
+        let job = self.job_mut(id);
         let policy = &job.spec.policy;
         let op = &mut job.ops[op];
-        let ran = failure.report.wall_ms.unwrap_or(op.exec_at.map_or(0, |at| wall.0.saturating_sub(at.0)));
         let too_long = policy.no_retry_after_ms.is_some_and(|most| ran > most);
         if !matches!(rule.retry, Retry::StartFailure) {
             op.start_failures = 0;
@@ -302,50 +317,48 @@ impl Model {
             }
             Retry::StartFailure => {
                 op.start_failures += 1;
-                (op.start_failures <= 5).then(|| op.start_failures - 1)
+                (op.start_failures <= START_FAILURES_MAX).then(|| op.start_failures - 1)
             }
             Retry::Yes | Retry::No | Retry::Released | Retry::Lost => None,
         }
     }
 
-    fn retry_later(&mut self, id: JobId, op: usize, given: Option<u64>, turn: u32) {
-        let job = &self.jobs[&id];
-        let hold = match given {
-            Some(ms) => self.delayed(ms),
-            None => self.back_off(job.spec.policy.backoff_base_ms, job.spec.policy.backoff_cap_ms, turn),
-        };
-        let job = self.jobs.get_mut(&id).expect("the job had a lease above");
+    fn retry_later(&mut self, id: JobId, op: usize, delay_ms: Option<u64>, earlier_failures: u32) {
+        let backoff_ms = self.jobs[&id].backoff_ms(earlier_failures);
+        let start = self.start_time(StartTime::Delay(delay_ms.unwrap_or(backoff_ms)));
+        let job = self.job_mut(id);
         job.ops[op].status = OpStatus::Queued;
-        job.hold = hold;
+        job.wait.set_start(start);
+        if delay_ms.is_none() {
+            job.wait.jitter_ms = job.wait.jitter_ms.max(job.spec.policy.backoff_base_ms);
+        }
         self.changed(id);
     }
 
-    /// The backoff doubles each time up to the cap, plus up to `base` of jitter.
-    fn back_off(&self, base: u64, cap: u64, turn: u32) -> Lasting {
-        let doubled = (0..turn).fold(base, |ms, _| ms.saturating_mul(2)).min(cap);
-        if doubled == 0 && base == 0 {
-            return Lasting::exactly(Hold::None);
-        }
-        Lasting { hold: Hold::Delayed(ClusterMs(self.now.cluster.0 + doubled)), slack_ms: base }
+    /// Returns the attempt's duration as the holder measured it, or else the time since its start.
+    pub(super) fn ran_ms(&self, job: &Job, report: &FinishReport) -> u64 {
+        let since_start = job.ops[job.current()].exec_at.map_or(0, |at| self.now.wall.0.saturating_sub(at.0));
+        report.wall_ms.unwrap_or(since_start)
     }
 
     pub(super) fn end_all(&mut self, id: JobId, status: &OpStatus) {
-        self.jobs.get_mut(&id).expect("the caller found it").end_unfinished(status);
+        self.job_mut(id).end_unfinished(status);
         self.changed(id);
     }
 
     /// Applies `on_failure`: either buries the job, or fails the op and all later ops.
     pub(super) fn fail_for_good(&mut self, id: JobId, op: usize) {
         self.effects.given_up.insert(id);
-        let job = self.jobs.get_mut(&id).expect("the job had a lease above");
+        let job = self.job_mut(id);
         match job.spec.policy.on_failure.action() {
             OnFailure::Error => self.fail_from(id, op),
             OnFailure::Bury => {
                 job.ops[op].status = OpStatus::Queued;
-                job.hold = Lasting::exactly(Hold::Buried);
+                job.wait.suspend(Suspension::Failed);
             }
         }
         self.changed(id);
+        self.check_failure_limit(id);
     }
 
     /// Requeues the job without using a retry. A started op that must not run twice is recorded as lost instead.
@@ -355,18 +368,17 @@ impl Model {
         if self.ends_canceled(id, op, lease, back.how) {
             return;
         }
-        let hold = self.delayed(back.delay_ms);
+        let start = self.start_time(StartTime::Delay(back.delay_ms));
         let job = self.end_lease(id, op, lease, back.how);
         let started = matches!(job.ops[op].status, OpStatus::Running(_));
         if lease.cancel_after {
             return self.end_all(id, &OpStatus::Canceled);
         }
         if started && !job.spec.policy.rerun_on_loss {
-            job.ops[op].lost += 1;
-            return self.fail_for_good(id, op);
+            return self.lose_once(id, op);
         }
         job.ops[op].status = OpStatus::Queued;
-        job.hold = hold;
+        job.wait.set_start(start);
         self.changed(id);
     }
 
@@ -377,7 +389,7 @@ impl Model {
         }
         let job = self.end_lease(id, op, lease, LeaseEnd::Buried);
         job.ops[op].status = OpStatus::Queued;
-        job.hold = Lasting::exactly(Hold::Buried);
+        job.wait.suspend(Suspension::Failed);
         if lease.cancel_after {
             job.end_unfinished(&OpStatus::Canceled);
         }
@@ -387,7 +399,7 @@ impl Model {
     /// Finishing a reserved op also records a start.
     fn count_start(&mut self, id: JobId, op: usize) {
         let wall = self.now.wall;
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         if let OpStatus::Reserved(_) = job.ops[op].status {
             job.count_start(op, wall);
         }
@@ -395,7 +407,7 @@ impl Model {
 
     /// A command that could not run is not an attempt, even if the worker reported a start.
     fn uncount_start(&mut self, id: JobId, op: usize) {
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Reserved(_)) {
             (job.ops[op].attempts, job.ops[op].exec_at) = (job.ops[op].attempts - 1, None);
         }
@@ -403,7 +415,7 @@ impl Model {
 
     /// A canceling job finishes as canceled, regardless of what its holder reports.
     pub(super) fn ends_canceled(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> bool {
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Canceling(..)) {
             return false;
         }
@@ -412,9 +424,9 @@ impl Model {
         true
     }
 
-    pub(super) fn end_lease(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> &mut super::Job {
+    pub(super) fn end_lease(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> &mut Job {
         let wall = self.now.wall;
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let job = self.job_mut(id);
         (job.ops[op].last, job.ops[op].lease_ended_at) = (Some((lease.id, how)), Some(wall));
         job
     }
@@ -462,7 +474,7 @@ fn table(reason: &str) -> Rule {
 }
 
 /// An op stores its last lease and how that lease ended. A retry of the call that ended the lease succeeds.
-fn is_identical_repeat(job: &super::Job, lease: LeaseId, action: &LeaseAction) -> bool {
+fn is_identical_repeat(job: &Job, lease: LeaseId, action: &LeaseAction) -> bool {
     let outcome = match action {
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } => LeaseEnd::FinishedSuccess,
         LeaseAction::Failure { .. } => LeaseEnd::FinishedFailure,

@@ -2,11 +2,13 @@
 
 use raftq_types::{
     command::{Claim, ClaimTarget, Command, FinishReport, IdempotencyKey, LeaseAction, LeaseActionModifier},
-    feature_level::FeatureLevel,
     ids::Priority,
     job::{Needs, Spec, StartTime},
+    rate::Rate,
     refusal::Refusal,
 };
+
+use super::rejections::invalid;
 
 /// The maximum number of IDs, items or jobs in a request.
 const MANY: usize = 10_000;
@@ -29,7 +31,7 @@ const CHECKPOINT_JSON_BYTES: usize = CHECKPOINT_BYTES.div_ceil(3) * 4 + 16;
 pub type Field = Option<&'static str>;
 
 pub fn allow(wrong: Field) -> Result<(), Refusal> {
-    wrong.map_or(Ok(()), |field| Err(Refusal::invalid(field, "")))
+    wrong.map_or(Ok(()), |field| Err(invalid(field)))
 }
 
 fn over(field: &'static str, length: usize, max: usize) -> Field {
@@ -73,6 +75,18 @@ pub fn wrong_policy(spec: &Spec) -> Field {
         .or(when)
 }
 
+/// Returns the first invalid field among a job's named resources, rates and failure limit.
+pub fn wrong_scheduling(spec: &Spec) -> Field {
+    let splits_gpus = spec.resources.get("gpu").is_some_and(|milli| *milli > 1_000 && !milli.is_multiple_of(1_000));
+    (splits_gpus.then_some("resources.gpu"))
+        .or(spec.rates.values().any(|rate| !is_valid_rate(*rate)).then_some("limits"))
+        .or((spec.policy.max_fails.is_some() && spec.groups.is_empty()).then_some("max_fails"))
+}
+
+pub fn is_valid_rate(rate: Rate) -> bool {
+    rate.count > 0 && (1..=31 * 86_400_000).contains(&rate.per_ms)
+}
+
 fn wrong_needs(needs: &Needs) -> Field {
     more("needs.cores", needs.cores_milli.into(), 4_096_000)
         .or_else(|| more("needs.ram_mb", needs.ram_mb, RAM_MB))
@@ -109,13 +123,12 @@ pub fn wrong_claim(claim: &Claim) -> Field {
     })
 }
 
-pub fn wrong_call(action: &LeaseAction, level: FeatureLevel) -> Field {
-    let checkpoint_max = if level.rules().large_checkpoints { CHECKPOINT_JSON_BYTES } else { CHECKPOINT_BYTES };
+pub fn wrong_call(action: &LeaseAction) -> Field {
     match action {
         LeaseAction::Start { .. } => None,
         LeaseAction::Touch { log, progress, checkpoint, .. } => long_line(log)
             .or_else(|| long("progress", progress.as_ref().map(|json| &*json.0), TEXT_BYTES))
-            .or_else(|| long("checkpoint", checkpoint.as_ref().map(|json| &*json.0), checkpoint_max)),
+            .or_else(|| long("checkpoint", checkpoint.as_ref().map(|json| &*json.0), CHECKPOINT_JSON_BYTES)),
         LeaseAction::Success { report, .. } | LeaseAction::SuccessKeepingJobs { report, .. } => wrong_report(report),
         LeaseAction::Failure { fail_reason, .. } if fail_reason.is_empty() || fail_reason.len() > NAME_BYTES => {
             Some("fail_reason")
@@ -127,12 +140,12 @@ pub fn wrong_call(action: &LeaseAction, level: FeatureLevel) -> Field {
             more("delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| long("reason", reason.as_deref(), TEXT_BYTES))
         }
         LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),
-        LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action, level),
-        LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => {
-            unreachable!("the model does not cover the level of this request")
+        LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action),
+        LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
+            more("delay_limit.delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| wrong_call(action))
         }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
-            wrong_priority(Some(*priority)).or_else(|| wrong_call(action, level))
+            wrong_priority(Some(*priority)).or_else(|| wrong_call(action))
         }
     }
 }

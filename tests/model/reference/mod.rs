@@ -1,8 +1,9 @@
-//! A naive reference model of the queue. Write the model only from docs/, never from the core's code.
+//! A naive reference model of the queue at the newest feature level. It states the rules in docs/ as simply as possible.
 //!
-//! Jobs are in a plain map, and every query scans all of them without indexes or caches. The model shares only plain
-//! data types with the core (specs, commands and responses). If the docs leave a value unspecified, such as the jitter
-//! of a backoff, the model accepts a range and then adopts the core's value.
+//! Jobs are in a plain map, and every query scans all of them without indexes or caches. The model shares plain data
+//! types with the core, and the arithmetic of rate windows and device shares, which `features` tests separately. If the
+//! docs leave a value unspecified, such as the jitter of a backoff, the model accepts a range and then adopts the core's
+//! value. The model has no tokens.
 //!
 //! If the model and the core disagree, the docs determine which has the bug.
 
@@ -11,25 +12,32 @@ mod attempts;
 mod cancel;
 mod children;
 mod claim;
+mod conflicts;
 mod dependencies;
 mod effects;
-mod elsewhere;
-mod hold;
+mod exclusions;
+mod groups;
 mod job;
 mod keys;
 mod leases;
+mod limit_groups;
 mod limits;
 mod needs;
 mod notices;
 mod operator;
+mod order;
+mod placement;
 mod plan;
 mod registry;
+pub mod rejections;
+mod reservations;
 mod restore;
-mod room;
 mod schedules;
 mod settings;
 mod submit;
 mod time;
+mod wait;
+mod wait_reasons;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,36 +46,29 @@ use std::{
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
-    command::{Command, CommandRequest, EntryClocks, QueueEntry},
-    feature_level::FeatureLevel,
+    command::{Command, CommandRequest, EntryClocks, LimitChange, QueueEntry},
     ids::{ClusterMs, Index, JobId, LeaseId},
-    job::{Json, LeaderTerm, Spec, Status},
+    job::{Json, LeaderTerm, OnConflict, Spec, Status},
     refusal::Refusal,
     settings::{ClusterPolicy, Drain, Pool},
 };
 
 use dependencies::WAKES_CHUNK;
 use limits::{allow, wrong_request};
+use rejections::conflict;
 
 pub use dependencies::Latch;
 pub use effects::Effects;
-pub use hold::Hold;
-pub use job::{Job, Lasting, Lease, Op, OpStatus};
+pub use job::{Job, Lease, Op, OpStatus};
 pub use keys::{Name, USE_STEP_MS};
+pub use limit_groups::LimitGroup;
 pub use notices::Failures;
 pub use registry::Worker;
 pub use schedules::Schedule;
 
-/// The model specifies the levels up to this one, whose logs must always replay identically. A model that copies every
-/// heuristic cannot show that a heuristic is wrong, so `outcomes` and `features` test the newer levels by their
-/// results.
-pub const NEWEST_MODELED_LEVEL: FeatureLevel = FeatureLevel(10);
-
 /// The complete state of the queue.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    /// Determines which rules are active.
-    pub level: FeatureLevel,
     /// All existing jobs, in any status.
     pub jobs: BTreeMap<JobId, Job>,
     pub last_job: JobId,
@@ -80,13 +81,18 @@ pub struct Model {
     pub settings: ClusterPolicy,
     /// Paused queues, each with the optional expiry of its pause. The empty name means all queues.
     pub paused: BTreeMap<Arc<str>, Option<ClusterMs>>,
-    pub limits: BTreeMap<Arc<str>, u32>,
-    /// Limit groups that jobs created implicitly and that nothing else relies on. These groups can be evicted.
-    pub brought_limits: BTreeSet<Arc<str>>,
+    pub limits: BTreeMap<Arc<str>, LimitGroup>,
+    pub fair_queues: BTreeSet<Arc<str>>,
+    pub turns: BTreeMap<order::Tenant, order::Turn>,
+    /// The current batch of each group.
+    pub batches: BTreeMap<Arc<str>, groups::Batch>,
+    /// Groups that have reached a failure limit in this request.
+    halting: BTreeSet<Arc<str>>,
+    pub paused_workers: BTreeSet<Arc<str>>,
     pub schedules: BTreeMap<Arc<str>, Schedule>,
     pub workers: BTreeMap<Arc<str>, Worker>,
     /// Workers that have left or reduced their resources, with the time until which their previous resources count.
-    gone: Vec<(Worker, ClusterMs)>,
+    departed: Vec<(Worker, ClusterMs)>,
     /// Environments by digest.
     pub environments: BTreeMap<u128, Json>,
     /// The number of finished jobs per queue and status. Removed queues are counted under the empty name.
@@ -120,12 +126,6 @@ pub struct Model {
 }
 
 impl Model {
-    /// Creates an empty queue at this feature level.
-    pub fn at(level: FeatureLevel) -> Self {
-        assert!(level <= NEWEST_MODELED_LEVEL, "the model does not cover level {level}");
-        Self { level, ..Self::default() }
-    }
-
     /// Applies a complete entry.
     pub fn apply(&mut self, index: Index, entry: &QueueEntry) -> Vec<CommandResponse> {
         self.begin(index, entry.clocks, entry.leader_term);
@@ -135,11 +135,11 @@ impl Model {
     /// Runs before an entry's first request. Sets the clocks, and assigns a deadline to the leases of a previous
     /// leader's pool.
     pub fn begin(&mut self, index: Index, clocks: EntryClocks, leader_term: LeaderTerm) {
-        self.begin_effects();
         self.wakes_left = WAKES_CHUNK;
         self.index = index;
         self.now = clocks;
         self.enter_leader_term(leader_term);
+        self.begin_effects();
     }
 
     pub fn request(&mut self, request: &CommandRequest) -> CommandResponse {
@@ -153,10 +153,12 @@ impl Model {
     fn command(&mut self, command: &Command) -> CommandResponse {
         let answer = self.verb(command);
         self.wake_all();
+        self.drop_unused_turns();
         answer
     }
 
     fn wake_all(&mut self) {
+        self.hold_failed_groups();
         while self.wakes_left > 0 {
             if let Some((id, status)) = self.ended.first_key_value() {
                 self.wake_dependents(*id, *status);
@@ -172,8 +174,8 @@ impl Model {
         }
         match command {
             Command::Tick { hold_wall } => self.tick(*hold_wall),
-            Command::Submit { jobs, atomic } => self.submit(jobs, *atomic, false),
-            Command::SubmitOnce { jobs, atomic } => self.submit(jobs, *atomic, true),
+            Command::Submit { jobs, atomic } => self.submit(jobs, *atomic, OnConflict::Keep),
+            Command::SubmitOnce { jobs, atomic } => self.submit(jobs, *atomic, OnConflict::SkipSucceeded),
             Command::SubmitAgain { jobs, atomic, earlier } => self.submit_again(jobs, *atomic, *earlier),
             Command::Claim(claim) => match self.claim(claim) {
                 Ok(claimed) => CommandResponse::Claimed(claimed),
@@ -202,25 +204,27 @@ impl Model {
             Command::Pause { queue, paused } => self.set_pause(queue.clone(), *paused),
             Command::PauseFor { queue, for_ms } => self.pause_for(queue.clone(), *for_ms),
             Command::Pool(change) => self.set_pool(change),
-            Command::Limit { name, max } => self.set_limit(name.clone(), *max),
+            Command::Limit { name, max } => {
+                respond(self.edit_limit(name, &LimitChange { max: Some(*max), ..LimitChange::default() }))
+            }
+            Command::EditLimit { name, change } => respond(self.edit_limit(name, change)),
+            Command::Fair { queue, fair } => respond(self.set_fair(queue, *fair)),
             Command::Policy(change) => self.set_settings(change),
             Command::PolicyAndFailureCommand(change, command) => self.set_policy(change, command.as_ref()),
             Command::Tell(told) => self.tell(told),
             Command::Chunk { command, ids, versions, next } => self.chunk(command, ids, versions, *next),
             Command::IfVersion { id, version, command } => match self.job(*id).map(|job| job.version) {
                 Ok(now) if now == *version => self.verb(command),
-                Ok(_) => CommandResponse::Refused(Refusal::Conflict { message: "".into() }),
+                Ok(_) => CommandResponse::Refused(conflict()),
                 Err(refusal) => CommandResponse::Refused(refusal),
             },
             Command::Schedule(change) => self.schedule(change),
             Command::Forget { resource_group } => self.forget(resource_group),
             Command::ForgetQueue { queue } => self.forget_queue(queue),
-            Command::Worker(change) => self.worker(change),
+            Command::Worker(change) => respond(self.change_worker(change)),
+            Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
-            }
-            Command::EditLimit { .. } | Command::Fair { .. } | Command::PauseWorker { .. } => {
-                unreachable!("the model does not cover the level of this request")
             }
             Command::Environment { digest, value } => {
                 self.environments.entry(*digest).or_insert_with(|| value.clone());
@@ -265,7 +269,19 @@ impl Model {
         self.jobs.get_mut(&id).ok_or(Refusal::NotFound { id })
     }
 
+    fn job_mut(&mut self, id: JobId) -> &mut Job {
+        self.jobs.get_mut(&id).expect("the caller found the job")
+    }
+
+    fn live_ids(&self, is_match: impl Fn(&Job) -> bool) -> Vec<JobId> {
+        self.live().filter(|job| is_match(job)).map(|job| job.id).collect()
+    }
+
     pub fn live(&self) -> impl Iterator<Item = &Job> {
         self.jobs.values().filter(|job| !job.status().is_final())
     }
+}
+
+fn respond(result: Result<CommandResponse, Refusal>) -> CommandResponse {
+    result.unwrap_or_else(CommandResponse::Refused)
 }

@@ -6,12 +6,12 @@ use raftq_types::{
     applied::CommandResponse,
     command::{Notification, PolicyChange},
     ids::JobId,
-    job::{FailureRule, Spec, Status},
+    job::{FailureRule, Spec, Status, Suspension},
     notice::{FailureNotice, NoticeId, PendingNotices},
     refusal::Refusal,
 };
 
-use super::{Model, hold::Hold, limits::wrong_text};
+use super::{Model, limits::wrong_text, rejections::invalid};
 
 /// The state of failure notifications.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub struct Failures {
 impl Model {
     pub(super) fn set_policy(&mut self, change: &PolicyChange, command: Option<&Arc<str>>) -> CommandResponse {
         if let Some(field) = wrong_text("on_failure_run", command.map(|command| &**command)) {
-            return CommandResponse::Refused(Refusal::invalid(field, ""));
+            return CommandResponse::Refused(invalid(field));
         }
         let answer = self.set_settings(change);
         if answer == CommandResponse::Done {
@@ -42,7 +42,7 @@ impl Model {
         let was = self.failures.statuses.insert(id, status);
         if was != Some(status) && matches!(status, Status::Buried | Status::Error) {
             // A job that an operator put on hold has not failed.
-            if self.jobs[&id].hold.hold != Hold::Aside {
+            if !self.jobs[&id].is_suspended(Suspension::OnHold) {
                 self.note(&rule, FailureNotice::Job(id));
             }
             self.count(id, |counts| counts.buries += u32::from(status == Status::Buried));
@@ -54,7 +54,7 @@ impl Model {
             Some(own) => !own.trim().is_empty(),
             None => self.failures.command.is_some(),
         };
-        if self.level.rules().failure_hooks && is_told {
+        if is_told {
             let number = self.failures.notices.keys().filter(|id| id.index == self.index).count() as u32;
             self.failures.notices.insert(NoticeId { index: self.index, number }, notice);
         }

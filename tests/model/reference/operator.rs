@@ -9,24 +9,23 @@ use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Autoarchive, JobEdit},
     ids::{JobId, Priority, WallMs},
-    job::{JobRef, Needs, Spec, StartTime, Status},
+    job::{JobRef, Needs, NotBefore, Spec, StartTime, Status, Suspension},
     refusal::Refusal,
 };
 
 use super::{
     Latch, Model,
     attempts::too_heavy,
-    hold::Hold,
-    job::{Lasting, OpStatus},
+    conflicts::without_conflict_options,
+    job::{Job, OpStatus},
+    rejections::{busy, conflict, invalid},
     submit::check,
+    wait::Wait,
 };
 
 impl Model {
     /// Jobs that are kicked together run in dependency order, so each job is kicked after its dependencies.
     pub(super) fn kick_all(&mut self, ids: &[JobId]) -> CommandResponse {
-        if !self.level.rules().retry_in_dependency_order {
-            return self.each(ids, Model::kick);
-        }
         let (together, mut order) = (ids.iter().copied().collect::<BTreeSet<_>>(), Vec::new());
         together.iter().for_each(|id| self.put_behind_awaited(*id, &together, &mut order));
         let CommandResponse::Jobs(results) = self.each(&order, Model::kick) else { panic!("it answers for each job") };
@@ -44,78 +43,69 @@ impl Model {
         order.push(id);
     }
 
-    /// Queues a job immediately. Successful ops remain, and the first unsuccessful op and all later ops run again.
-    /// Retries and losses are reset, and attempts are retained. A job that is not buried, delayed, failed or canceled
-    /// is skipped.
+    /// Requeues a job that is suspended, delayed, failed or canceled, or that has excluded workers. The first unsuccessful
+    /// op and all later ops run again. Retries and losses are reset, and attempts are retained.
     pub(super) fn kick(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
-        let today = self.level.rules().retry_in_dependency_order;
-        let job = self.job(id)?;
-        let kickable = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
-        if !kickable || (job.archived && !today) {
-            return Ok(job.brief(false));
-        }
-        let (was_final, unique) = (job.status().is_final(), job.spec.unique.clone());
-        let was_replaced = job.was_replaced();
-        if was_replaced || self.holder_of(unique.as_ref()).is_some_and(|holder| holder != id) {
-            return Err(Refusal::Conflict { message: "".into() });
+        let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
+        let was_final = match job.status() {
+            Status::Error | Status::Canceled => true,
+            Status::Buried | Status::Delayed => false,
+            Status::Queued if !job.wait.placement.excluded.is_empty() => false,
+            _ => return Ok(job.brief(false)),
+        };
+        // A job that has not failed already shares its key with any newer job.
+        let has_lost_key = self.holder_of(job.spec.unique.as_ref()).is_some_and(|holder| holder != id);
+        if job.replaced_by.is_some() || (has_lost_key && (was_final || job.has_failed())) {
+            return Err(conflict());
         }
         // The job finished in this request, and its dependents have not been woken yet.
         if was_final && self.ended.contains_key(&id) && self.waits_for(id, &[]).is_some() {
-            return Err(Refusal::Busy { message: "".into() });
+            return Err(busy());
         }
         if was_final && let Some(full) = self.full() {
             return Err(full);
         }
-        if today {
-            if self.would_end_again(id) {
-                return Err(Refusal::Conflict { message: "".into() });
-            }
-            let depends = self.known_anew(id);
-            let job = self.job(id)?;
-            (job.depends, job.archived) = (depends, false);
+        if self.would_end_again(id) {
+            return Err(conflict());
         }
-        if was_final && self.level.rules().unused_groups_are_evicted {
-            let spec = Arc::clone(&self.jobs[&id].spec);
+        let (depends, start, spec) = (self.known_anew(id), self.start_after_kick(job), job.spec.clone());
+        if was_final {
             self.create_limits(&spec);
         }
-        let (keeps_time, now) = (was_final && self.level.rules().revival_keeps_start_time, self.now);
-        let job = self.job(id)?;
+        let job = self.job_mut(id);
+        (job.depends, job.archived, job.wait) =
+            (depends, false, Wait { start, jitter_ms: job.wait.jitter_ms, ..Wait::default() });
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
-            op.status = OpStatus::Queued;
-            op.retries_used = 0;
-            op.lost = 0;
-            op.start_failures = 0;
+            (op.status, op.retries_used, op.lost, op.start_failures) = (OpStatus::Queued, 0, 0, 0);
         }
-        let planned = match job.spec.when {
-            StartTime::Delay(ms) if job.submitted_at.after(ms) > now.cluster => {
-                Hold::Delayed(job.submitted_at.after(ms))
-            }
-            StartTime::RunAt(at) if at > now.wall => Hold::RunAt(at),
-            _ => Hold::None,
-        };
-        let waits = keeps_time && job.ops.iter().all(|op| op.last.is_none());
-        job.hold = Lasting::exactly(if waits { planned } else { Hold::None });
         self.changed(id);
         self.count(id, |counts| counts.kicks += 1);
-        if was_final && !today {
-            self.reopen_dependencies(id);
-        }
-        self.settle(id);
         Ok(self.jobs[&id].brief(true))
+    }
+
+    /// A kick ends a delay. A suspended job, and a finished job that was never leased, keep a future start time.
+    fn start_after_kick(&self, job: &Job) -> Option<NotBefore> {
+        let start = match job.spec.when {
+            _ if job.wait.suspension.is_some() => job.wait.start,
+            _ if !job.status().is_final() || job.ops.iter().any(|op| op.last.is_some()) => None,
+            StartTime::Delay(ms) => Some(NotBefore::Cluster(job.submitted_at.after(ms))),
+            StartTime::RunAt(at) => Some(NotBefore::Wall(at)),
+            StartTime::Now => None,
+        };
+        start.filter(|start| match *start {
+            NotBefore::Cluster(at) => at > self.now.cluster,
+            NotBefore::Wall(at) => at > self.now.wall,
+        })
     }
 
     /// Whether a dependency finished with an unaccepted status. Such a job can be canceled and resubmitted, but not
     /// kicked.
     pub fn would_end_again(&self, id: JobId) -> bool {
-        let fails = |latch: &Latch| latch.outcome.is_some() && !latch.is_met();
-        self.known_anew(id)[self.jobs[&id].next_op()].iter().any(fails)
+        self.known_anew(id)[self.jobs[&id].next_op()].iter().any(Latch::has_failed)
     }
 
     /// An operator can bury any job that has no lease.
     pub(super) fn bury(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
-        // A job that was put on hold is distinguished from a failed job.
-        let put_aside = if self.level.rules().holds { Hold::Aside } else { Hold::Buried };
-        let takes_failed = self.level.rules().failed_jobs_can_be_held;
         let job = self.job(id)?;
         let status = job.status();
         match status {
@@ -124,11 +114,10 @@ impl Model {
                 let owner = job.held().expect("it has a lease").1.worker.clone();
                 return Err(Refusal::Claimed { owner });
             }
-            Status::Buried if takes_failed && job.has_failed() => {}
-            Status::Buried if job.hold.hold != Hold::Unserved => return Ok(job.brief(false)),
+            Status::Buried if job.is_suspended(Suspension::OnHold) => return Ok(job.brief(false)),
             Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {}
         }
-        job.hold = Lasting::exactly(put_aside);
+        job.wait.suspend(Suspension::OnHold);
         self.add_reason(id, reason);
         self.changed(id);
         Ok(self.jobs[&id].brief(true))
@@ -136,13 +125,9 @@ impl Model {
 
     /// Changes the priority of every unfinished op.
     pub(super) fn reprioritize(&mut self, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
-        let today = self.level.rules().priority_applies_to_running_ops;
         let job = self.job(id)?;
-        let waits = |op: &&mut super::job::Op| match op.status {
-            OpStatus::Queued | OpStatus::Reserved(_) => true,
-            OpStatus::Running(_) => today,
-            _ => false,
-        };
+        let waits =
+            |op: &&mut super::Op| matches!(op.status, OpStatus::Queued | OpStatus::Reserved(_) | OpStatus::Running(_));
         let mut changed = false;
         for op in job.ops.iter_mut().filter(waits) {
             changed |= op.priority != priority;
@@ -162,7 +147,7 @@ impl Model {
         }
         let changed = !std::mem::replace(&mut job.archived, true);
         if changed {
-            let job = self.jobs.get_mut(&id).expect("it was found");
+            let job = self.jobs.get_mut(&id).expect("the job was found above");
             (job.version, job.changed_at) = (self.index, self.now.wall);
         }
         Ok(self.jobs[&id].brief(changed))
@@ -209,9 +194,7 @@ impl Model {
     pub(super) fn remove(&mut self, id: JobId) {
         let outcome = self.jobs.remove(&id).map(|job| job.status());
         // Deferred jobs record that the deleted job did not finish as they require. Job 0 never exists.
-        for kept in
-            self.kept_jobs.values_mut().flatten().filter(|_| self.level.rules().deferred_dependencies_are_protected)
-        {
+        for kept in self.kept_jobs.values_mut().flatten() {
             for said in Arc::make_mut(kept).ops.iter_mut().flat_map(|op| &mut op.depends) {
                 if said.on == JobRef::Id(id) && !(Latch { on: id, accept: said.accept, outcome, group: None }).is_met()
                 {
@@ -219,6 +202,7 @@ impl Model {
                 }
             }
         }
+        self.uncount_finished(id);
         self.effects.removed.insert(id);
     }
 
@@ -226,12 +210,12 @@ impl Model {
         let status = self.job(id)?.status();
         let mut depends = self.kept_jobs.values().flatten().flat_map(|kept| &kept.ops).flat_map(|op| &op.depends);
         let is_awaited = !status.is_final() && depends.any(|said| said.on == JobRef::Id(id));
-        let is_awaited = is_awaited && self.level.rules().deferred_dependencies_are_protected;
+
         let job = self.job(id)?;
         match job.held() {
             Some(_) if job.status() == Status::Canceling => Err(Refusal::Canceling),
             Some((_, lease)) => Err(Refusal::Claimed { owner: lease.worker.clone() }),
-            None if is_awaited => Err(Refusal::Conflict { message: "".into() }),
+            None if is_awaited => Err(conflict()),
             None => Ok(job.brief(true)),
         }
     }
@@ -253,11 +237,10 @@ impl Model {
             return Err(Refusal::Claimed { owner: lease.worker.clone() });
         }
         let Some(spec) = &spec else { return Ok(job.brief(false)) };
-        let (today, mends) = (self.level.rules().raised_needs_have_ceiling, self.level.rules().edit_clears_exclusions);
-        let repeats_needs = self.level.rules().repeated_needs_reset_floors;
         self.check_edit(id, spec)?;
         self.create_limits(spec);
         self.know_group(spec);
+        self.restart_idle_groups(&(&spec.groups - &self.jobs[&id].spec.groups));
         let job = self.job(id)?;
         let written =
             |spec: &Spec| spec.ops.iter().map(|op| op.priority.or(spec.priority).unwrap_or_default()).collect();
@@ -268,22 +251,23 @@ impl Model {
             }
         }
         let asked = |spec: &Spec| (spec.needs, spec.policy.needs_override, spec.ops.clone());
-        if names_needs || today && asked(&job.spec) != asked(spec) || repeats_needs && job.spec == *spec {
+        if names_needs || asked(&job.spec) != asked(spec) || job.spec == *spec {
             job.raised = Needs::default();
         }
-        if mends && matches!(job.hold.hold, Hold::Elsewhere(_)) {
-            job.hold = Lasting::exactly(Hold::None);
+        if !job.wait.placement.excluded.is_empty() {
+            job.wait.clear_exclusions();
             let at = job.current();
             job.ops[at].start_failures = 0;
         }
         let (submitted_by, parent) = (job.spec.submitted_by.clone(), job.spec.parent);
-        job.spec = Arc::new(Spec { submitted_by, parent, ..Spec::clone(spec) });
+        let tenant = spec.tenant.clone().or(job.spec.tenant.clone());
+        job.spec = Arc::new(Spec { submitted_by, parent, tenant, ..without_conflict_options(spec) });
         job.shed();
         self.changed(id);
         Ok(self.jobs[&id].brief(true))
     }
 
-    fn check_edit(&self, id: JobId, new: &Spec) -> Result<(), Refusal> {
+    pub(super) fn check_edit(&self, id: JobId, new: &Spec) -> Result<(), Refusal> {
         check(new)?;
         self.check_environment(new)?;
         let job = &self.jobs[&id];
@@ -291,18 +275,18 @@ impl Model {
             return Err(refusal);
         }
         if new.ops.len() != job.ops.len() {
-            return Err(Refusal::invalid("ops", ""));
+            return Err(invalid("ops"));
         }
         for (at, (op, (old, new))) in job.ops.iter().zip(job.spec.ops.iter().zip(&new.ops)).enumerate() {
             if op.status != OpStatus::Queued && old != new {
-                return Err(Refusal::invalid(format!("ops[{at}]"), ""));
+                return Err(invalid(format!("ops[{at}]")));
             }
             if old.depends != new.depends {
-                return Err(Refusal::invalid(format!("ops[{at}].depends"), ""));
+                return Err(invalid(format!("ops[{at}].depends")));
             }
         }
         match self.holder_of(new.unique.as_ref()).filter(|_| new.unique != job.spec.unique) {
-            Some(holder) if holder != id => Err(Refusal::Conflict { message: "".into() }),
+            Some(holder) if holder != id => Err(conflict()),
             _ => Ok(()),
         }
     }

@@ -3,11 +3,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_types::{ids::JobId, job::Spec, refusal::Refusal};
+use raftq_types::{
+    ids::JobId,
+    job::{OnConflict, Spec},
+    refusal::Refusal,
+};
 
 use super::{
     Model,
     dependencies::{Target, Targets, says},
+    rejections::invalid,
     submit::check,
 };
 
@@ -27,14 +32,15 @@ pub enum Plan {
 
 impl Model {
     /// Runs the checks in order of precedence: the job's fields, cycles, the unique key, capacity, and rejected
-    /// dependencies. Jobs in `replaced` release their keys and capacity to new jobs.
-    pub(super) fn plan(&self, jobs: &[Member], once: bool, replaced: &[JobId]) -> Vec<Result<Plan, Refusal>> {
+    /// dependencies. Jobs in `replaced` release their keys and capacity to new jobs. `default` applies to
+    /// the jobs that specify no conflict policy.
+    pub(super) fn plan(&self, jobs: &[Member], default: OnConflict, replaced: &[JobId]) -> Vec<Result<Plan, Refusal>> {
         let mut links: Vec<Result<Targets, Refusal>> = (0..jobs.len()).map(|at| self.link(jobs, at)).collect();
         refuse_groups(&mut links);
         refuse_circles(&mut links);
         let mut plans: Vec<Result<Plan, Refusal>> = Vec::new();
         for (at, link) in links.into_iter().enumerate() {
-            let plan = link.and_then(|targets| self.plan_one(&jobs[at], targets, &plans, once, replaced));
+            let plan = link.and_then(|targets| self.plan_one(&jobs[at], targets, &plans, default, replaced));
             plans.push(plan);
         }
         refuse_hopeless(&mut plans);
@@ -47,7 +53,7 @@ impl Model {
         self.check_environment(spec)?;
         let taken = |name: &str| jobs[..at].iter().flatten().any(|other| says(other, name));
         if spec.batch_name.as_deref().is_some_and(taken) {
-            return Err(Refusal::invalid("as", ""));
+            return Err(invalid("as"));
         }
         self.targets(jobs, at)
     }
@@ -57,12 +63,17 @@ impl Model {
         job: &Member,
         targets: Targets,
         earlier: &[Result<Plan, Refusal>],
-        once: bool,
+        default: OnConflict,
         replaced: &[JobId],
     ) -> Result<Plan, Refusal> {
         let spec = job.clone()?;
         let replaces = |spec: &Spec| self.holder_of(spec.unique.as_ref()).is_some_and(|id| replaced.contains(&id));
-        if let Some(id) = self.holder_of(spec.unique.as_ref()).filter(|_| !replaces(&spec)) {
+        let policy = spec.on_conflict.unwrap_or(default);
+        let holder = self.holder_of(spec.unique.as_ref()).filter(|_| !replaces(&spec));
+        if let Some(id) = holder.filter(|id| self.jobs[id].blocks(&spec, policy)) {
+            if policy == OnConflict::Replace {
+                self.check_edit(id, &self.jobs[&id].replacement(&spec)?)?;
+            }
             return Ok(Plan::Existing(spec, id));
         }
         let has_key = |plan: &Result<Plan, Refusal>| match plan {
@@ -72,7 +83,9 @@ impl Model {
         if let Some(first) = earlier.iter().position(has_key) {
             return Ok(Plan::Twin(spec, first));
         }
-        if let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec)).filter(|_| once) {
+        if policy == OnConflict::SkipSucceeded
+            && let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec))
+        {
             return Ok(Plan::Done(spec, id));
         }
         let new =
@@ -92,7 +105,7 @@ fn refuse_groups(links: &mut [Result<Targets, Refusal>]) {
         let is_on_group = |link: &&mut Result<Targets, Refusal>| {
             link.as_ref().is_ok_and(|targets| targets.iter().flatten().any(|target| *target == Target::Group))
         };
-        links.iter_mut().filter(is_on_group).for_each(|link| *link = Err(Refusal::invalid("depends", "")));
+        links.iter_mut().filter(is_on_group).for_each(|link| *link = Err(invalid("depends")));
     }
 }
 
@@ -100,7 +113,7 @@ fn refuse_groups(links: &mut [Result<Targets, Refusal>]) {
 fn refuse_circles(links: &mut [Result<Targets, Refusal>]) {
     let edges: Vec<Vec<usize>> = links.iter().map(|link| link.as_ref().map_or(Vec::new(), members)).collect();
     for at in (0..links.len()).filter(|at| reaches(&edges, *at, *at)) {
-        links[at] = Err(Refusal::invalid("depends", ""));
+        links[at] = Err(invalid("depends"));
     }
 }
 
@@ -115,7 +128,7 @@ fn refuse_hopeless(plans: &mut [Result<Plan, Refusal>]) {
     };
     let hopeless: Vec<usize> = (0..plans.len()).filter(|at| plans[*at].is_ok() && lost(*at, plans)).collect();
     for at in hopeless {
-        plans[at] = Err(Refusal::invalid("depends", ""));
+        plans[at] = Err(invalid("depends"));
     }
 }
 

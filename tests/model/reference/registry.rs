@@ -1,252 +1,164 @@
-//! The worker registry, and the policy that buries a job that no known worker can run.
+//! The worker registry: registration, expiry, pauses and eviction.
 
 use std::sync::Arc;
 
-use raftq_core::{query::wait_reasons::WaitReason, rows::StartFailureStreak};
+use raftq_core::rows::StartFailureStreak;
 use raftq_types::{
     applied::CommandResponse,
-    command::{Free, WorkerChange},
-    ids::{ClusterMs, JobId, WallMs},
-    job::{Json, Needs, Status},
+    command::{Free, WorkerCapabilities, WorkerChange, WorkerRegistration},
+    ids::{ClusterMs, WallMs},
+    job::Json,
     refusal::Refusal,
 };
 
 use super::{
     Model,
-    hold::Hold,
-    job::{Job, Lasting},
+    claim::Capacity,
+    job::Lease,
+    rejections::{conflict, invalid},
 };
 
-/// One millisecond more than the maximum of one day.
-const TTL_MS_MAX_AND_MORE: u64 = 86_400_001;
+const TTL_MS: std::ops::RangeInclusive<u64> = 1..=86_400_000;
+/// How long a worker remains known after it leaves or changes its resources.
+const DEPARTED_MS: u64 = 300_000;
+/// How long a claim or a renewal counts as a sign of life.
+const SILENCE_MS: u64 = 70_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Worker {
     /// `None` for a member's pool, which stays registered until the member is removed.
     pub expires: Option<ClusterMs>,
-    /// `None`: the worker does not report its resources.
-    pub has: Option<Free>,
+    /// `None` if the worker does not report its resources.
+    pub resources: Option<Free>,
+    pub capabilities: WorkerCapabilities,
     pub info: Json,
     pub seen_at: WallMs,
     /// The queues whose commands the worker runs, if reported.
     pub queues: Vec<Arc<str>>,
-    pub trouble: Option<StartFailureStreak>,
+    pub failure_streak: Option<StartFailureStreak>,
 }
 
 impl Worker {
-    fn is_pool(&self) -> bool {
+    pub(super) fn unregistered_pool() -> Self {
+        Self {
+            expires: None,
+            resources: None,
+            capabilities: WorkerCapabilities::default(),
+            info: Json("{}".into()),
+            seen_at: WallMs(0),
+            queues: Vec::new(),
+            failure_streak: None,
+        }
+    }
+
+    pub(super) fn is_pool(&self) -> bool {
         self.expires.is_none()
     }
 
-    /// Whether the worker serves this job, based on the reported queues.
-    fn serves(&self, job: &Job) -> bool {
-        let kind = &*job.spec.ops[job.current()].kind;
-        self.queues.is_empty()
-            || (self.queues.contains(&job.spec.queue) && (kind.starts_with("exec") || kind == "sleep"))
+    pub(super) fn capacity(&self) -> Capacity {
+        Capacity { free: self.resources.unwrap_or_default(), named: self.capabilities.named_resources.clone() }
     }
 
-    fn offers_as(&self, other: &Self) -> bool {
-        (self.is_pool(), &self.has, &self.queues) == (other.is_pool(), &other.has, &other.queues)
+    fn offers_same_as(&self, other: &Self) -> bool {
+        (self.is_pool(), self.resources, &self.queues) == (other.is_pool(), other.resources, &other.queues)
+            && self.capabilities.named_resources == other.capabilities.named_resources
     }
-
-    /// A worker that does not report its resources might take any job.
-    fn holds(&self, needs: &Needs) -> bool {
-        self.has.is_none_or(|has| fits(needs, &has))
-    }
-}
-
-/// An unspecified resource is unlimited.
-pub fn fits(needs: &Needs, free: &Free) -> bool {
-    let within = |need: u64, free: Option<u64>| free.is_none_or(|free| need <= free);
-    within(needs.cores_milli.into(), free.cores_milli)
-        && within(needs.ram_mb, free.ram_mb)
-        && within(needs.disk_mb, free.disk_mb)
-        && within(needs.time_s, free.time_s)
 }
 
 impl Model {
-    pub(super) fn worker(&mut self, change: &WorkerChange) -> CommandResponse {
-        let seen_at = self.now.wall;
-        match change {
-            WorkerChange::Put { ttl_ms: 0 | TTL_MS_MAX_AND_MORE.., .. }
-            | WorkerChange::Serving { ttl_ms: 0 | TTL_MS_MAX_AND_MORE.., .. } => {
-                return CommandResponse::Refused(Refusal::invalid("ttl_ms", ""));
-            }
-            WorkerChange::Put { id, .. } | WorkerChange::Serving { id, .. }
-                if self.workers.get(id).is_some_and(Worker::is_pool) =>
-            {
-                return CommandResponse::Refused(Refusal::Conflict { message: "".into() });
-            }
+    pub(super) fn change_worker(&mut self, change: &WorkerChange) -> Result<CommandResponse, Refusal> {
+        let capabilities = WorkerCapabilities::default();
+        let registration = match change.clone() {
+            WorkerChange::Register(registration) => *registration,
             WorkerChange::Put { id, ttl_ms, resources, info } => {
-                let (expires, info) = (Some(self.now.cluster.after(*ttl_ms)), info.clone());
-                self.put(id, Worker { expires, has: *resources, info, seen_at, queues: Vec::new(), trouble: None });
+                WorkerRegistration { id, info, ttl_ms: Some(ttl_ms), resources, queues: Vec::new(), capabilities }
             }
             WorkerChange::Serving { id, ttl_ms, resources, info, queues } => {
-                let (expires, info, queues) = (Some(self.now.cluster.after(*ttl_ms)), info.clone(), queues.clone());
-                self.put(id, Worker { expires, has: *resources, info, seen_at, queues, trouble: None });
+                WorkerRegistration { id, info, ttl_ms: Some(ttl_ms), resources, queues, capabilities }
             }
             WorkerChange::Pool { id, resources, info } => {
-                let (has, info) = (Some(*resources), info.clone());
-                self.put(id, Worker { expires: None, has, info, seen_at, queues: Vec::new(), trouble: None });
-            }
-            WorkerChange::Register(_) | WorkerChange::Evict { .. } => {
-                unreachable!("the model does not cover the level of this request")
+                let resources = Some(resources);
+                WorkerRegistration { id, info, ttl_ms: None, resources, queues: Vec::new(), capabilities }
             }
             WorkerChange::Remove { id } => {
-                let known = self.workers.remove(id);
-                known.iter().for_each(|worker| self.note_gone(worker));
-                if known.is_none() {
-                    return CommandResponse::Refused(Refusal::NoWorker { name: (&**id).into() });
-                }
-                self.effects.settings = true;
+                return self.remove_worker(&id).then_some(CommandResponse::Done).ok_or_else(|| unknown(&id));
             }
-        }
-        CommandResponse::Done
+            WorkerChange::Evict { id, force } => return self.evict(&id, force),
+        };
+        self.register(registration)
     }
 
-    /// A worker that registers again retains its failure history.
-    fn put(&mut self, id: &Arc<str>, worker: Worker) {
-        let trouble = self.workers.get(id).and_then(|known| known.trouble.clone());
-        let before = self.workers.insert(id.clone(), Worker { trouble, ..worker });
-        if let Some(before) = before.filter(|before| !before.offers_as(&self.workers[id])) {
-            self.note_gone(&before);
+    /// A worker stays unhealthy until it restarts.
+    fn register(&mut self, registration: WorkerRegistration) -> Result<CommandResponse, Refusal> {
+        let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities } = registration;
+        let before = self.workers.get(&id).cloned();
+        if ttl_ms.is_some_and(|ms| !TTL_MS.contains(&ms)) {
+            return Err(invalid("ttl_ms"));
         }
+        if ttl_ms.is_some() && before.as_ref().is_some_and(Worker::is_pool) {
+            return Err(conflict());
+        }
+        let same_process = before.as_ref().filter(|before| before.capabilities.instance == capabilities.instance);
+        let failure_streak = same_process.and_then(|before| before.failure_streak.clone());
+        let (expires, seen_at) = (ttl_ms.map(|ms| self.now.cluster.after(ms)), self.now.wall);
+        let worker = Worker { expires, resources, capabilities, info, seen_at, queues, failure_streak };
+        if let Some(before) = before.filter(|before| !before.offers_same_as(&worker)) {
+            self.record_departure(before);
+        }
+        self.workers.insert(id, worker);
+        Ok(CommandResponse::Done)
     }
 
-    /// A worker's previous resources apply for five more minutes. A member's pool is removed only with the member.
-    fn note_gone(&mut self, worker: &Worker) {
-        if self.level.rules().workers_declare_queues && !worker.is_pool() {
-            self.gone.push((worker.clone(), self.now.cluster.after(300_000)));
+    fn remove_worker(&mut self, name: &str) -> bool {
+        let Some(worker) = self.workers.remove(name) else { return false };
+        self.record_departure(worker);
+        self.effects.settings = true;
+        true
+    }
+
+    /// A pool leaves only with its member, so it does not return.
+    fn record_departure(&mut self, worker: Worker) {
+        if !worker.is_pool() {
+            self.departed.push((worker, self.now.cluster.after(DEPARTED_MS)));
         }
     }
 
     pub(super) fn expire_workers(&mut self) {
-        let now = self.now.cluster;
-        let (left, gone) = std::mem::take(&mut self.workers)
-            .into_iter()
-            .partition(|(_, worker)| worker.expires.is_none_or(|expires| expires > now));
-        self.workers = left;
-        self.effects.settings |= !gone.is_empty();
-        gone.values().for_each(|worker| self.note_gone(worker));
-    }
-
-    /// Buries jobs that have just become ready, if no known worker can run them. After a change to workers, resource
-    /// requests or settings, the next tick checks again.
-    pub(super) fn bury_stirred(&mut self) {
-        let stirred = std::mem::take(&mut self.stirred);
-        for id in stirred {
-            self.found_impossible[0] += u32::from(self.bury_if_impossible(id));
-        }
-        self.stirred.clear();
-    }
-
-    /// Returns how many jobs were buried, or were requeued because a worker now has enough resources.
-    pub(super) fn bury_impossible(&mut self) -> usize {
-        let now = self.now.cluster;
-        self.gone.retain(|(_, until)| *until > now);
-        let unserved = self.live().filter(|job| job.hold.hold == Hold::Unserved);
-        let served: Vec<JobId> = unserved.filter(|job| self.is_served(job)).map(|job| job.id).collect();
-        for id in &served {
-            self.jobs.get_mut(id).expect("it was found a moment ago").hold = Lasting::exactly(Hold::None);
-            self.changed(*id);
-            self.settle(*id);
-        }
-        served.len() + self.bury_more()
-    }
-
-    fn is_served(&self, job: &Job) -> bool {
-        let needs = self.needs(job);
-        self.takers(job, self.is_for_pool(job)).any(|worker| worker.holds(&needs))
-    }
-
-    fn bury_more(&mut self) -> usize {
-        let live: Vec<JobId> = self.live().map(|job| job.id).collect();
-        let found = live.into_iter().filter(|id| self.bury_if_impossible(*id)).count();
-        self.found_impossible[1] += found as u32;
-        self.stirred.clear();
-        found
-    }
-
-    fn bury_if_impossible(&mut self, id: JobId) -> bool {
-        let job = self.jobs.get(&id).filter(|job| job.status() == Status::Queued);
-        let found = self.settings.bury_impossible && job.is_some_and(|job| self.is_impossible(job));
-        if found {
-            let op = self.jobs[&id].current();
-            self.remember_unrun(id, op, "resources_impossible", None);
-            self.effects.given_up.insert(id);
-            let hold = if self.level.rules().workers_declare_queues { Hold::Unserved } else { Hold::Buried };
-            self.jobs.get_mut(&id).expect("it was found a moment ago").hold = Lasting::exactly(hold);
-            self.changed(id);
-        }
-        found
-    }
-
-    /// A job is never unschedulable unless a known worker serves the job. A pool is treated as unknown if
-    /// its node has never been the leader.
-    fn is_impossible(&self, job: &Job) -> bool {
-        let has_slots = self.is_for_pool(job) && self.pool.size > 0;
-        // A pool without slots can be resized later.
-        let with_pool = has_slots || (self.level.rules().workers_declare_queues && self.is_for_pool(job));
-        let needs = self.needs(job);
-        let pool_is_known = self.workers.values().any(Worker::is_pool);
-        let gone = self.gone.iter().map(|(worker, _)| worker).filter(|worker| worker.serves(job));
-        self.takers(job, with_pool).next().is_some()
-            && (!has_slots || pool_is_known)
-            && !self.takers(job, with_pool).chain(gone).any(|worker| worker.holds(&needs))
-    }
-
-    pub(super) fn is_for_pool(&self, job: &Job) -> bool {
-        let kind = &*job.spec.ops[job.current()].kind;
-        matches!(kind, "exec" | "sleep") && self.pool.queues.contains(&job.spec.queue)
-    }
-
-    fn takers(&self, job: &Job, with_pool: bool) -> impl Iterator<Item = &Worker> {
-        self.workers.values().filter(move |worker| if worker.is_pool() { with_pool } else { worker.serves(job) })
-    }
-
-    /// Returns the obstacles that prevent a live job from running, other than a missing worker.
-    pub fn held_by(&self, job: &Job) -> Vec<WaitReason> {
-        if let Some((_, lease)) = job.held() {
-            return vec![WaitReason::Worker(lease.worker.clone())];
-        }
-        match &job.hold.hold {
-            Hold::None => self.obstacles(job),
-            Hold::Elsewhere(elsewhere) => {
-                let unable = elsewhere.unable.iter().cloned().map(WaitReason::StartFailed);
-                unable.chain(self.obstacles(job)).collect()
+        for (name, worker) in self.workers.clone() {
+            if worker.expires.is_some_and(|expires| expires <= self.now.cluster) {
+                self.remove_worker(&name);
             }
-            Hold::Next(next) => {
-                next.worker.clone().map(WaitReason::WorkerReserved).into_iter().chain(self.obstacles(job)).collect()
-            }
-            Hold::Delayed(_) => vec![WaitReason::Delay],
-            Hold::RunAt(_) => vec![WaitReason::RunAt],
-            Hold::Blocked => {
-                let open = job.depends[job.current()].iter().filter(|latch| latch.outcome.is_none());
-                let (groups, jobs): (Vec<_>, Vec<_>) = open.partition(|latch| latch.group.is_some());
-                let groups = groups.into_iter().filter_map(|latch| latch.group.clone()).map(WaitReason::Group);
-                jobs.into_iter().map(|latch| WaitReason::Job(latch.on)).chain(groups).collect()
-            }
-            Hold::Buried => vec![WaitReason::Buried],
-            Hold::Aside => vec![WaitReason::Held],
-            Hold::Unserved => vec![WaitReason::Unschedulable],
         }
     }
 
-    fn obstacles(&self, job: &Job) -> Vec<WaitReason> {
-        let mut obstacles = Vec::new();
-        if self.paused.contains_key("") {
-            obstacles.push(WaitReason::AllPaused);
-        } else if self.is_paused(&job.spec.queue) {
-            obstacles.push(WaitReason::QueuePaused);
+    pub(super) fn pause_worker(&mut self, name: &Arc<str>, paused: bool) -> Result<CommandResponse, Refusal> {
+        let is_known = self.paused_workers.contains(name) || self.workers.contains_key(name);
+        if !is_known && self.leased_by(name).next().is_none() {
+            return Err(unknown(name));
         }
-        let mut groups: Vec<Arc<str>> = job.spec.limits.iter().map(|(name, _)| name.clone()).collect();
-        groups.sort();
-        groups.dedup();
-        let full = groups.into_iter().filter(|name| !self.has_room(name, job.id));
-        obstacles.extend(full.map(|name| match self.limits[&name] {
-            max if self.places_held(&name) >= max as usize => WaitReason::Limit { max, name },
-            _ => WaitReason::LimitSlotReserved(name),
-        }));
-        obstacles
+        self.effects.settings |=
+            if paused { self.paused_workers.insert(name.clone()) } else { self.paused_workers.remove(name) };
+        Ok(CommandResponse::Done)
     }
+
+    /// Removes a worker and expires its leases, unless it may still be running them. A pool's leases are never revoked.
+    fn evict(&mut self, name: &str, force: bool) -> Result<CommandResponse, Refusal> {
+        let leases = self.leased_by(name).filter_map(|job| Some((job.id, job.held()?.1)));
+        let (jobs, leases): (Vec<_>, Vec<&Lease>) = leases.filter(|(_, lease)| lease.leader_term.is_none()).unzip();
+        let renewals = leases.iter().filter_map(|lease| Some(ClusterMs(lease.deadline?.0 - lease.length_ms)));
+        let registered = self.workers.get(name).map(|worker| worker.expires.unwrap_or(ClusterMs::NEVER));
+        let alive_until = renewals.map(|at| at.after(SILENCE_MS)).chain(registered).max();
+        let wait_ms = alive_until.ok_or_else(|| unknown(name))?.0.saturating_sub(self.now.cluster.0);
+        if wait_ms > 0 && !force && !jobs.is_empty() {
+            return Err(Refusal::WorkerAlive { worker: name.into(), held: jobs.len() as u64, wait_ms });
+        }
+        let removed = self.remove_worker(name);
+        jobs.iter().for_each(|id| self.lose(*id));
+        self.bury_stirred();
+        Ok(CommandResponse::Evicted { removed, jobs })
+    }
+}
+
+fn unknown(name: &str) -> Refusal {
+    Refusal::NoWorker { name: name.into() }
 }

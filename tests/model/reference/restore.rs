@@ -1,7 +1,7 @@
 //! Restoring a backup. All leases count as lost, and no job ID or lease number is reused.
 
 use raftq_core::RestorePoint;
-use raftq_types::{command::EntryClocks, ids::JobId, job::LeaderTerm};
+use raftq_types::{command::EntryClocks, job::LeaderTerm};
 
 use super::Model;
 
@@ -15,13 +15,9 @@ impl Model {
         if restoration.paused {
             self.paused.insert("".into(), None);
         }
-        let ids: Vec<JobId> = self.jobs.keys().copied().collect();
-        for id in ids {
-            if let Some((op, lease)) = self.jobs[&id].held().map(|(op, lease)| (op, lease.clone())) {
-                self.lose(id, op, &lease);
-            }
-        }
+        self.live_ids(|job| job.held().is_some()).into_iter().for_each(|id| self.lose(id));
         self.bury_stirred();
         self.wake_all();
+        self.drop_unused_turns();
     }
 }

@@ -6,13 +6,18 @@ use raftq_types::{
     applied::{CommandResponse, ScheduleEvent, SubmitOutcome, Submitted},
     command::{Definition, DueSlot, ScheduleAdvance, ScheduleChange},
     ids::{Index, JobId, WallMs},
-    job::{Reason, Spec, StartTime, Status},
+    job::{OnConflict, Reason, Spec, StartTime, Status, Suspension},
     notice::FailureNotice,
     refusal::Refusal,
     schedule::{NextSlot, Overlap, SlotOutcome, Taken, TakenSpan, Timing},
 };
 
-use super::{Model, hold::Hold, limits::TEN_YEARS_MS, submit::check};
+use super::{
+    Model,
+    limits::TEN_YEARS_MS,
+    rejections::{conflict, invalid},
+    submit::check,
+};
 
 const TOO_LONG_MS: u64 = TEN_YEARS_MS + 1;
 /// The maximum number of reasons in a spec.
@@ -51,23 +56,26 @@ impl Model {
         done.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
     }
 
-    /// Redefining a schedule preserves its original creator and the slots that were taken.
+    /// Redefining a schedule preserves its original creator and the slots that were taken. With the same timing, the
+    /// next slot is not postponed.
     fn define(&mut self, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
         check_definition(definition)?;
-        self.check_environment(&definition.spec).map_err(|_| Refusal::invalid("spec.environment", ""))?;
+        self.check_environment(&definition.spec).map_err(|_| invalid("spec.environment"))?;
         let old = self.schedules.get(name);
         if old.is_some() && if_absent {
-            return Err(Refusal::Conflict { message: "".into() });
+            return Err(conflict());
         }
         let (now, by) = (self.now.wall, (&*self.principal).into());
+        let same_timing = old.filter(|old| old.definition.timing == definition.timing);
+        let same_slots = same_timing.filter(|old| definition.paused.is_none_or(|paused| paused == old.paused));
         let schedule = Schedule {
             definition: definition.clone(),
             paused: definition.paused.unwrap_or(old.is_some_and(|old| old.paused)),
             by: old.map_or(by, |old| old.by.clone()),
             created_at: old.map_or(now, |old| old.created_at),
-            defined_at: now,
+            defined_at: same_timing.map_or(now, |old| old.defined_at),
             version: self.index,
-            next: NextSlot::Unplanned,
+            next: same_slots.map_or(NextSlot::Unplanned, |old| old.next),
             taken: old.map_or(Vec::new(), |old| old.taken.clone()),
             spans: old.map_or(Vec::new(), |old| old.spans.clone()),
             last_job: old.and_then(|old| old.last_job),
@@ -104,12 +112,12 @@ impl Model {
         let taken = match &to.slot {
             None => None,
             Some(slot) if self.may_take(&schedule, slot, to.to) => Some(self.take(&to.name, &schedule, slot)),
-            Some(_) => return Err(Refusal::invalid("slot", "")),
+            Some(_) => return Err(invalid("slot")),
         };
-        let remembers = self.level.rules().schedule_spans;
+
         let schedule = self.schedules.get_mut(&to.name).expect("the schedule was found above");
         schedule.next = to.to;
-        if let (true, Some(taken)) = (remembers, &taken) {
+        if let Some(taken) = &taken {
             schedule.remember(to.from == NextSlot::Slot(taken.slot), taken.slot);
         }
         if let Some(Taken { outcome: SlotOutcome::Submitted(job), .. }) = taken {
@@ -122,15 +130,10 @@ impl Model {
         Ok(())
     }
 
-    /// A slot can be taken if it is due, has not been taken, and precedes the next slot. At level 1, no later slot may
-    /// have been taken either.
+    /// A slot can be taken if it is due, has not been taken, and precedes the next slot.
     fn may_take(&self, schedule: &Schedule, slot: &DueSlot, next: NextSlot) -> bool {
         let come = slot.at <= self.now.wall;
-        let new = if self.level.rules().schedule_spans {
-            schedule.spans.iter().all(|span| slot.at < span.from || span.to < slot.at)
-        } else {
-            schedule.taken.iter().all(|taken| taken.slot < slot.at)
-        };
+        let new = schedule.spans.iter().all(|span| slot.at < span.from || span.to < slot.at);
         let ahead = match next {
             NextSlot::Slot(next) => slot.at < next,
             NextSlot::Never => true,
@@ -142,18 +145,20 @@ impl Model {
     fn take(&mut self, name: &str, schedule: &Schedule, slot: &DueSlot) -> Taken {
         let busy = |job: &JobId| {
             self.jobs.get(job).is_some_and(|job| match job.status() {
-                Status::Buried => job.hold.hold == Hold::Unserved,
+                Status::Buried => job.is_suspended(Suspension::Unschedulable),
                 status => !status.is_final(),
             })
         };
         let outcome = match schedule.last_job.filter(busy) {
             _ if slot.missed => SlotOutcome::Missed,
             Some(job) if schedule.definition.overlap == Overlap::Skip => SlotOutcome::Overlapped(job),
-            _ => match self.submit_for(name, schedule, &format!("schedule {name}, slot {}", slot.text)) {
-                Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
-                Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
-                Err(refusal) => SlotOutcome::Refused(refusal),
-            },
+            _ => {
+                match self.submit_for(name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
+                    Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
+                    Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
+                    Err(refusal) => SlotOutcome::Refused(refusal),
+                }
+            }
         };
         let why = match &outcome {
             SlotOutcome::Missed => Some(format!("slot {} was missed", slot.text)),
@@ -171,13 +176,19 @@ impl Model {
     fn run_schedule(&mut self, name: &str) -> Result<Submitted, Refusal> {
         let schedule = self.schedules.get(name).ok_or_else(|| unknown(name))?.clone();
         let why = format!("schedule {name}, asked for by {}", self.principal);
-        let submitted = self.submit_for(name, &schedule, &why)?;
+        let submitted = self.submit_for(name, &schedule, None, &why)?;
         self.schedules.get_mut(name).expect("the schedule was found above").last_job = Some(submitted.id);
         Ok(submitted)
     }
 
     /// Submits a job with a reason that identifies its slot.
-    fn submit_for(&mut self, name: &str, schedule: &Schedule, why: &str) -> Result<Submitted, Refusal> {
+    fn submit_for(
+        &mut self,
+        name: &str,
+        schedule: &Schedule,
+        slot: Option<WallMs>,
+        why: &str,
+    ) -> Result<Submitted, Refusal> {
         if let Some(drained) = self.drained() {
             return Err(drained);
         }
@@ -187,24 +198,10 @@ impl Model {
         spec.comment.get_or_insert_with(|| format!("submitted by schedule {name}").into());
         spec.reasons.truncate(REASONS_MAX - 1);
         spec.reasons.push(Reason { source: "schedule".into(), text: why.into(), at: self.now.wall });
-        // One failure must not stop a schedule, so a failed job does not count as the holder of the key.
-        let key = spec.unique.clone();
-        let failed = self.holder_of(key.as_ref()).filter(|id| self.is_to_run_again(*id));
-        let hidden: Vec<JobId> = match failed.filter(|_| self.level.rules().schedules_ignore_failed_jobs) {
-            Some(_) => self.live().filter(|job| job.spec.unique == key).map(|job| job.id).collect(),
-            None => Vec::new(),
-        };
-        self.set_keys(&hidden, None);
-        let submitted = self.submit_batch(&[Ok(Arc::new(spec))], false).remove(0);
-        self.set_keys(&hidden, key.as_ref());
-        submitted
-    }
-
-    fn set_keys(&mut self, ids: &[JobId], key: Option<&Arc<str>>) {
-        for id in ids {
-            let job = self.jobs.get_mut(id).expect("it is live");
-            Arc::make_mut(&mut job.spec).unique = key.cloned();
-        }
+        spec.slot = slot;
+        // One failure must not stop a schedule, so by default a failed job does not hold its key.
+        let plans = self.plan(&[Ok(Arc::new(spec))], OnConflict::AddIfFailed, &[]);
+        self.submit_each(plans, OnConflict::AddIfFailed).remove(0)
     }
 }
 
@@ -231,16 +228,16 @@ fn unknown(name: &str) -> Refusal {
 
 fn check_definition(definition: &Definition) -> Result<(), Refusal> {
     if let Timing::Every { ms: 0..1000 | TOO_LONG_MS.. } = definition.timing {
-        return Err(Refusal::invalid("every_ms", ""));
+        return Err(invalid("every_ms"));
     }
     let spec = &definition.spec;
     check(spec).map_err(|refusal| match refusal {
-        Refusal::Invalid { field, .. } => Refusal::invalid(format!("spec.{field}"), ""),
+        Refusal::Invalid { field, .. } => invalid(format!("spec.{field}")),
         other => other,
     })?;
     let wrong = None
         .or(matches!(spec.when, StartTime::RunAt(_)).then_some("run_at_ms"))
         .or(spec.ops.iter().any(|op| !op.depends.is_empty()).then_some("depends"))
         .or(spec.batch_name.is_some().then_some("as"));
-    wrong.map_or(Ok(()), |field| Err(Refusal::invalid(format!("spec.{field}"), "")))
+    wrong.map_or(Ok(()), |field| Err(invalid(format!("spec.{field}"))))
 }

@@ -10,7 +10,7 @@ use raftq_types::{
     settings::Drain,
 };
 
-use super::Model;
+use super::{Model, rejections::invalid};
 
 const POOL_SIZE_MAX: u32 = 10_000;
 /// Ten years.
@@ -37,15 +37,15 @@ impl Model {
         CommandResponse::Done
     }
 
-    /// A new pause replaces any previous pause.
+    /// A timed pause never shortens a previous pause.
     pub(super) fn pause_for(&mut self, queue: Option<Arc<str>>, for_ms: u64) -> CommandResponse {
         if !(1..=AGE_MS_MAX).contains(&for_ms) {
-            return CommandResponse::Refused(Refusal::invalid("for_ms", ""));
+            return CommandResponse::Refused(invalid("for_ms"));
         }
         let end = Some(self.now.cluster.after(for_ms));
         let queue = queue.unwrap_or_else(|| Arc::from(""));
         let lasts_longer = |before: &Option<ClusterMs>| before.is_none() || *before >= end;
-        if self.level.rules().longer_pause_wins && self.paused.get(&queue).is_some_and(lasts_longer) {
+        if self.paused.get(&queue).is_some_and(lasts_longer) {
             return CommandResponse::Done;
         }
         let before = self.paused.insert(queue, end);
@@ -72,7 +72,7 @@ impl Model {
 
     pub(super) fn set_pool(&mut self, change: &PoolChange) -> CommandResponse {
         if change.size.is_some_and(|size| size > POOL_SIZE_MAX) {
-            return CommandResponse::Refused(Refusal::invalid("size", ""));
+            return CommandResponse::Refused(invalid("size"));
         }
         let before = self.pool.clone();
         let pool = &mut self.pool;
@@ -83,19 +83,9 @@ impl Model {
         CommandResponse::Pool(pool.clone())
     }
 
-    pub(super) fn set_limit(&mut self, name: Arc<str>, max: Option<u32>) -> CommandResponse {
-        self.brought_limits.remove(&name);
-        let before = match max {
-            Some(max) => self.limits.insert(name, max),
-            None => self.limits.remove(&name),
-        };
-        self.effects.settings |= before != max;
-        CommandResponse::Done
-    }
-
     pub(super) fn set_settings(&mut self, change: &PolicyChange) -> CommandResponse {
         if let Some(field) = wrong_field(change) {
-            return CommandResponse::Refused(Refusal::invalid(field, ""));
+            return CommandResponse::Refused(invalid(field));
         }
         self.effects.settings = true;
         let settings = &mut self.settings;

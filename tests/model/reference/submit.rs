@@ -6,27 +6,32 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{CommandResponse, SubmitOutcome, Submitted},
     ids::{JobId, Priority, WallMs},
-    job::{Depends, JobCounts, JobRef, Needs, OpResult, OpSpec, Spec, StartTime, Status},
+    job::{Depends, JobCounts, JobRef, Needs, NotBefore, OnConflict, OpResult, OpSpec, Spec, StartTime, Status},
     refusal::Refusal,
 };
 
 use super::{
     Model,
     attempts::too_heavy,
+    conflicts::without_conflict_options,
     dependencies::{Latch, Target, Targets, on_group},
-    hold::Hold,
-    job::{Job, Lasting, Op, OpStatus},
-    limits::{allow, too_many_jobs, wrong_policy},
+    job::{Job, Op, OpStatus},
+    limits::{allow, too_many_jobs, wrong_policy, wrong_scheduling},
     plan::Plan,
+    rejections::invalid,
+    wait::Wait,
 };
 
 type Member = Result<Arc<Spec>, Refusal>;
 type Verdict = Result<Submitted, Refusal>;
 
 impl Model {
-    /// With `once`, a job is also skipped if its unique key belongs to a successful job.
-    pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, once: bool) -> CommandResponse {
-        self.if_open(jobs, |model| model.submit_if(jobs, atomic, once))
+    /// `default` applies to the jobs that specify no conflict policy.
+    pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, default: OnConflict) -> CommandResponse {
+        self.if_open(jobs, |model| {
+            let plans = model.plan_retries(jobs, atomic, default);
+            model.submit_unless_aborted(plans, atomic, default)
+        })
     }
 
     pub(super) fn if_open(
@@ -37,9 +42,7 @@ impl Model {
         match self.drained() {
             Some(drained) => CommandResponse::Refused(drained),
             None => match allow(too_many_jobs(jobs.len())) {
-                Ok(()) if self.level.rules().missing_environment_rejects_request && self.lacks_environment(jobs) => {
-                    CommandResponse::Refused(Refusal::EnvironmentGone)
-                }
+                Ok(()) if self.lacks_environment(jobs) => CommandResponse::Refused(Refusal::EnvironmentGone),
                 Ok(()) => CommandResponse::Submitted(submit(self)),
                 Err(refusal) => CommandResponse::Refused(refusal),
             },
@@ -59,82 +62,78 @@ impl Model {
     }
 
     pub(super) fn submit_batch(&mut self, jobs: &[Member], atomic: bool) -> Vec<Verdict> {
-        self.submit_if(jobs, atomic, false)
+        self.submit_unless_aborted(self.plan(jobs, OnConflict::Keep, &[]), atomic, OnConflict::Keep)
     }
 
-    fn submit_if(&mut self, jobs: &[Member], atomic: bool, once: bool) -> Vec<Verdict> {
-        self.all_or_each(atomic, |model| model.submit_each(model.plan(jobs, once, &[]), once))
-    }
-
-    pub(super) fn all_or_each(&mut self, atomic: bool, submit: impl FnOnce(&mut Self) -> Vec<Verdict>) -> Vec<Verdict> {
-        let mut after = self.clone();
-        let verdicts = submit(&mut after);
-        if atomic && verdicts.iter().any(Result::is_err) {
-            return verdicts.into_iter().map(|verdict| Err(verdict.err().unwrap_or(Refusal::Aborted))).collect();
+    /// Only a rejected plan aborts an atomic batch. A job that fails to replace an earlier job of the same batch is
+    /// rejected alone.
+    pub(super) fn submit_unless_aborted(
+        &mut self,
+        plans: Vec<Result<Plan, Refusal>>,
+        atomic: bool,
+        default: OnConflict,
+    ) -> Vec<Verdict> {
+        if is_aborted(&plans, atomic) {
+            return plans.into_iter().map(|plan| Err(plan.err().unwrap_or(Refusal::Aborted))).collect();
         }
-        *self = after;
-        verdicts
+        self.submit_each(plans, default)
     }
 
-    pub(super) fn submit_each(&mut self, plans: Vec<Result<Plan, Refusal>>, once: bool) -> Vec<Verdict> {
+    pub(super) fn submit_each(&mut self, plans: Vec<Result<Plan, Refusal>>, default: OnConflict) -> Vec<Verdict> {
         let ids = self.future_ids(&plans);
-        let mut verdicts = Vec::new();
-        for (at, plan) in plans.into_iter().enumerate() {
-            let kicks = once && matches!(plan, Ok(Plan::Existing(..)));
-            let verdict = plan.map(|plan| self.carry_out(plan, ids[at].expect("an accepted job has an id"), &ids));
-            if let Some(id) = ids[at].filter(|id| kicks && self.is_to_run_again(*id)) {
-                self.kick(id).expect("a buried job can be kicked");
-                self.bury_stirred();
-            }
-            verdicts.push(verdict);
-        }
-        verdicts
+        let submit = |(plan, id): (Result<Plan, Refusal>, &Option<JobId>)| {
+            let (plan, id) = (plan?, id.expect("an accepted job has an ID"));
+            Ok(Submitted { id, outcome: self.carry_out(plan, id, &ids, default)? })
+        };
+        plans.into_iter().zip(&ids).map(submit).collect()
     }
 
-    /// Whether the job has failed. A lost job that must not run twice is left for an operator.
-    pub(super) fn is_to_run_again(&self, id: JobId) -> bool {
-        let job = &self.jobs[&id];
-        job.has_failed() && !(self.level.rules().resubmission_skips_lost_jobs && job.is_in_doubt())
-    }
-
-    fn carry_out(&mut self, plan: Plan, id: JobId, ids: &[Option<JobId>]) -> Submitted {
-        match plan {
+    fn carry_out(
+        &mut self,
+        plan: Plan,
+        id: JobId,
+        ids: &[Option<JobId>],
+        default: OnConflict,
+    ) -> Result<SubmitOutcome, Refusal> {
+        let (policy, spec) = match plan {
             Plan::New(spec, targets) => {
                 self.last_job = id;
                 self.create_limits(&spec);
                 self.know_group(&spec);
-                self.jobs.insert(id, self.new_job(&spec, &targets, ids));
+                let job = self.new_job(&spec, &targets, ids);
+                self.restart_idle_groups(&spec.groups);
+                self.jobs.insert(id, job);
                 self.settle(id);
                 self.stirred.insert(id);
                 self.effects.news.insert(id);
                 self.bury_stirred();
-                Submitted { id, outcome: SubmitOutcome::Created }
+                return Ok(SubmitOutcome::Created);
             }
-            Plan::Existing(spec, _) | Plan::Twin(spec, _) => {
-                self.join(id, &spec);
-                Submitted { id, outcome: SubmitOutcome::Existing }
-            }
-            Plan::Done(spec, id) => {
-                if self.level.rules().skipped_jobs_merge_groups {
-                    self.join(id, &spec);
-                }
-                Submitted { id, outcome: SubmitOutcome::Existing }
-            }
-        }
+            Plan::Existing(spec, _) => (spec.on_conflict.unwrap_or(default), spec),
+            Plan::Twin(spec, _) if spec.on_conflict == Some(OnConflict::Replace) => (OnConflict::Replace, spec),
+            Plan::Twin(spec, _) | Plan::Done(spec, _) => (OnConflict::Keep, spec),
+        };
+        self.join(id, &spec);
+        self.resolve_conflict(id, &spec, policy)
     }
 
     /// Adds the groups to the job that holds the key, unless that job would become too large.
     fn join(&mut self, id: JobId, newcomer: &Spec) {
-        let job = self.jobs.get_mut(&id).expect("the job has the key");
-        let mut spec = Spec::clone(&job.spec);
-        spec.groups.extend(newcomer.groups.iter().cloned());
-        if spec.groups.len() > job.spec.groups.len() && too_heavy(&spec, job.output_bytes()).is_none() {
-            job.spec = Arc::new(spec);
-            if !job.status().is_final() {
-                job.shed();
-                self.changed(id);
-            }
+        let job = &self.jobs[&id];
+        let added = &newcomer.groups - &job.spec.groups;
+        let spec = Spec { groups: &job.spec.groups | &added, ..Spec::clone(&job.spec) };
+        if added.is_empty() || too_heavy(&spec, job.output_bytes()).is_some() {
+            return;
         }
+        self.restart_idle_groups(&added);
+        let job = self.job_mut(id);
+        job.spec = Arc::new(spec);
+        if job.status().is_final() {
+            return self.count_finished(id, &added);
+        }
+        job.shed();
+        self.changed(id);
+        self.bury_stirred();
     }
 
     /// Returns the ID that each job will get, because jobs can depend on later jobs in the batch.
@@ -163,7 +162,7 @@ impl Model {
                 (Target::Job(id), _) => *id,
                 (Target::Member(at), _) => ids[*at].expect("a job that waits for a refused one is refused"),
                 (Target::Group, JobRef::Group(group)) => {
-                    let outcome = (!self.is_open(group, self.last_job)).then_some(Status::Success);
+                    let outcome = self.outcome_before(group, self.last_job, depends.accept);
                     return Latch {
                         on: on_group(position),
                         accept: depends.accept,
@@ -173,16 +172,17 @@ impl Model {
                 }
                 (Target::Group, _) => panic!("it was made from the name of a group"),
             };
-            let outcome = self.jobs.get(&on).and_then(|other| self.outcome_for(other, depends.accept));
+            let outcome = self.jobs.get(&on).and_then(|other| Self::outcome_for(other, depends.accept));
             Latch { on, accept: depends.accept, outcome, group: None }
         };
         let latches = |(op, targets): (&OpSpec, &Vec<Target>)| op.depends.iter().zip(targets).map(&mut latch).collect();
         let depends: Vec<Vec<Latch>> = spec.ops.iter().zip(targets).map(latches).collect();
-        let mut spec = spec.clone();
+        let mut spec = without_conflict_options(spec);
         let said = spec.ops.iter_mut().flat_map(|op| &mut op.depends);
         let jobs = said.zip(depends.iter().flatten()).filter(|(_, latch)| latch.group.is_none());
         jobs.for_each(|(said, latch)| said.on = JobRef::Id(latch.on));
         spec.submitted_by = spec.submitted_by.or(Some((&*self.principal).into()));
+        spec.tenant = spec.tenant.or(spec.submitted_by.as_deref().map(Into::into));
         self.fresh(&spec, depends)
     }
 
@@ -199,7 +199,7 @@ impl Model {
 
     /// The first job that has succeeded with a unique key.
     pub(super) fn succeeded_with(&self, unique: Option<&Arc<str>>) -> Option<JobId> {
-        let unique = unique.filter(|_| self.level.rules().submit_once)?;
+        let unique = unique?;
         let mut successes = self.jobs.values().filter(|job| job.status() == Status::Success);
         successes.find(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id)
     }
@@ -207,35 +207,16 @@ impl Model {
     /// For a job that must not run twice, returns the newest job with the same key, if that job failed after it was
     /// lost.
     pub(super) fn lost_with(&self, spec: &Spec) -> Option<JobId> {
-        spec.unique
-            .as_ref()
-            .filter(|_| self.level.rules().resubmission_skips_finished_lost_jobs && !spec.policy.rerun_on_loss)?;
-        let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique)?;
+        spec.unique.as_ref().filter(|_| !spec.policy.rerun_on_loss)?;
+        let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique && job.status().is_final())?;
         (newest.status() == Status::Error && newest.is_in_doubt()).then_some(newest.id)
     }
 
     /// A spec can refer only to a stored environment.
     pub(super) fn check_environment(&self, spec: &Spec) -> Result<(), Refusal> {
         match spec.environment.filter(|digest| !self.environments.contains_key(digest)) {
-            Some(_) => Err(Refusal::invalid("environment", "")),
+            Some(_) => Err(invalid("environment")),
             None => Ok(()),
-        }
-    }
-
-    pub(super) fn create_limits(&mut self, spec: &Spec) {
-        for (name, max) in &spec.limits {
-            match max {
-                None => {
-                    self.brought_limits.remove(name);
-                }
-                Some(_) if self.limits.contains_key(name) => (),
-                Some(max) => {
-                    self.limits.insert(name.clone(), *max);
-                    if self.level.rules().unused_groups_are_evicted {
-                        self.brought_limits.insert(name.clone());
-                    }
-                }
-            }
         }
     }
 
@@ -260,7 +241,8 @@ impl Model {
             id: self.last_job,
             spec: Arc::new(spec.clone()),
             ops: spec.ops.iter().map(|each| op(each.priority.unwrap_or(priority))).collect(),
-            hold: self.first_hold(spec.when),
+            wait: Wait::until(self.start_time(spec.when)),
+            replaced_by: None,
             version: self.index,
             received_at: self.now.wall,
             changed_at: self.now.wall,
@@ -278,33 +260,34 @@ impl Model {
         }
     }
 
-    fn first_hold(&self, when: StartTime) -> Lasting {
+    /// A job with `run_at` waits for a tick even if it is due, so that a wrong clock cannot release it.
+    pub(super) fn start_time(&self, when: StartTime) -> Option<NotBefore> {
         match when {
-            StartTime::Now => Lasting::exactly(Hold::None),
-            StartTime::Delay(ms) => self.delayed(ms),
-            StartTime::RunAt(WallMs(0)) => Lasting::exactly(Hold::None),
-            StartTime::RunAt(at) if at <= self.now.wall && !self.level.rules().run_at_waits_for_tick => {
-                Lasting::exactly(Hold::None)
-            }
-            StartTime::RunAt(at) => Lasting::exactly(Hold::RunAt(at)),
+            StartTime::Now | StartTime::Delay(0) | StartTime::RunAt(WallMs(0)) => None,
+            StartTime::Delay(ms) => Some(NotBefore::Cluster(self.now.cluster.after(ms))),
+            StartTime::RunAt(at) => Some(NotBefore::Wall(at)),
         }
     }
+}
+
+pub(super) fn is_aborted(plans: &[Result<Plan, Refusal>], atomic: bool) -> bool {
+    atomic && plans.iter().any(Result::is_err)
 }
 
 /// Rejects the first field that exceeds a limit (docs/reference/limits.md), or a spec whose total size is too
 /// large.
 pub(super) fn check(spec: &Spec) -> Result<(), Refusal> {
-    bad_field(spec).map(|field| Refusal::invalid(field, "")).or(too_heavy(spec, 0)).map_or(Ok(()), Err)
+    bad_field(spec).map(|field| invalid(field)).or(too_heavy(spec, 0)).map_or(Ok(()), Err)
 }
 
 fn bad_field(spec: &Spec) -> Option<&'static str> {
     if !is_queue_name(&spec.queue) {
         return Some("queue");
     }
-    wrong_policy(spec).or((spec.ops.is_empty() || spec.ops.len() > 100).then_some("ops"))
+    wrong_policy(spec).or((spec.ops.is_empty() || spec.ops.len() > 100).then_some("ops")).or(wrong_scheduling(spec))
 }
 
-fn is_queue_name(name: &str) -> bool {
+pub(super) fn is_queue_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-+/;.$_()".contains(&byte);
     !name.is_empty() && name.len() <= 200 && !name.starts_with('-') && name.bytes().all(allowed)
 }

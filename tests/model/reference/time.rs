@@ -5,13 +5,12 @@ use raftq_types::{
     applied::CommandResponse,
     command::FinishReport,
     ids::{ClusterMs, JobId, WallMs},
-    job::{LeaderTerm, LeaseEnd},
+    job::{LeaderTerm, LeaseEnd, NotBefore, Status},
 };
 
 use super::{
     Model,
-    hold::Hold,
-    job::{Job, Lasting, Lease, OpStatus},
+    job::{Job, OpStatus},
 };
 
 /// How many leases, delays, `run_at` times and archive operations one tick handles. The next tick continues the work.
@@ -20,18 +19,12 @@ const CHUNK: usize = 2_048;
 const RULED_CHUNK: usize = 256;
 
 fn cluster_deadline(job: &Job) -> Option<ClusterMs> {
-    match (job.held(), &job.hold.hold) {
-        (Some((_, lease)), _) => lease.deadline,
-        (None, Hold::Delayed(until)) => Some(*until),
-        (None, Hold::Elsewhere(elsewhere)) => Some(elsewhere.until),
-        (None, Hold::Next(next)) => Some(next.until),
-        (None, _) => None,
-    }
+    job.held().map_or(job.wait.next_expiry(), |(_, lease)| lease.deadline)
 }
 
 fn time_to_run(job: &Job) -> Option<WallMs> {
-    match job.hold.hold {
-        Hold::RunAt(at) => Some(at),
+    match job.wait.start {
+        Some(NotBefore::Wall(at)) if job.status() == Status::Delayed => Some(at),
         _ => None,
     }
 }
@@ -41,23 +34,24 @@ impl Model {
     pub(super) fn tick(&mut self, hold_wall: bool) -> CommandResponse {
         let mut left = CHUNK;
         for id in self.first_due(&mut left, cluster_deadline, self.now.cluster) {
-            self.expire_lease(id);
-            self.end_hold(id);
+            self.expire(id);
         }
-        self.bury_stirred();
         self.drop_unused_names();
         self.expire_workers();
-        self.end_rests();
+
         self.end_pauses();
-        left -= self.bury_impossible();
+        left -= self.recheck_placements();
         if !hold_wall {
             for id in self.first_due(&mut left, time_to_run, self.now.wall) {
-                self.end_hold(id);
+                self.job_mut(id).wait.start = None;
+                self.changed(id);
+                self.settle(id);
             }
             self.bury_stirred();
             self.keep_policy(left);
         }
         self.submit_kept_children();
+        self.expire_limits();
         CommandResponse::Done
     }
 
@@ -71,15 +65,17 @@ impl Model {
         due.into_iter().map(|(_, id)| id).collect()
     }
 
-    fn end_hold(&mut self, id: JobId) {
-        let job = self.jobs.get_mut(&id).expect("the job was listed above");
-        if let Hold::Delayed(_) | Hold::RunAt(_) | Hold::Elsewhere(_) = job.hold.hold {
-            job.hold = Lasting::exactly(Hold::None);
+    fn expire(&mut self, id: JobId) {
+        if self.jobs[&id].held().is_some() {
+            self.lose(id);
+            self.bury_stirred();
+        }
+        let now = self.now.cluster;
+        let wait = &mut self.job_mut(id).wait;
+        if wait.suspension.is_none() && wait.expire(now) {
             self.changed(id);
             self.settle(id);
-        } else if let Hold::Next(_) = job.hold.hold {
-            // The job's version does not change.
-            job.hold = Lasting::exactly(Hold::None);
+            self.bury_stirred();
         }
     }
 
@@ -105,29 +101,19 @@ impl Model {
         first(archived.filter_map(|job| old(job, delete_after)).collect()).for_each(|id| self.remove(id));
     }
 
-    fn expire_lease(&mut self, id: JobId) {
-        let now = self.now.cluster;
-        let held = self.jobs[&id].held().map(|(op, lease)| (op, lease.clone()));
-        match held {
-            Some((op, lease)) if lease.deadline.is_some_and(|deadline| deadline <= now) => self.lose(id, op, &lease),
-            _ => {}
-        }
-    }
-
     /// A reserved job is requeued without changing its counters. A started job is marked lost, and is rerun or fails
     /// according to its spec.
-    pub(super) fn lose(&mut self, id: JobId, op: usize, lease: &Lease) {
-        // A job that a pool prefetched is treated as reserved.
-        if self.level.rules().prefetch && lease.leader_term.is_some() && lease.pid == 0 {
-            let of = &mut self.jobs.get_mut(&id).expect("its lease was found").ops[op];
-            if matches!(of.status, OpStatus::Running(_)) {
-                (of.attempts, of.exec_at) = (of.attempts - 1, None);
-                of.status = OpStatus::Reserved(lease.clone());
-                if self.level.rules().lost_prefetch_is_recorded {
-                    let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());
-                    self.remember(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
-                }
-            }
+    pub(super) fn lose(&mut self, id: JobId) {
+        let job = self.job_mut(id);
+        let (op, lease) = job.held().expect("the job has a lease");
+        let lease = &lease.clone();
+        // A prefetched job may have run, so its loss is recorded, but not counted.
+        let state = &mut job.ops[op];
+        if lease.is_prefetched() && matches!(state.status, OpStatus::Running(_)) {
+            (state.attempts, state.exec_at) = (state.attempts - 1, None);
+            state.status = OpStatus::Reserved(lease.clone());
+            let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());
+            self.remember(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
         }
         self.remember_started(id, op, "lost_contact", &FinishReport::default());
         self.effects.leases_ended.insert((id, lease.id));
@@ -148,11 +134,11 @@ impl Model {
 
     /// Reruns the job as often as its spec allows, and then applies `on_failure`.
     pub(super) fn lose_once(&mut self, id: JobId, op: usize) {
-        let (today, now) = (self.level.rules().long_runs_reset_losses, self.now.wall);
-        let job = self.jobs.get_mut(&id).expect("its lease was found");
+        let now = self.now.wall;
+        let job = self.job_mut(id);
         // After a day of work, a worker crash is no evidence against the job, so earlier losses are reset.
         let ran_ms = job.ops[op].exec_at.map_or(0, |since| now.0.saturating_sub(since.0));
-        job.ops[op].lost = if today && ran_ms >= 86_400_000 { 1 } else { job.ops[op].lost + 1 };
+        job.ops[op].lost = if ran_ms >= 86_400_000 { 1 } else { job.ops[op].lost + 1 };
         if !job.spec.policy.rerun_on_loss || job.ops[op].lost > job.spec.policy.lost_limit {
             return self.fail_for_good(id, op);
         }

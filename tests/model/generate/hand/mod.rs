@@ -19,10 +19,13 @@ use raftq_types::{
     refusal::Refusal,
 };
 
+use rand::{SeedableRng, rngs::StdRng};
+
 use self::picked::{id, ids, recent};
 use super::{
     StateView,
     entries::{EntrySeed, KeySeed, OfficeSeed},
+    features,
     settings::{AgeRule, Amounts, PoolSeed, SettingsSeed, WorkerSeed},
     steps::{Chosen, Step},
 };
@@ -46,6 +49,8 @@ pub struct Hand {
     granted: Vec<(JobId, LeaseId)>,
     calls: Vec<LeaseItem>,
     cursor: Option<(WallMs, JobId)>,
+    /// Makes the choices of [`features`] for the current entry.
+    features: Option<StdRng>,
 }
 
 impl Hand {
@@ -60,11 +65,13 @@ impl Hand {
             granted: Vec::new(),
             calls: Vec::new(),
             cursor: None,
+            features: None,
         }
     }
 
     /// The clocks and the leader of the next entry.
     pub fn begin(&mut self, seed: &EntrySeed) -> (EntryClocks, LeaderTerm) {
+        self.features = seed.features.map(StdRng::seed_from_u64);
         self.clocks.cluster = self.clocks.cluster.after(seed.cluster_ms);
         let wall_ms = self.clocks.wall.0.saturating_add(seed.cluster_ms).saturating_add_signed(seed.wall_ms);
         // A real wall clock never reads exactly the epoch.
@@ -98,13 +105,13 @@ impl Hand {
         {
             let mut request = earlier.clone();
             if let KeySeed::Conflict { .. } = key {
-                request.command = self.command(state, step);
+                request.command = self.extended_command(state, step);
                 request.key.as_mut().expect("it was kept for its key").digest = self.digest();
             }
             return request;
         }
         let (principal, key) = self.key(key);
-        let request = CommandRequest { principal: principal.into(), key, command: self.command(state, step) };
+        let request = CommandRequest { principal: principal.into(), key, command: self.extended_command(state, step) };
         if request.key.is_some() {
             self.asked.push(request.clone());
         }
@@ -159,8 +166,20 @@ impl Hand {
         self.digests
     }
 
+    fn extended_command(&mut self, state: &dyn StateView, step: &Step) -> Command {
+        let mut command = self.command(state, step);
+        if let Some(random) = self.features.as_mut().filter(|_| state.rules().unified_placement) {
+            features::extend(&mut command, random);
+        }
+        command
+    }
+
     fn command(&mut self, state: &dyn StateView, step: &Step) -> Command {
         match step {
+            Step::Feature(seed) if state.rules().unified_placement => {
+                features::command(&mut StdRng::seed_from_u64(*seed))
+            }
+            Step::Feature(_) => Command::Tick { hold_wall: true },
             Step::Tick { hold_wall } => Command::Tick { hold_wall: *hold_wall },
             Step::Submit { specs, atomic, once } => {
                 let (jobs, atomic) = (self.specs(state, specs), *atomic);

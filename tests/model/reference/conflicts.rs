@@ -1,0 +1,103 @@
+//! What a submission does if its unique key is taken (docs/guides/deduplication.md, Unique keys).
+
+use std::sync::Arc;
+
+use raftq_types::{
+    applied::SubmitOutcome,
+    command::JobEdit,
+    ids::JobId,
+    job::{OnConflict, Spec},
+    refusal::Refusal,
+};
+
+use super::{
+    Model,
+    job::{Job, OpStatus},
+    rejections::conflict,
+};
+
+impl Job {
+    /// Whether this live job keeps a spec with the same key from creating a new job.
+    pub(super) fn blocks(&self, new: &Spec, policy: OnConflict) -> bool {
+        let has_started = self.held().is_some() || self.started_at.is_some() || self.has_failed();
+        let is_released = has_started && (new.unique_until_start || policy == OnConflict::Replace);
+        !(is_released || (policy == OnConflict::AddIfFailed && self.is_retryable()))
+    }
+
+    /// A lost job that must not run twice is left for an operator.
+    fn is_retryable(&self) -> bool {
+        self.has_failed() && !self.is_in_doubt()
+    }
+
+    pub(super) fn is_retried_by(&self, policy: OnConflict) -> bool {
+        let applies = policy == OnConflict::SkipSucceeded
+            || (policy == OnConflict::RetryFailed && self.spec.policy.rerun_on_loss);
+        applies && self.is_retryable()
+    }
+
+    /// Returns the job's spec with the settings of a new spec that has as many ops. The finished ops, dependencies,
+    /// groups, start time, submitter and reasons stay unchanged.
+    pub(super) fn with_settings(&self, new: &Spec) -> Option<Spec> {
+        let mut spec = Spec::clone(&self.spec);
+        for ((op, new), state) in spec.ops.iter_mut().zip(&new.ops).zip(&self.ops) {
+            if state.status == OpStatus::Queued {
+                (op.kind, op.payload, op.priority) = (new.kind.clone(), new.payload.clone(), new.priority);
+            }
+        }
+        let Spec { ops, groups, reasons, batch_name, when, submitted_by, parent, tenant, .. } = spec;
+        let (tenant, new) = (new.tenant.clone().or(tenant), without_conflict_options(new));
+        let is_same_length = ops.len() == new.ops.len();
+        is_same_length.then_some(Spec { ops, groups, reasons, batch_name, when, submitted_by, parent, tenant, ..new })
+    }
+
+    pub(super) fn replacement(&self, new: &Spec) -> Result<Spec, Refusal> {
+        let keeps_dependencies = new.awaited().next().is_none() || new.awaited().eq(self.spec.awaited());
+        let spec = self.with_settings(new).filter(|_| keeps_dependencies).ok_or_else(conflict)?;
+        Ok(Spec { when: new.when, ..spec })
+    }
+}
+
+/// These options apply only to the submission, so a job does not store them.
+pub fn without_conflict_options(spec: &Spec) -> Spec {
+    Spec { on_conflict: None, unique_until_start: false, ..spec.clone() }
+}
+
+impl Model {
+    /// Applies the policy to the job that holds the key.
+    pub(super) fn resolve_conflict(
+        &mut self,
+        id: JobId,
+        new: &Spec,
+        policy: OnConflict,
+    ) -> Result<SubmitOutcome, Refusal> {
+        let job = &self.jobs[&id];
+        if policy == OnConflict::Replace && !job.status().is_final() {
+            self.respecify(id, job.replacement(new)?)?;
+            return Ok(SubmitOutcome::Replaced);
+        }
+        if !job.is_retried_by(policy) {
+            return Ok(SubmitOutcome::Existing);
+        }
+        // A job that cannot take the new settings is retried with its old ones.
+        let spec = job.with_settings(new).filter(|spec| self.check_edit(id, spec).is_ok());
+        self.respecify(id, Spec { when: new.when, ..spec.unwrap_or_else(|| Spec::clone(&job.spec)) }).ok();
+        let outcome = self.kick(id).map_or(SubmitOutcome::Existing, |_| SubmitOutcome::Retried);
+        self.bury_stirred();
+        Ok(outcome)
+    }
+
+    /// Gives a waiting job a spec whose start time is measured from now.
+    fn respecify(&mut self, id: JobId, spec: Spec) -> Result<(), Refusal> {
+        let (start, now) = (self.start_time(spec.when), self.now.cluster);
+        if spec != *self.jobs[&id].spec {
+            self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
+            self.bury_stirred();
+        }
+        let job = self.job_mut(id);
+        job.wait.set_start(start);
+        job.submitted_at = now;
+        self.changed(id);
+        self.bury_stirred();
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! Limit groups: concurrency limits, rates and delays (docs/guides/limits-and-fairness.md).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{
+    applied::CommandResponse,
+    command::LimitChange,
+    ids::{ClusterMs, JobId},
+    job::Spec,
+    rate::{Rate, RateWindow},
+    refusal::Refusal,
+};
+
+use super::{
+    Model,
+    job::Job,
+    limits::{TEN_YEARS_MS, is_valid_rate},
+    rejections::invalid,
+};
+
+#[derive(Clone, Debug, Default)]
+pub struct LimitGroup {
+    pub max: Option<u32>,
+    pub rate: Option<Rate>,
+    pub window: RateWindow,
+    pub delayed_until: Option<ClusterMs>,
+    /// Whether the group can be evicted, because no operator has set it and no job relies on it.
+    pub is_implicit: bool,
+}
+
+impl LimitGroup {
+    fn is_defined(&self) -> bool {
+        self.max.is_some() || self.rate.is_some()
+    }
+
+    pub(super) fn blocked_until(&self) -> Option<ClusterMs> {
+        let exhausted = self.rate.filter(|rate| self.window.remaining(*rate) == 0);
+        self.delayed_until.max(exhausted.and_then(|rate| self.window.first_expiry(rate)))
+    }
+
+    fn expire(&mut self, now: ClusterMs) {
+        self.delayed_until.take_if(|until| *until <= now);
+        if let Some(rate) = self.rate {
+            self.window.expire(rate, now);
+        }
+    }
+}
+
+impl Job {
+    pub(super) fn limit_groups(&self) -> BTreeSet<&Arc<str>> {
+        self.spec.limits.iter().map(|(name, _)| name).collect()
+    }
+
+    pub(super) fn is_limited_by(&self, group: &str) -> bool {
+        self.spec.limits.iter().any(|(name, _)| &**name == group)
+    }
+}
+
+impl Model {
+    pub(super) fn edit_limit(&mut self, name: &Arc<str>, change: &LimitChange) -> Result<CommandResponse, Refusal> {
+        if change.rate.flatten().is_some_and(|rate| !is_valid_rate(rate)) {
+            return Err(invalid("rate"));
+        }
+        if change.delay_ms.is_some_and(|ms| ms > TEN_YEARS_MS) {
+            return Err(invalid("delay_ms"));
+        }
+        let now = self.now.cluster;
+        let group = self.limits.entry(name.clone()).or_default();
+        let visible = |group: &LimitGroup| (group.max, group.rate, group.blocked_until().map(|until| until.max(now)));
+        let before = visible(group);
+        (group.max, group.rate) = (change.max.unwrap_or(group.max), change.rate.unwrap_or(group.rate));
+        if group.rate.is_none() {
+            group.window = RateWindow::default();
+        }
+        group.delayed_until = change.delay_ms.map(|ms| now.after(ms)).or(group.delayed_until);
+        group.expire(now);
+        // A delay does not protect a group from eviction.
+        group.is_implicit = !group.is_defined() || (group.is_implicit && change.max.is_none() && change.rate.is_none());
+        self.effects.settings |= visible(group) != before;
+        self.drop_empty_limits();
+        Ok(CommandResponse::Done)
+    }
+
+    /// A job can define a group, but never changes a defined group.
+    pub(super) fn create_limits(&mut self, spec: &Spec) {
+        for (name, max) in &spec.limits {
+            let (group, rate) = (self.limits.entry(name.clone()).or_default(), spec.rates.get(name).copied());
+            match (group.is_defined(), max.is_some() || rate.is_some()) {
+                (false, true) => (group.max, group.rate, group.is_implicit) = (*max, rate, true),
+                (true, false) => group.is_implicit = false,
+                _ => {}
+            }
+        }
+        self.drop_empty_limits();
+    }
+
+    /// Returns the groups that a lease holder delays: the named group of its job, or all of them.
+    pub(super) fn groups_to_delay(&self, id: JobId, name: Option<&Arc<str>>) -> Result<Vec<Arc<str>>, Refusal> {
+        let job = &self.jobs[&id];
+        match name {
+            None => Ok(job.limit_groups().into_iter().cloned().collect()),
+            Some(name) if job.is_limited_by(name) => Ok(vec![name.clone()]),
+            Some(_) => Err(invalid("delay_limit.name")),
+        }
+    }
+
+    /// The longest delay applies.
+    pub(super) fn delay_limits(&mut self, names: Vec<Arc<str>>, delay_ms: u64) {
+        for name in names.into_iter().filter(|_| delay_ms > 0) {
+            let group = self.limits.entry(name).or_default();
+            group.is_implicit |= !group.is_defined();
+            group.delayed_until = group.delayed_until.max(Some(self.now.cluster.after(delay_ms)));
+        }
+    }
+
+    pub(super) fn count_against_rates(&mut self, id: JobId) {
+        for (_, group) in self.limits.iter_mut().filter(|(name, _)| self.jobs[&id].is_limited_by(name)) {
+            if let Some(rate) = group.rate {
+                group.window.expire(rate, self.now.cluster);
+                group.window.record(rate, self.now.cluster);
+            }
+        }
+    }
+
+    /// A tick handles a group when the group reopens, or when all of its claims are one period old.
+    pub(super) fn expire_limits(&mut self) {
+        for group in self.limits.values_mut() {
+            let deadline = group.blocked_until().or_else(|| group.window.last_expiry(group.rate?));
+            if deadline.is_some_and(|at| at <= self.now.cluster) {
+                group.expire(self.now.cluster);
+            }
+        }
+        self.drop_empty_limits();
+    }
+
+    fn drop_empty_limits(&mut self) {
+        self.limits.retain(|_, group| group.is_defined() || group.delayed_until.is_some());
+    }
+
+    pub(super) fn has_slots(&self, job: &Job) -> bool {
+        job.spec.limits.iter().all(|(name, _)| self.has_slot(name, job))
+    }
+
+    /// A slot that is reserved for another job is unavailable, unless that job's queue is paused.
+    pub(super) fn has_slot(&self, group: &str, job: &Job) -> bool {
+        let others = self.reserved_in(group).filter(|other| other.id != job.id && !self.is_paused(&other.spec.queue));
+        self.free_slots(group).is_none_or(|free| others.count() < free as usize)
+    }
+
+    /// Returns `None` if the group is unlimited.
+    pub(super) fn free_slots(&self, name: &str) -> Option<u32> {
+        let group = self.limits.get(name)?;
+        let by_concurrency = group.max.map(|max| max.saturating_sub(self.holders(name).count() as u32));
+        let by_rate = group.rate.map(|rate| group.window.remaining(rate));
+        [by_concurrency, by_rate, group.delayed_until.map(|_| 0)].into_iter().flatten().min()
+    }
+
+    pub(super) fn holders<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
+        self.jobs.values().filter(move |job| job.held().is_some() && job.is_limited_by(group))
+    }
+}
