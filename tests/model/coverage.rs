@@ -13,8 +13,8 @@ use raftq_types::{
 
 use crate::{
     agreement::Pair,
+    long_logs::{ENTRIES, log},
     reference::{Effects, Job, Model},
-    simulation::{ENTRIES, log},
 };
 
 /// The responses that each command must have returned.
@@ -38,15 +38,28 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("start", &["ok", "stale_lease", "not_claimed", "not_found"]),
     ("touch", &["ok", "stale_lease", "not_claimed", "not_found", "invalid"]),
     ("success", &["ok", "stale_lease", "not_claimed", "not_found", "invalid", "too_large"]),
-    ("success, kept", &["ok", "stale_lease", "invalid"]),
+    ("success, deferring", &["ok", "stale_lease", "invalid"]),
     ("remove", &["ok", "stale_lease", "not_claimed", "not_found"]),
     ("with priority", &["ok", "stale_lease"]),
     ("failure", &["ok", "stale_lease", "not_claimed", "not_found", "invalid"]),
     (
         "held by",
         &[
-            "worker", "delay", "run_at", "job", "group", "buried", "aside", "unable", "unserved", "place", "room",
-            "queue", "all", "limit", "rate",
+            "worker",
+            "delay",
+            "run_at",
+            "job",
+            "group",
+            "buried",
+            "on hold",
+            "excluded",
+            "unschedulable",
+            "reserved slot",
+            "reserved worker",
+            "queue",
+            "all",
+            "limit",
+            "rate",
         ],
     ),
     ("impossible", &["as it became ready", "by a tick"]),
@@ -64,7 +77,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("drain", &["ok", "invalid"]),
     ("edit", &["ok", "unchanged", "not_found", "finished", "canceling", "claimed", "conflict", "invalid", "too_large"]),
     ("if", &["ok", "unchanged", "conflict", "not_found", "finished", "claimed", "invalid"]),
-    ("piece", &["ok", "unchanged", "not_found", "not_final", "finished", "invalid"]),
+    ("chunk", &["ok", "unchanged", "not_found", "not_final", "finished", "invalid"]),
     ("worker", &["ok", "invalid", "not_found"]),
     ("evict", &["ok", "conflict", "not_found"]),
     ("pause worker", &["ok", "not_found"]),
@@ -74,7 +87,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("scheduling", &["turn", "unhealthy worker", "prefetch", "failure limit", "unneeded callback"]),
     ("settings", &["ok", "invalid"]),
     ("failure command", &["ok", "invalid"]),
-    ("tell", &["ok"]),
+    ("notify", &["ok"]),
     ("pool", &["ok", "invalid"]),
     ("environment", &["ok"]),
     ("forget", &["ok", "not_found"]),
@@ -84,8 +97,8 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("schedule run", &["ok", "existed", "drained", "queue_full", "not_found"]),
     ("slot", &["submitted", "existed", "overlapped", "missed", "refused"]),
     ("any", &["key conflict", "key_expired", "wrong key"]),
-    ("kept", &["ten attempts of more", "a hundred reasons of more", "newest lines", "an attempt without outputs"]),
-    ("kept", &["attempts of an ended job"]),
+    ("retained", &["ten attempts of more", "a hundred reasons of more", "newest lines", "an attempt without outputs"]),
+    ("retained", &["attempts of an ended job"]),
     ("names", &["used in a row", "dropped", "too many to drop at once"]),
     ("effects", &["stop: term", "stop: kill", "lease ended", "removed", "settings"]),
     ("effects on schedules", &["defined", "paused", "resumed", "removed", "slot"]),
@@ -105,7 +118,7 @@ fn generate_logs_covers_every_command_and_rejection() {
                 count(&mut seen, &request.command, answer);
             }
             for job in pair.model.effects.news.iter().filter_map(|id| pair.model.jobs.get(id)) {
-                count_kept(&mut seen, job);
+                count_retained(&mut seen, job);
             }
             count_effects(&mut seen, &pair.model.effects);
             count_scheduling(&mut seen, &pair.model);
@@ -172,8 +185,8 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
     }
 }
 
-fn count_kept(seen: &mut Seen, job: &Job) {
-    let mut note = |what, is_so| *seen.entry(("kept", what)).or_default() += u32::from(is_so);
+fn count_retained(seen: &mut Seen, job: &Job) {
+    let mut note = |what, is_so| *seen.entry(("retained", what)).or_default() += u32::from(is_so);
     note("ten attempts of more", job.ops.iter().any(|op| op.history.len() > 10));
     note("a hundred reasons of more", job.reasons.len() > 100);
     note("newest lines", job.log_dropped > 0);
@@ -208,11 +221,11 @@ fn count_effects(seen: &mut Seen, effects: &Effects) {
     note("removed", effects.removed.len());
     note("settings", usize::from(effects.settings));
     for (_, news) in &effects.schedules {
-        *seen.entry(("effects on schedules", tidings(news))).or_default() += 1;
+        *seen.entry(("effects on schedules", event_name(news))).or_default() += 1;
     }
 }
 
-fn tidings(news: &ScheduleEvent) -> &'static str {
+fn event_name(news: &ScheduleEvent) -> &'static str {
     match news {
         ScheduleEvent::Defined => "defined",
         ScheduleEvent::Paused => "paused",
@@ -238,7 +251,7 @@ fn verb(command: &Command) -> &'static str {
         Command::Delete { .. } => "delete",
         Command::Edit { .. } | Command::EditNeeds { .. } => "edit",
         Command::IfVersion { .. } => "if",
-        Command::Chunk { .. } => "piece",
+        Command::Chunk { .. } => "chunk",
         Command::Schedule(ScheduleChange::Run { .. }) => "schedule run",
         Command::Schedule(_) => "schedule",
         Command::Worker(WorkerChange::Evict { .. }) => "evict",
@@ -248,7 +261,7 @@ fn verb(command: &Command) -> &'static str {
         Command::Worker(_) => "worker",
         Command::Policy(_) => "settings",
         Command::PolicyAndFailureCommand(..) => "failure command",
-        Command::Tell(_) => "tell",
+        Command::Tell(_) => "notify",
         Command::Pool(_) => "pool",
         Command::Environment { .. } => "environment",
         Command::Forget { .. } => "forget",
@@ -279,16 +292,16 @@ fn obstacle(held_by: &WaitReason) -> &'static str {
         WaitReason::Job(_) => "job",
         WaitReason::Group(_) => "group",
         WaitReason::Buried => "buried",
-        WaitReason::Held => "aside",
-        WaitReason::Unschedulable => "unserved",
-        WaitReason::LimitSlotReserved(_) => "place",
-        WaitReason::WorkerReserved(_) => "room",
-        WaitReason::StartFailed(_) => "unable",
+        WaitReason::Held => "on hold",
+        WaitReason::Unschedulable => "unschedulable",
+        WaitReason::LimitSlotReserved(_) => "reserved slot",
+        WaitReason::WorkerReserved(_) => "reserved worker",
+        WaitReason::StartFailed(_) => "excluded",
         WaitReason::QueuePaused => "queue",
         WaitReason::AllPaused => "all",
         WaitReason::Limit { .. } => "limit",
         WaitReason::PoolInactive => "pool",
-        WaitReason::NoWorker => "nobody",
+        WaitReason::NoWorker => "no worker",
         WaitReason::NoFittingWorker => "unfit",
         WaitReason::RateLimited { .. } => "rate",
         WaitReason::WorkerPaused => "worker paused",
@@ -300,7 +313,7 @@ fn action(action: &LeaseAction) -> &'static str {
         LeaseAction::Start { .. } => "start",
         LeaseAction::Touch { .. } => "touch",
         LeaseAction::Success { .. } => "success",
-        LeaseAction::SuccessKeepingJobs { .. } => "success, kept",
+        LeaseAction::SuccessKeepingJobs { .. } => "success, deferring",
         LeaseAction::Failure { .. } => "failure",
         LeaseAction::Release { .. } => "release",
         LeaseAction::Bury { .. } => "bury held",

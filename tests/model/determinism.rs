@@ -13,11 +13,11 @@ use raftq_types::{
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
-    agreement::{Happened, Pair},
-    newest::RandomRun,
+    agreement::{LogStep, Pair},
+    long_logs,
     random::for_each_seed,
-    simulation,
     store::Store,
+    upgrades::RandomRun,
 };
 
 const SEEDS: std::ops::Range<u64> = 1000..1010;
@@ -52,42 +52,42 @@ fn apply_across_upgrade_with_any_batching_and_restarts_is_deterministic() {
     for_each_seed(4, |seed| check_replays(seed, &RandomRun::complete(SEEDS.end + 2 * seed + 1, ENTRIES).1));
 }
 
-fn check_replays(seed: u64, log: &[Happened]) {
+fn check_replays(seed: u64, log: &[LogStep]) {
     let once = replay(log, || After::Nothing);
     same(seed, "stored after each entry", &once, &replay(log, || After::Store));
     same(seed, "restarted after each entry", &once, &replay(log, || After::Restart));
     let mut random = StdRng::seed_from_u64(seed);
-    let habits = || match random.random_range(0..10) {
+    let next_action = || match random.random_range(0..10) {
         0 => After::Restart,
         1..4 => After::Store,
         _ => After::Nothing,
     };
-    same(seed, "stored and restarted at random", &once, &replay(log, habits));
+    same(seed, "stored and restarted at random", &once, &replay(log, next_action));
 }
 
 /// Returns the entries and restores that a seed produces.
-fn real_log(seed: u64) -> Vec<Happened> {
+fn real_log(seed: u64) -> Vec<LogStep> {
     let mut pair = Pair::new();
     let step = |step| pair.step(step).unwrap_or_else(|what| panic!("agreement, which is tested elsewhere: {what}"));
-    simulation::log(seed, ENTRIES).iter().map(step).collect()
+    long_logs::log(seed, ENTRIES).iter().map(step).collect()
 }
 
-fn replay(log: &[Happened], mut habits: impl FnMut() -> After) -> Outcome {
+fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
     let store = &mut Store::default();
     let mut state = State::load(store);
     let (mut answers, mut effects) = (Vec::new(), Vec::new());
-    for Happened { level, restoration, entry } in log {
+    for LogStep { level, restore_point, entry } in log {
         state.set_level(*level);
-        if let Some(restoration) = restoration {
+        if let Some(restore_point) = restore_point {
             store.take(state.take_changes());
             state = load(*level, store);
-            state.restore(store, restoration);
+            state.restore(store, restore_point);
         }
         let index = Index(state.position().index.0 + 1);
         let applied = state.apply(store, index, entry);
         answers.push(codec::encode(Format::ANSWERS, &applied.answers));
         effects.push(applied.effects);
-        let after = habits();
+        let after = next_action();
         if after != After::Nothing {
             store.take(state.take_changes());
         }

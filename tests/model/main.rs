@@ -1,22 +1,22 @@
 //! In-process tests of the core: against a naive model, against other replicas of itself, and by its outcomes.
 
-mod agree;
 mod agreement;
+mod chunking;
 mod coverage;
-mod crowds;
 mod determinism;
+mod encoded_sizes;
 mod features;
 mod generate;
-mod kept;
+mod guarantees;
+mod job_size;
 mod log;
-mod newest;
+mod long_logs;
 mod outcomes;
-mod promises;
 mod random;
 mod reference;
 mod regressions;
 mod replica;
-mod simulation;
-mod sizes;
+mod short_logs;
 mod store;
 mod tokens;
+mod upgrades;

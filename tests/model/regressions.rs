@@ -161,8 +161,8 @@ fn submit_duplicate_of_immediately_finished_job_adds_groups() {
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));
     let unique = |spec| Spec { unique: Some("u".into()), ..spec };
-    let twin = Spec { groups: ["etl".into()].into(), ..unique(spec()) };
-    log.submit(vec![unique(after(JobRef::Id(JobId(1)))), twin]);
+    let duplicate = Spec { groups: ["etl".into()].into(), ..unique(spec()) };
+    log.submit(vec![unique(after(JobRef::Id(JobId(1)))), duplicate]);
     assert_eq!(log.status(2), Status::Canceled);
 }
 

@@ -17,8 +17,8 @@ use raftq_types::{
 
 use crate::{
     agreement::{same_memory, short},
+    encoded_sizes,
     log::request,
-    sizes,
     store::Store,
 };
 
@@ -77,7 +77,7 @@ impl Replica {
         self.trace.back_mut().expect("the entry was just added").2 = applied.answers.clone();
         let changes = self.state.take_changes();
         if self.checks_every_entry {
-            sizes::check(entry, &applied, &changes).unwrap_or_else(|problem| panic!("{problem}"));
+            encoded_sizes::check(entry, &applied, &changes).unwrap_or_else(|problem| panic!("{problem}"));
             invariants::check(&self.state);
         }
         self.store.take(changes);

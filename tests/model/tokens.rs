@@ -21,7 +21,7 @@ use raftq_types::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{newest::RandomRun, simulation::log, store::Store};
+use crate::{long_logs::log, store::Store, upgrades::RandomRun};
 
 const SEEDS: u64 = 36;
 const ENTRIES: usize = 200;
@@ -39,8 +39,8 @@ fn apply_with_random_tokens_preserves_invariants() {
         let (mut run, mut random) = (RandomRun::at(level), StdRng::seed_from_u64(seed));
         for steps in log(seed, ENTRIES).chunks(BRANCH) {
             let mut branch = Branch::of(&run.replica.state, &run.replica.store, &mut random);
-            for happened in steps.iter().flat_map(|step| run.step(step)) {
-                branch.apply(happened.entry, &mut random, &mut seen);
+            for log_step in steps.iter().flat_map(|step| run.step(step)) {
+                branch.apply(log_step.entry, &mut random, &mut seen);
             }
         }
     }

@@ -11,7 +11,7 @@ use raftq_types::{
     totals::Ends,
 };
 
-use super::{rows::Mine, views::as_kept};
+use super::{rows::ExpectedRow, views::as_stored};
 use crate::reference::{self, Job, Model};
 
 const RING_OF_ATTEMPTS: usize = 10;
@@ -20,7 +20,7 @@ const RING_OF_ANSWERS: u64 = 1024;
 const SPAN: u64 = 64;
 const MINUTE_MS: u64 = 60_000;
 
-type Expected<'a> = BTreeMap<RowKey, Mine<'a>>;
+type Expected<'a> = BTreeMap<RowKey, ExpectedRow<'a>>;
 
 pub fn expected(model: &Model) -> Expected<'_> {
     let mut rows = Expected::new();
@@ -32,24 +32,24 @@ pub fn expected(model: &Model) -> Expected<'_> {
     expect_names(&mut rows, model);
     expect_settings(&mut rows, model);
     expect_schedules(&mut rows, model);
-    rows.insert(RowKey::Counters, Mine::Exactly(Row::Counters(Box::new(counters(model)))));
-    rows.extend([RowKey::LookAgain, RowKey::Upgrade].map(|key| (key, Mine::Perhaps)));
+    rows.insert(RowKey::Counters, ExpectedRow::Exactly(Row::Counters(Box::new(counters(model)))));
+    rows.extend([RowKey::LookAgain, RowKey::Upgrade].map(|key| (key, ExpectedRow::Optional)));
     if let Some(command) = &model.failures.command {
-        rows.insert(RowKey::FailureCommand, Mine::Exactly(Row::FailureCommand((&**command).into())));
+        rows.insert(RowKey::FailureCommand, ExpectedRow::Exactly(Row::FailureCommand((&**command).into())));
     }
-    for ((parent, op), jobs) in &model.kept_jobs {
-        rows.insert(RowKey::KeptJobs(*parent, *op), Mine::Exactly(Row::KeptJobs(jobs.clone())));
+    for ((parent, op), jobs) in &model.deferred_jobs {
+        rows.insert(RowKey::KeptJobs(*parent, *op), ExpectedRow::Exactly(Row::KeptJobs(jobs.clone())));
     }
     for (lease, job) in &model.removed {
-        rows.insert(RowKey::Removal(lease.0), Mine::Exactly(Row::Removal(*job, *lease)));
+        rows.insert(RowKey::Removal(lease.0), ExpectedRow::Exactly(Row::Removal(*job, *lease)));
     }
     for (id, status) in &model.ended {
         let is_needed = model.waits_for(*id, &[]).is_some();
-        let mine = if is_needed { Mine::Exactly(Row::Status(*status)) } else { Mine::Perhaps };
+        let mine = if is_needed { ExpectedRow::Exactly(Row::Status(*status)) } else { ExpectedRow::Optional };
         rows.insert(RowKey::Waking(*id), mine);
     }
     for (queue, ends) in &model.totals {
-        rows.insert(RowKey::QueueEnds(queue.clone()), Mine::Exactly(Row::Ends(as_ends(ends))));
+        rows.insert(RowKey::QueueEnds(queue.clone()), ExpectedRow::Exactly(Row::Ends(as_ends(ends))));
     }
     rows
 }
@@ -62,32 +62,32 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
         (true, true) => RowKey::Archived(id),
     };
     if is_final {
-        rows.insert(place, Mine::There);
+        rows.insert(place, ExpectedRow::Present);
     } else {
         // The job has a dedicated row, a bit or a grant. The job comparison fails if all three are missing.
-        rows.insert(place, Mine::Perhaps);
-        rows.insert(RowKey::Fresh(id.0 / SPAN), Mine::Perhaps);
-        rows.insert(RowKey::Granted(id.0 / SPAN), Mine::Perhaps);
+        rows.insert(place, ExpectedRow::Optional);
+        rows.insert(RowKey::Fresh(id.0 / SPAN), ExpectedRow::Optional);
+        rows.insert(RowKey::Granted(id.0 / SPAN), ExpectedRow::Optional);
     }
-    rows.insert(RowKey::Spec(id), Mine::Spec(&job.spec));
-    rows.extend(job.spec.groups.iter().map(|group| (RowKey::Group(group.clone(), id), Mine::There)));
-    rows.extend(job.log_kept().map(|(serial, line)| (RowKey::Log(id, serial), Mine::Log(line))));
+    rows.insert(RowKey::Spec(id), ExpectedRow::Spec(&job.spec));
+    rows.extend(job.spec.groups.iter().map(|group| (RowKey::Group(group.clone(), id), ExpectedRow::Present)));
+    rows.extend(job.retained_log().map(|(serial, line)| (RowKey::Log(id, serial), ExpectedRow::Log(line))));
     for (at, reason) in newest(&job.reasons, RING_OF_REASONS) {
-        rows.insert(RowKey::Reason(id, (at % RING_OF_REASONS) as u32), Mine::Reason(reason));
+        rows.insert(RowKey::Reason(id, (at % RING_OF_REASONS) as u32), ExpectedRow::Reason(reason));
     }
     for (number, op) in (0..).zip(&job.ops) {
         if *op.result != OpResult::default() {
-            rows.insert(RowKey::Result(id, number), Mine::Result(&op.result));
+            rows.insert(RowKey::Result(id, number), ExpectedRow::Result(&op.result));
         }
         // A single attempt can be stored in the job's row. The history comparison detects a missing attempt.
         let may_be_elsewhere = is_final && job.ops.len() == 1 && op.history.len() == 1;
         for (at, attempt) in newest(&op.history, RING_OF_ATTEMPTS) {
-            let mine = if may_be_elsewhere { Mine::Perhaps } else { Mine::Attempt(attempt) };
+            let mine = if may_be_elsewhere { ExpectedRow::Optional } else { ExpectedRow::Attempt(attempt) };
             rows.insert(RowKey::Attempt(id, number, (at % RING_OF_ATTEMPTS) as u32), mine);
         }
     }
     if job.counts != JobCounts::default() {
-        rows.insert(RowKey::Counts(id), Mine::Exactly(Row::Counts(job.counts)));
+        rows.insert(RowKey::Counts(id), ExpectedRow::Exactly(Row::Counts(job.counts)));
     }
     expect_for_next_attempt(rows, job, is_final);
     expect_dependencies(rows, job);
@@ -95,29 +95,29 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
 
 /// Expects the progress and checkpoint rows. A finished job retains these rows only for a later kick.
 fn expect_for_next_attempt(rows: &mut Expected<'_>, job: &Job, is_final: bool) {
-    let said = [(RowKey::Progress(job.id), &job.progress), (RowKey::Checkpoint(job.id), &job.checkpoint)];
-    for (key, said) in said {
-        match said {
-            _ if is_final => rows.insert(key, Mine::Perhaps),
-            Some(json) => rows.insert(key, Mine::Exactly(Row::Json(json.clone()))),
+    let value = [(RowKey::Progress(job.id), &job.progress), (RowKey::Checkpoint(job.id), &job.checkpoint)];
+    for (key, value) in value {
+        match value {
+            _ if is_final => rows.insert(key, ExpectedRow::Optional),
+            Some(json) => rows.insert(key, ExpectedRow::Exactly(Row::Json(json.clone()))),
             None => None,
         };
     }
 }
 
 fn expect_dependencies(rows: &mut Expected<'_>, job: &Job) {
-    let of_op = |(op, latches): (u32, &Vec<_>)| {
-        let dep = |latch: &crate::reference::Latch| Dependency {
+    let of_op = |(op, dependencies): (u32, &Vec<_>)| {
+        let dep = |dependency: &crate::reference::Dependency| Dependency {
             op,
-            on: latch.on,
-            accept: latch.accept,
-            outcome: latch.outcome,
+            on: dependency.on,
+            accept: dependency.accept,
+            outcome: dependency.outcome,
         };
-        latches.iter().map(dep).collect::<Vec<_>>()
+        dependencies.iter().map(dep).collect::<Vec<_>>()
     };
     let deps: Box<[Dependency]> = (0..).zip(&job.depends).flat_map(of_op).collect();
     if !deps.is_empty() {
-        rows.insert(RowKey::Dependencies(job.id), Mine::Exactly(Row::Dependencies(deps)));
+        rows.insert(RowKey::Dependencies(job.id), ExpectedRow::Exactly(Row::Dependencies(deps)));
     }
 }
 
@@ -135,18 +135,18 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
         let by_end = if job.archived { RowKey::ArchivedAt(end, span) } else { RowKey::EndedAt(end, span) };
         *ended.entry(by_end).or_default() |= bit;
         if let Some(unique) = &job.spec.unique {
-            rows.insert(RowKey::Unique(unique.clone(), job.id), Mine::Exactly(Row::Mark));
+            rows.insert(RowKey::Unique(unique.clone(), job.id), ExpectedRow::Exactly(Row::Mark));
             if job.status() == Status::Success {
-                rows.insert(RowKey::Succeeded(unique.clone(), job.id), Mine::Exactly(Row::Mark));
+                rows.insert(RowKey::Succeeded(unique.clone(), job.id), ExpectedRow::Exactly(Row::Mark));
             }
         }
         if !job.archived {
             *minutes.entry(minute(end)).or_default() += 1;
         }
     }
-    let count = |(minute, jobs)| (RowKey::EndedMinute(minute), Mine::Exactly(Row::Count(jobs)));
+    let count = |(minute, jobs)| (RowKey::EndedMinute(minute), ExpectedRow::Exactly(Row::Count(jobs)));
     rows.extend(minutes.into_iter().map(count));
-    rows.extend(ended.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
+    rows.extend(ended.into_iter().map(|(key, bits)| (key, ExpectedRow::Exactly(Row::Count(bits)))));
 }
 
 /// Expects the live jobs of each group, with 64 IDs per row, and the totals of its finished jobs.
@@ -157,7 +157,7 @@ fn expect_groups(rows: &mut Expected<'_>, model: &Model) {
             *by_queue.entry(model.jobs[id].spec.queue.clone()).or_default().entry(*status).or_default() += 1;
         }
         let by_queue = by_queue.into_iter().map(|(queue, counts)| (queue, as_ends(&counts))).collect();
-        rows.insert(RowKey::GroupTotals(group.clone()), Mine::GroupTotals(by_queue));
+        rows.insert(RowKey::GroupTotals(group.clone()), ExpectedRow::GroupTotals(by_queue));
     }
     let mut members: BTreeMap<RowKey, u64> = BTreeMap::new();
     for job in model.live() {
@@ -165,7 +165,7 @@ fn expect_groups(rows: &mut Expected<'_>, model: &Model) {
             *members.entry(RowKey::Members(group.clone(), job.id.0 / SPAN)).or_default() |= 1 << (job.id.0 % SPAN);
         }
     }
-    rows.extend(members.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
+    rows.extend(members.into_iter().map(|(key, bits)| (key, ExpectedRow::Exactly(Row::Count(bits)))));
 }
 
 /// Expects every job under its name, and the finished jobs also under their queue and status.
@@ -179,7 +179,7 @@ fn expect_search_index(rows: &mut Expected<'_>, model: &Model) {
             *index.entry(RowKey::Search(term, job.id.0 / SPAN)).or_default() |= 1 << (job.id.0 % SPAN);
         }
     }
-    rows.extend(index.into_iter().map(|(key, bits)| (key, Mine::Exactly(Row::Count(bits)))));
+    rows.extend(index.into_iter().map(|(key, bits)| (key, ExpectedRow::Exactly(Row::Count(bits)))));
 }
 
 fn minute(at: WallMs) -> u64 {
@@ -188,28 +188,28 @@ fn minute(at: WallMs) -> u64 {
 
 fn expect_names<'a>(rows: &mut Expected<'a>, model: &'a Model) {
     for ((principal, name), known) in &model.keys {
-        rows.insert(RowKey::KeyName(principal.clone(), name.clone()), Mine::Name(known));
+        rows.insert(RowKey::KeyName(principal.clone(), name.clone()), ExpectedRow::Name(known));
         for (number, (digest, answer)) in &known.answers {
             let slot = RowKey::KeySlot(principal.clone(), name.clone(), (number % RING_OF_ANSWERS) as u32);
-            rows.insert(slot, Mine::Answer(*number, *digest, answer));
+            rows.insert(slot, ExpectedRow::Answer(*number, *digest, answer));
         }
     }
 }
 
 fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
-    rows.insert(RowKey::Policy, Mine::Unless(Row::Policy(model.settings.clone())));
-    rows.insert(RowKey::Pool, Mine::Unless(Row::Pool(model.pool.clone())));
-    rows.insert(RowKey::Drain, Mine::Unless(Row::Drain(Box::new(model.drain.clone()))));
-    let pause = |end: Option<_>| Mine::Exactly(end.map_or(Row::Mark, Row::PausedUntil));
+    rows.insert(RowKey::Policy, ExpectedRow::Unless(Row::Policy(model.settings.clone())));
+    rows.insert(RowKey::Pool, ExpectedRow::Unless(Row::Pool(model.pool.clone())));
+    rows.insert(RowKey::Drain, ExpectedRow::Unless(Row::Drain(Box::new(model.drain.clone()))));
+    let pause = |end: Option<_>| ExpectedRow::Exactly(end.map_or(Row::Mark, Row::PausedUntil));
     rows.extend(model.paused.iter().map(|(queue, end)| (RowKey::Paused(queue.clone()), pause(*end))));
     rows.extend(
-        model.limits.iter().map(|(name, group)| (RowKey::Limit(name.clone()), Mine::Exactly(limit_row(group)))),
+        model.limits.iter().map(|(name, group)| (RowKey::Limit(name.clone()), ExpectedRow::Exactly(limit_row(group)))),
     );
-    rows.extend(model.fair_queues.iter().map(|queue| (RowKey::Fair(queue.clone()), Mine::Exactly(Row::Mark))));
+    rows.extend(model.fair_queues.iter().map(|queue| (RowKey::Fair(queue.clone()), ExpectedRow::Exactly(Row::Mark))));
     for ((queue, tenant), &(job, lease)) in &model.turns {
-        rows.insert(RowKey::Turn(queue.clone(), tenant.clone()), Mine::Exactly(Row::Turn(Turn { job, lease })));
+        rows.insert(RowKey::Turn(queue.clone(), tenant.clone()), ExpectedRow::Exactly(Row::Turn(Turn { job, lease })));
     }
-    rows.extend(model.resource_groups().map(|group| (RowKey::Learned(group.clone()), Mine::There)));
+    rows.extend(model.resource_groups().map(|group| (RowKey::Learned(group.clone()), ExpectedRow::Present)));
 }
 
 fn limit_row(group: &reference::LimitGroup) -> Row {
@@ -222,7 +222,9 @@ fn limit_row(group: &reference::LimitGroup) -> Row {
 }
 
 fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
-    rows.extend(model.paused_workers.iter().map(|name| (RowKey::PausedWorker(name.clone()), Mine::Exactly(Row::Mark))));
+    rows.extend(
+        model.paused_workers.iter().map(|name| (RowKey::PausedWorker(name.clone()), ExpectedRow::Exactly(Row::Mark))),
+    );
     for (name, worker) in model.workers.clone() {
         let reference::Worker { expires, resources, capabilities, info, seen_at, queues, failure_streak } = worker;
         let record = Box::new(WorkerRecord {
@@ -241,7 +243,7 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
         } else {
             Row::Worker(record)
         };
-        rows.insert(RowKey::Worker(name), Mine::Exactly(row));
+        rows.insert(RowKey::Worker(name), ExpectedRow::Exactly(row));
     }
 }
 
@@ -249,20 +251,20 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
 fn expect_schedules(rows: &mut Expected<'_>, model: &Model) {
     let mut uses: BTreeMap<u128, u64> = model.environments.keys().map(|digest| (*digest, 0)).collect();
     for (name, schedule) in &model.schedules {
-        let mut kept = Box::new(as_kept(schedule));
-        let spans = std::mem::take(&mut kept.spans);
-        let kept = if spans.is_empty() { Row::Schedule(kept) } else { Row::ScheduleSpans(kept, spans) };
-        rows.insert(RowKey::Schedule(name.clone()), Mine::Exactly(kept));
+        let mut stored = Box::new(as_stored(schedule));
+        let spans = std::mem::take(&mut stored.spans);
+        let stored = if spans.is_empty() { Row::Schedule(stored) } else { Row::ScheduleSpans(stored, spans) };
+        rows.insert(RowKey::Schedule(name.clone()), ExpectedRow::Exactly(stored));
         let spec = Row::Spec(Arc::clone(&schedule.definition.spec));
-        rows.insert(RowKey::ScheduleSpec(name.clone()), Mine::Exactly(spec));
+        rows.insert(RowKey::ScheduleSpec(name.clone()), ExpectedRow::Exactly(spec));
     }
     let of_schedules = model.schedules.values().map(|schedule| schedule.definition.spec.environment);
     for digest in model.jobs.values().map(|job| job.spec.environment).chain(of_schedules).flatten() {
         *uses.entry(digest).or_default() += 1;
     }
     for (digest, value) in &model.environments {
-        rows.insert(RowKey::Environment(*digest), Mine::Exactly(Row::Json(value.clone())));
-        rows.insert(RowKey::EnvironmentUses(*digest), Mine::Exactly(Row::Count(uses[digest])));
+        rows.insert(RowKey::Environment(*digest), ExpectedRow::Exactly(Row::Json(value.clone())));
+        rows.insert(RowKey::EnvironmentUses(*digest), ExpectedRow::Exactly(Row::Count(uses[digest])));
     }
 }
 

@@ -17,10 +17,10 @@ use super::{
     views::{same_histories, same_memory, same_views},
 };
 use crate::{
-    generate::{EntrySeed, Hand},
-    promises::Promises,
+    encoded_sizes,
+    generate::{EntrySeed, RequestBuilder},
+    guarantees::Guarantees,
     reference::Model,
-    sizes,
     store::Store,
 };
 
@@ -28,17 +28,17 @@ pub struct Pair {
     pub model: Model,
     pub core: State,
     pub store: Store,
-    pub hand: Hand,
-    promises: Promises,
+    pub builder: RequestBuilder,
+    guarantees: Guarantees,
     index: Index,
     /// The requests and the core's responses, printed if the test fails.
     trace: Vec<String>,
 }
 
 /// One step of a log: an entry, and sometimes a restore before it.
-pub struct Happened {
+pub struct LogStep {
     pub level: FeatureLevel,
-    pub restoration: Option<RestorePoint>,
+    pub restore_point: Option<RestorePoint>,
     pub entry: QueueEntry,
 }
 
@@ -50,49 +50,49 @@ impl Pair {
             model: Model::default(),
             core,
             store: Store::default(),
-            hand: Hand::new(),
-            promises: Promises::default(),
+            builder: RequestBuilder::new(),
+            guarantees: Guarantees::default(),
             index: Index(0),
             trace: Vec::new(),
         }
     }
 
     /// Turns the seed into an entry, applies it on both sides, and compares.
-    pub fn step(&mut self, seed: &EntrySeed) -> Result<Happened, String> {
-        let restoration = self.restoration(seed);
-        if let Some(restoration) = &restoration {
-            self.model.restore(restoration);
-            self.restore(restoration).map_err(|what| self.with_trace(&what))?;
+    pub fn step(&mut self, seed: &EntrySeed) -> Result<LogStep, String> {
+        let restore_point = self.restore_point(seed);
+        if let Some(restore_point) = &restore_point {
+            self.model.restore(restore_point);
+            self.restore(restore_point).map_err(|what| self.with_trace(&what))?;
         }
         let (requests, mine) = self.requests(seed);
         let (clocks, leader_term) = (self.model.now, self.model.leader_term);
         let entry = QueueEntry { clocks, leader_term, requests };
         self.compare(&entry, &mine)?;
-        Ok(Happened { level: FeatureLevel::NEWEST, restoration, entry })
+        Ok(LogStep { level: FeatureLevel::NEWEST, restore_point, entry })
     }
 
     /// Returns the requests that the seed produces in the model's current state, and the model's responses.
     pub fn model_only(&mut self, seed: &EntrySeed) -> (Vec<CommandRequest>, Vec<CommandResponse>) {
-        if let Some(restoration) = self.restoration(seed) {
-            self.model.restore(&restoration);
-            self.index = restoration.index;
+        if let Some(restore_point) = self.restore_point(seed) {
+            self.model.restore(&restore_point);
+            self.index = restore_point.index;
         }
         self.requests(seed)
     }
 
-    fn restoration(&self, seed: &EntrySeed) -> Option<RestorePoint> {
-        seed.restore.map(|paused| self.hand.restoration(&self.model, paused))
+    fn restore_point(&self, seed: &EntrySeed) -> Option<RestorePoint> {
+        seed.restore.map(|paused| self.builder.restore_point(&self.model, paused))
     }
 
     fn requests(&mut self, seed: &EntrySeed) -> (Vec<CommandRequest>, Vec<CommandResponse>) {
-        let (clocks, leader_term) = self.hand.begin(seed);
+        let (clocks, leader_term) = self.builder.begin(seed);
         self.index = Index(self.index.0 + 1);
         self.model.begin(self.index, clocks, leader_term);
         let (mut requests, mut answers) = (Vec::new(), Vec::new());
         for (key, step) in &seed.requests {
-            let request = self.hand.request(&self.model, *key, step);
+            let request = self.builder.request(&self.model, *key, step);
             let answer = self.model.request(&request);
-            self.hand.answered(&answer);
+            self.builder.answered(&answer);
             requests.push(request);
             answers.push(answer);
         }
@@ -100,14 +100,14 @@ impl Pair {
     }
 
     /// Restores the core as a node does, from rows.
-    fn restore(&mut self, restoration: &RestorePoint) -> Result<(), String> {
-        self.trace.push(format!("{restoration:?}"));
-        self.index = restoration.index;
+    fn restore(&mut self, restore_point: &RestorePoint) -> Result<(), String> {
+        self.trace.push(format!("{restore_point:?}"));
+        self.index = restore_point.index;
         self.load();
-        let restore = AssertUnwindSafe(|| self.core.restore(&self.store, restoration));
-        catch_unwind(restore).map_err(|panic| format!("the core panicked: {}", words(&*panic)))?;
+        let restore = AssertUnwindSafe(|| self.core.restore(&self.store, restore_point));
+        catch_unwind(restore).map_err(|panic| format!("the core panicked: {}", panic_message(&*panic)))?;
         self.store.take(self.core.take_changes());
-        self.promises.restored();
+        self.guarantees.restored();
         self.agree()
     }
 
@@ -156,21 +156,21 @@ impl Pair {
         ));
         let apply = AssertUnwindSafe(|| self.core.apply(&self.store, self.index, entry));
         let applied = catch_unwind(apply).map_err(|panic| {
-            self.trace.extend(requests.iter().map(asked));
-            format!("the core panicked: {}", words(&*panic))
+            self.trace.extend(requests.iter().map(describe));
+            format!("the core panicked: {}", panic_message(&*panic))
         })?;
         let changes = self.core.take_changes();
-        sizes::check(entry, &applied, &changes)?;
+        encoded_sizes::check(entry, &applied, &changes)?;
         self.store.take(changes);
         for (request, answer) in requests.iter().zip(&applied.answers) {
-            self.trace.push(format!("{}\n    -> {}", asked(request), short(&format!("{answer:?}"))));
+            self.trace.push(format!("{}\n    -> {}", describe(request), short(&format!("{answer:?}"))));
         }
         Ok(applied)
     }
 
     fn check_invariants(&self) -> Result<(), String> {
         let check = AssertUnwindSafe(|| invariants::check(&self.core));
-        catch_unwind(check).map_err(|panic| format!("an invariant is broken: {}", words(&*panic)))
+        catch_unwind(check).map_err(|panic| format!("an invariant is broken: {}", panic_message(&*panic)))
     }
 
     fn agree(&mut self) -> Result<(), String> {
@@ -196,11 +196,11 @@ impl Pair {
         }
         self.agree()?;
         same_effects(&self.model, &applied.effects)?;
-        self.promises.see(entry, applied, self.core.next_deadline(), &self.store)
+        self.guarantees.check(entry, applied, self.core.next_deadline(), &self.store)
     }
 }
 
-fn asked(request: &CommandRequest) -> String {
+fn describe(request: &CommandRequest) -> String {
     let CommandRequest { principal, key, command } = request;
     format!("  {principal} {key:?} {}", short(&format!("{command:?}")))
 }
@@ -215,7 +215,7 @@ pub fn short(text: &str) -> String {
     }
 }
 
-fn words(panic: &(dyn std::any::Any + Send)) -> &str {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("in words of its own")
 }

@@ -25,15 +25,15 @@ use crate::{
 const LAG_MAX: u64 = 16;
 
 /// The model's expectation of one row.
-pub enum Mine<'a> {
+pub enum ExpectedRow<'a> {
     Exactly(Row),
     /// The row can be absent if it would have this content.
     Unless(Row),
     /// The row must exist. Its content is compared elsewhere: with the jobs, or with each claim that uses a resource
     /// group's learned values.
-    There,
+    Present,
     /// The row is optional, because it is left over from a finished job or belongs to pending work.
-    Perhaps,
+    Optional,
     Spec(&'a Spec),
     Result(&'a OpResult),
     Attempt(&'a Attempt),
@@ -45,7 +45,7 @@ pub enum Mine<'a> {
 }
 
 pub fn same_rows(model: &Model, store: &Store) -> Result<(), String> {
-    let mut expected: BTreeMap<RowKey, Mine> = expected(model);
+    let mut expected: BTreeMap<RowKey, ExpectedRow> = expected(model);
     let singles: Vec<_> = store.rows.iter().filter_map(|(key, row)| as_ordinary(key, row)).flatten().collect();
     let others = store.rows.iter().filter(|(key, _)| !matches!(key, RowKey::SingleKey(..)));
     same("the rows of single names", &(2 * model.keys.values().filter(|name| name.is_single).count()), &singles.len())?;
@@ -81,34 +81,34 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
     model.keys.get(&(principal.clone(), name.clone())).is_some_and(|name| slot.number < name.oldest())
 }
 
-impl Mine<'_> {
+impl ExpectedRow<'_> {
     fn may_be_absent(&self, key: &RowKey) -> bool {
         match self {
-            Mine::Perhaps => true,
-            Mine::Unless(row) => Some(row) == default(key).as_ref(),
+            ExpectedRow::Optional => true,
+            ExpectedRow::Unless(row) => Some(row) == default(key).as_ref(),
             _ => false,
         }
     }
 
     fn allows(&self, row: &Row) -> Result<(), String> {
         match (self, row) {
-            (Mine::There | Mine::Perhaps, _) => Ok(()),
-            (Mine::Exactly(mine) | Mine::Unless(mine), theirs) => same("it", mine, theirs),
-            (Mine::Spec(mine), Row::Born(theirs, _)) => same("it", *mine, theirs),
-            (Mine::Attempt(mine), Row::Attempt(theirs)) => same("it", *mine, theirs),
-            (Mine::Log(mine), Row::Log(theirs)) => same("it", *mine, theirs),
-            (Mine::Reason(mine), Row::Reason(theirs)) => same("it", *mine, theirs),
-            (Mine::GroupTotals(mine), Row::GroupTotals(theirs)) => same("it", mine, &theirs.by_queue),
-            (Mine::Result(mine), Row::Result(theirs)) => same_result(mine, theirs),
-            (Mine::Name(mine), Row::KeyName(KeyNameRecord { highest, used })) => {
+            (ExpectedRow::Present | ExpectedRow::Optional, _) => Ok(()),
+            (ExpectedRow::Exactly(mine) | ExpectedRow::Unless(mine), theirs) => same("it", mine, theirs),
+            (ExpectedRow::Spec(mine), Row::Born(theirs, _)) => same("it", *mine, theirs),
+            (ExpectedRow::Attempt(mine), Row::Attempt(theirs)) => same("it", *mine, theirs),
+            (ExpectedRow::Log(mine), Row::Log(theirs)) => same("it", *mine, theirs),
+            (ExpectedRow::Reason(mine), Row::Reason(theirs)) => same("it", *mine, theirs),
+            (ExpectedRow::GroupTotals(mine), Row::GroupTotals(theirs)) => same("it", mine, &theirs.by_queue),
+            (ExpectedRow::Result(mine), Row::Result(theirs)) => same_result(mine, theirs),
+            (ExpectedRow::Name(mine), Row::KeyName(KeyNameRecord { highest, used })) => {
                 same("it", &(mine.highest, mine.used), &(*highest, *used))
             }
-            (Mine::Name(mine), Row::KeyAhead(KeyNameRecord { highest, used })) => {
+            (ExpectedRow::Name(mine), Row::KeyAhead(KeyNameRecord { highest, used })) => {
                 same("when it was used", &mine.used, used)?;
                 let is_near = *highest <= mine.highest && mine.highest - highest < LAG_MAX;
                 same("whether its number is near the highest", &true, &is_near)
             }
-            (Mine::Answer(number, digest, answer), Row::KeySlot(theirs)) => {
+            (ExpectedRow::Answer(number, digest, answer), Row::KeySlot(theirs)) => {
                 let StoredResponse { number: theirs_number, digest: theirs_digest, answer: theirs, .. } = &**theirs;
                 same("what was asked", &(*number, *digest), &(*theirs_number, *theirs_digest))?;
                 same("what was answered", &plain(answer), &plain(theirs))

@@ -39,8 +39,8 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
         same(&format!("order of {queue}"), &order(model, queue), &core.ready_after(Some(queue), None, ANY))?;
     }
     for job in model.live().filter(|job| job.status() == Status::Blocked) {
-        let open = job.depends[job.current()].iter().filter(|latch| latch.outcome.is_none());
-        let open = open.filter(|latch| latch.group.is_none()).map(|latch| latch.on);
+        let open = job.depends[job.current()].iter().filter(|dependency| dependency.outcome.is_none());
+        let open = open.filter(|dependency| dependency.group.is_none()).map(|dependency| dependency.on);
         same(&format!("what job {} waits for", job.id), &open.collect(), &core.blocked_by(job.id))?;
     }
     for job in model.live() {
@@ -90,7 +90,7 @@ fn totals(model: &Model) -> BTreeMap<Arc<str>, Ends> {
 }
 
 fn same_schedules(model: &Model, core: &State) -> Result<(), String> {
-    let mine = model.schedules.iter().map(|(name, schedule)| (name.clone(), as_kept(schedule))).collect();
+    let mine = model.schedules.iter().map(|(name, schedule)| (name.clone(), as_stored(schedule))).collect();
     same("schedules", &mine, core.schedules().all())?;
     let wanting = |schedule: &&Schedule| match schedule.next {
         NextSlot::Unplanned => !schedule.paused,
@@ -101,7 +101,7 @@ fn same_schedules(model: &Model, core: &State) -> Result<(), String> {
     same("schedules to advance", &mine, &core.schedules().due_for_advance(model.now.wall, ANY).len())
 }
 
-pub fn as_kept(schedule: &Schedule) -> schedule::Schedule {
+pub fn as_stored(schedule: &Schedule) -> schedule::Schedule {
     let gave_a_job = |taken: &&schedule::Taken| matches!(taken.outcome, schedule::SlotOutcome::Submitted(_));
     let submitted = schedule.taken.iter().filter(gave_a_job).count() as u64;
     schedule::Schedule {
@@ -159,7 +159,7 @@ pub fn same_histories(model: &Model, store: &Store) -> Result<(), String> {
             );
             op.runs().sort_oldest_first(&mut theirs);
             let mine: Vec<&Attempt> =
-                mine.ops[number as usize].attempts_kept().iter().map(|attempt| &**attempt).collect();
+                mine.ops[number as usize].retained_attempts().iter().map(|attempt| &**attempt).collect();
             same(&format!("attempts at op {number} of job {}", job.id), &mine, &theirs)?;
         }
     }

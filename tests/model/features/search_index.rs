@@ -15,9 +15,9 @@ use raftq_types::{
 use crate::{
     generate::StateView,
     log::spec,
-    newest::RandomRun,
     random::for_each_seed,
     replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
+    upgrades::RandomRun,
 };
 
 #[test]

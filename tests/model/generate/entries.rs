@@ -3,8 +3,8 @@
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{
+    sequences::{limit_starvation, sequence, starvation},
     steps::{Step, step},
-    storms::{squeeze, squeeze_limit, storm},
 };
 
 /// The parameters of one generated entry.
@@ -12,7 +12,7 @@ use super::{
 pub struct EntrySeed {
     pub cluster_ms: u64,
     pub wall_ms: i64,
-    pub leader_term: OfficeSeed,
+    pub leader_term: LeaderSeed,
     /// A restore before the entry. The value specifies whether the restore pauses all queues.
     pub restore: Option<bool>,
     pub requests: Vec<(KeySeed, Step)>,
@@ -21,7 +21,7 @@ pub struct EntrySeed {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum OfficeSeed {
+pub enum LeaderSeed {
     Same,
     Reelected,
     OtherNode(u64),
@@ -67,12 +67,12 @@ pub fn log(entries: impl Into<proptest::collection::SizeRange>) -> impl Strategy
 
 /// Generates two entries that are more than a minute apart.
 fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
-    (prop_oneof![squeeze(), squeeze_limit()], 60_000..150_000u64)
+    (prop_oneof![starvation(), limit_starvation()], 60_000..150_000u64)
         .prop_map(|([first, second], passed_ms)| {
             let entry = |(cluster_ms, requests)| EntrySeed {
                 cluster_ms,
                 wall_ms: 0,
-                leader_term: OfficeSeed::Same,
+                leader_term: LeaderSeed::Same,
                 restore: None,
                 requests,
                 features: None,
@@ -85,7 +85,7 @@ fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
 fn entry() -> BoxedStrategy<EntrySeed> {
     let restore = option::weighted(0.005, prop::bool::weighted(0.15));
     let features = |probability| option::weighted(probability, any::<u64>());
-    let requests = prop_oneof![90 => (vec((key(), step()), 0..5), features(0.7)), 1 => (storm(), features(0.4))];
+    let requests = prop_oneof![90 => (vec((key(), step()), 0..5), features(0.7)), 1 => (sequence(), features(0.4))];
     let entry = (cluster_ms(), wall_ms(), leader_term(), restore, requests);
     entry
         .prop_map(|(cluster_ms, wall_ms, leader_term, restore, (requests, features))| EntrySeed {
@@ -110,12 +110,12 @@ fn wall_ms() -> impl Strategy<Value = i64> {
     prop_oneof![30 => Just(0i64), 3 => -5000..5000i64, 1 => jump]
 }
 
-fn leader_term() -> impl Strategy<Value = OfficeSeed> {
+fn leader_term() -> impl Strategy<Value = LeaderSeed> {
     prop_oneof![
-        30 => Just(OfficeSeed::Same),
-        1 => Just(OfficeSeed::Reelected),
-        2 => (1..4u64).prop_map(OfficeSeed::OtherNode),
-        1 => Just(OfficeSeed::Restarted),
+        30 => Just(LeaderSeed::Same),
+        1 => Just(LeaderSeed::Reelected),
+        2 => (1..4u64).prop_map(LeaderSeed::OtherNode),
+        1 => Just(LeaderSeed::Restarted),
     ]
 }
 

@@ -34,13 +34,13 @@ pub enum FreeSeed {
 
 #[derive(Clone, Debug)]
 pub struct ItemSeed {
-    pub whose: Whose,
+    pub lease: LeaseChoice,
     pub action: ActionSeed,
 }
 
 /// The lease that a call refers to.
 #[derive(Clone, Copy, Debug)]
-pub enum Whose {
+pub enum LeaseChoice {
     /// A current lease.
     Held(usize),
     /// Any lease that was ever granted: ended, replaced, or current.
@@ -56,9 +56,9 @@ pub enum Whose {
 /// How a finish handles rejected child jobs.
 #[derive(Clone, Copy, Debug)]
 pub enum RefusedChildren {
-    AreTold,
-    RefuseIt,
-    AreKept,
+    Reported,
+    RejectFinish,
+    Deferred,
 }
 
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ pub enum ActionSeed {
         seq: Option<u64>,
         progress: Option<u8>,
         checkpoint: Option<u8>,
-        beyond: Option<Beyond>,
+        oversized: Option<Oversized>,
     },
     Success {
         children: Vec<SpecSeed>,
@@ -90,11 +90,11 @@ pub enum ActionSeed {
     },
     Release {
         delay_ms: u64,
-        says: bool,
+        has_text: bool,
         priority: Option<i64>,
     },
     Bury {
-        says: bool,
+        has_text: bool,
         priority: Option<i64>,
     },
 }
@@ -122,12 +122,12 @@ pub struct ReportSeed {
     pub more: Option<i32>,
     /// How many bytes the command wrote to standard output and error.
     pub outputs: [Option<usize>; 2],
-    pub beyond: Option<Beyond>,
+    pub oversized: Option<Oversized>,
 }
 
 /// The field of a call that is one byte too long.
 #[derive(Clone, Copy, Debug)]
-pub enum Beyond {
+pub enum Oversized {
     Error,
     Stdout,
     Stderr,
@@ -178,27 +178,27 @@ pub fn claim() -> BoxedStrategy<ClaimSeed> {
 }
 
 pub fn item() -> BoxedStrategy<ItemSeed> {
-    let whose = prop_oneof![
-        12 => any::<usize>().prop_map(Whose::Held),
-        4 => any::<usize>().prop_map(Whose::Granted),
-        1 => pick().prop_map(Whose::MadeUp),
-        2 => any::<usize>().prop_map(Whose::Again),
+    let lease = prop_oneof![
+        12 => any::<usize>().prop_map(LeaseChoice::Held),
+        4 => any::<usize>().prop_map(LeaseChoice::Granted),
+        1 => pick().prop_map(LeaseChoice::MadeUp),
+        2 => any::<usize>().prop_map(LeaseChoice::Again),
     ];
-    (whose, action()).prop_map(|(whose, action)| ItemSeed { whose, action }).boxed()
+    (lease, action()).prop_map(|(lease, action)| ItemSeed { lease, action }).boxed()
 }
 
 fn action() -> BoxedStrategy<ActionSeed> {
     let failure = (select(&REASONS[..]), option::of(any::<bool>()), option::weighted(0.2, delay_ms()), report());
     let children = option::weighted(0.2, vec(spec(), 0..3));
-    let refused = select(vec![RefusedChildren::AreTold, RefusedChildren::RefuseIt, RefusedChildren::AreKept]);
+    let refused = select(vec![RefusedChildren::Reported, RefusedChildren::RejectFinish, RefusedChildren::Deferred]);
     let success = (children, refused, result(), report(), prop::bool::weighted(0.2));
-    let said = || option::weighted(0.3, any::<u8>());
-    let beyond = select(vec![Beyond::Line, Beyond::Progress, Beyond::Checkpoint]);
-    let touch = (0..3usize, line_bytes(), option::of(0..6u64), said(), said(), option::weighted(0.02, beyond));
+    let value = || option::weighted(0.3, any::<u8>());
+    let oversized = select(vec![Oversized::Line, Oversized::Progress, Oversized::Checkpoint]);
+    let touch = (0..3usize, line_bytes(), option::of(0..6u64), value(), value(), option::weighted(0.02, oversized));
     prop_oneof![
         6 => option::weighted(0.3, 100..105u32).prop_map(|pid| ActionSeed::Start { pid }),
-        4 => touch.prop_map(|(lines, line_bytes, seq, progress, checkpoint, beyond)| {
-            ActionSeed::Touch { lines, line_bytes, seq, progress, checkpoint, beyond }
+        4 => touch.prop_map(|(lines, line_bytes, seq, progress, checkpoint, oversized)| {
+            ActionSeed::Touch { lines, line_bytes, seq, progress, checkpoint, oversized }
         }),
         8 => success.prop_map(|(children, refused, result, report, remove)| {
             ActionSeed::Success { children: children.unwrap_or_default(), refused, result, report, remove }
@@ -207,9 +207,9 @@ fn action() -> BoxedStrategy<ActionSeed> {
             ActionSeed::Failure { reason, retryable, delay_ms, report }
         }),
         2 => (delay_ms(), any::<bool>(), option::weighted(0.3, priority()))
-            .prop_map(|(delay_ms, says, priority)| ActionSeed::Release { delay_ms, says, priority }),
+            .prop_map(|(delay_ms, has_text, priority)| ActionSeed::Release { delay_ms, has_text, priority }),
         1 => (any::<bool>(), option::weighted(0.3, priority()))
-            .prop_map(|(says, priority)| ActionSeed::Bury { says, priority }),
+            .prop_map(|(has_text, priority)| ActionSeed::Bury { has_text, priority }),
     ]
     .boxed()
 }
@@ -224,7 +224,7 @@ fn result() -> impl Strategy<Value = ResultSeed> {
 }
 
 fn report() -> BoxedStrategy<ReportSeed> {
-    let beyond = select(vec![Beyond::Error, Beyond::Stdout, Beyond::Stderr, Beyond::Line]);
+    let oversized = select(vec![Oversized::Error, Oversized::Stdout, Oversized::Stderr, Oversized::Line]);
     let lines = (0..3usize, line_bytes(), option::of(0..6u64));
     (
         lines,
@@ -232,9 +232,9 @@ fn report() -> BoxedStrategy<ReportSeed> {
         option::of(peak_mb()),
         option::of(-1..3i32),
         outputs(),
-        option::weighted(0.02, beyond),
+        option::weighted(0.02, oversized),
     )
-        .prop_map(|((lines, line_bytes, seq), wall_ms, peak_mb, more, outputs, beyond)| ReportSeed {
+        .prop_map(|((lines, line_bytes, seq), wall_ms, peak_mb, more, outputs, oversized)| ReportSeed {
             lines,
             line_bytes,
             seq,
@@ -242,7 +242,7 @@ fn report() -> BoxedStrategy<ReportSeed> {
             peak_mb,
             more,
             outputs,
-            beyond,
+            oversized,
         })
         .boxed()
 }

@@ -30,7 +30,7 @@ pub struct SpecSeed {
     pub needs_override: u8,
     pub environment: Option<usize>,
     /// Whether the spec has a reason, a comment and a name.
-    pub says: bool,
+    pub has_text: bool,
     /// The size of the first op's payload, if it is large.
     pub payload_bytes: Option<usize>,
     pub batch_name: Option<usize>,
@@ -101,11 +101,11 @@ pub fn spec() -> BoxedStrategy<SpecSeed> {
     let batch_name = option::weighted(0.3, 0..3usize);
     let environment = option::weighted(0.08, 0..4usize);
     let payload_bytes = option::weighted(0.007, select(vec![500_000usize, 1_000_000]));
-    let says = (prop::bool::weighted(0.2), payload_bytes);
-    let more = (option::weighted(0.2, 0..2usize), 0..3u8, batch_name, environment, says);
+    let has_text = (prop::bool::weighted(0.2), payload_bytes);
+    let more = (option::weighted(0.2, 0..2usize), 0..3u8, batch_name, environment, has_text);
     (option::weighted(0.06, fault()), shape, failing, time, ops, more)
         .prop_map(|(fault, shape, failing, time, ops, more)| {
-            let (resource_group, needs_override, batch_name, environment, (says, payload_bytes)) = more;
+            let (resource_group, needs_override, batch_name, environment, (has_text, payload_bytes)) = more;
             let (queue, priority, unique, group, limit, lease_ms, needs) = shape;
             let ((bury, failure_command), rerun_on_loss, retries, lost_limit, backoff, no_retry_after_ms) = failing;
             let (delay_ms, run_in_ms) = time;
@@ -130,7 +130,7 @@ pub fn spec() -> BoxedStrategy<SpecSeed> {
                 resource_group,
                 needs_override,
                 environment,
-                says,
+                has_text,
                 payload_bytes,
                 batch_name,
                 ops,

@@ -29,12 +29,12 @@ pub enum Step {
     Cancel {
         picks: Vec<Pick>,
         how: u8,
-        says: bool,
+        has_text: bool,
     },
     Kick(Vec<Pick>),
     Bury {
         picks: Vec<Pick>,
-        says: bool,
+        has_text: bool,
     },
     Priority {
         picks: Vec<Pick>,
@@ -56,12 +56,12 @@ pub enum Step {
         is_current: Option<bool>,
     },
     /// A request with too many items.
-    Beyond {
+    Oversized {
         verb: Box<Step>,
         many: bool,
     },
     /// Sets one numeric field of the request to an extreme value that a client can send.
-    Odd {
+    Boundary {
         step: Box<Step>,
         which: usize,
         odd: usize,
@@ -69,7 +69,7 @@ pub enum Step {
     /// A job command that is sent as a chunk of a bulk call.
     Chunk {
         verb: Box<Step>,
-        chosen: Chosen,
+        chosen: Selection,
     },
     /// A command that is conditional on the job being unchanged.
     If {
@@ -123,18 +123,18 @@ pub enum Step {
 
 /// How the jobs of a chunk were selected.
 #[derive(Clone, Copy, Debug)]
-pub enum Chosen {
-    ByName,
-    AsTheyAre,
+pub enum Selection {
+    ById,
+    Unchanged,
     /// Selected by a filter, after which every second job changed.
-    AsSomeWere,
+    HalfChanged,
 }
 
 pub fn step() -> BoxedStrategy<Step> {
     let odd = (numbered(), any::<usize>(), any::<usize>());
     prop_oneof![
         30 => ordinary(),
-        1 => odd.prop_map(|(step, which, odd)| Step::Odd { step: Box::new(step), which, odd }),
+        1 => odd.prop_map(|(step, which, odd)| Step::Boundary { step: Box::new(step), which, odd }),
     ]
     .boxed()
 }
@@ -162,11 +162,11 @@ fn ordinary() -> BoxedStrategy<Step> {
         24 => claim().prop_map(Step::Claim),
         30 => (vec(item(), 1..4), option::weighted(0.3, claim())).prop_map(|(items, claim)| Step::Leases { items, claim }),
         4 => (any::<usize>(), 1..3u8, any::<bool>())
-            .prop_map(|(pick, how, says)| Step::Cancel { picks: vec![Pick::Held(pick)], how, says }),
+            .prop_map(|(pick, how, has_text)| Step::Cancel { picks: vec![Pick::Held(pick)], how, has_text }),
         21 => verb(),
-        2 => (prop_oneof![8 => verb(), 1 => beyond(verb())], chosen())
+        2 => (prop_oneof![8 => verb(), 1 => oversized(verb())], chosen())
             .prop_map(|(verb, chosen)| Step::Chunk { verb: Box::new(verb), chosen }),
-        1 => beyond(prop_oneof![verb(), countable()]),
+        1 => oversized(prop_oneof![verb(), countable()]),
         2 => (pick(), prop::bool::weighted(0.7), verb())
             .prop_map(|(pick, is_current, then)| Step::If { pick, is_current, then: Box::new(then) }),
         3 => edit(),
@@ -181,8 +181,8 @@ fn ordinary() -> BoxedStrategy<Step> {
     .boxed()
 }
 
-fn beyond(verb: impl Strategy<Value = Step>) -> impl Strategy<Value = Step> {
-    (verb, any::<bool>()).prop_map(|(verb, many)| Step::Beyond { verb: Box::new(verb), many })
+fn oversized(verb: impl Strategy<Value = Step>) -> impl Strategy<Value = Step> {
+    (verb, any::<bool>()).prop_map(|(verb, many)| Step::Oversized { verb: Box::new(verb), many })
 }
 
 /// Generates other requests whose number or duration can be out of range.
@@ -199,9 +199,9 @@ fn countable() -> impl Strategy<Value = Step> {
 /// Generates a command that returns one result per job.
 fn verb() -> BoxedStrategy<Step> {
     prop_oneof![
-        5 => (picks(), 0..3u8, any::<bool>()).prop_map(|(picks, how, says)| Step::Cancel { picks, how, says }),
+        5 => (picks(), 0..3u8, any::<bool>()).prop_map(|(picks, how, has_text)| Step::Cancel { picks, how, has_text }),
         5 => picks().prop_map(Step::Kick),
-        2 => (picks(), any::<bool>()).prop_map(|(picks, says)| Step::Bury { picks, says }),
+        2 => (picks(), any::<bool>()).prop_map(|(picks, has_text)| Step::Bury { picks, has_text }),
         3 => (picks(), priority()).prop_map(|(picks, priority)| Step::Priority { picks, priority }),
         2 => picks().prop_map(Step::Archive),
         2 => picks().prop_map(Step::Delete),
@@ -215,8 +215,8 @@ fn edit() -> BoxedStrategy<Step> {
         .boxed()
 }
 
-fn chosen() -> impl Strategy<Value = Chosen> {
-    prop_oneof![Just(Chosen::ByName), Just(Chosen::AsTheyAre), Just(Chosen::AsSomeWere)]
+fn chosen() -> impl Strategy<Value = Selection> {
+    prop_oneof![Just(Selection::ById), Just(Selection::Unchanged), Just(Selection::HalfChanged)]
 }
 
 /// Makes an edit conditional on the job being unchanged since the client read it.

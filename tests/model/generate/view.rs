@@ -77,7 +77,7 @@ impl StateView for Model {
     }
 
     fn free_bytes(&self, id: JobId) -> usize {
-        self.jobs.get(&id).map_or(0, reference::Job::room)
+        self.jobs.get(&id).map_or(0, reference::Job::free_bytes)
     }
 
     fn held_ram_mb(&self, worker: &str) -> Vec<u64> {

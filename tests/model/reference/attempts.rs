@@ -18,8 +18,8 @@ use super::{
     rejections::too_large,
 };
 
-const ATTEMPTS_KEPT: usize = 10;
-const REASONS_KEPT: usize = 100;
+const ATTEMPTS_MAX: usize = 10;
+const REASONS_MAX: usize = 100;
 const SPEC_BYTES_MAX: usize = 1 << 20;
 const JOB_BYTES_MAX: usize = 2 << 20;
 /// Replaces an output that would exceed the job's size limit.
@@ -32,40 +32,40 @@ pub fn last<T>(all: &[T], few: usize) -> &[T] {
 
 impl Op {
     /// Returns the retained attempts, oldest first.
-    pub fn attempts_kept(&self) -> &[Arc<Attempt>] {
-        last(&self.history, ATTEMPTS_KEPT)
+    pub fn retained_attempts(&self) -> &[Arc<Attempt>] {
+        last(&self.history, ATTEMPTS_MAX)
     }
 }
 
 impl Job {
-    pub fn reasons_kept(&self) -> &[raftq_types::job::Reason] {
-        last(&self.reasons, REASONS_KEPT)
+    pub fn retained_reasons(&self) -> &[raftq_types::job::Reason] {
+        last(&self.reasons, REASONS_MAX)
     }
 
     /// Returns the retained log lines with their serial numbers.
-    pub fn log_kept(&self) -> impl Iterator<Item = (u64, &LogLine)> {
+    pub fn retained_log(&self) -> impl Iterator<Item = (u64, &LogLine)> {
         let numbered = self.log.iter().enumerate().skip(self.log_dropped);
         numbered.map(|(at, line)| (at as u64 + 1, &**line))
     }
 
     pub fn output_bytes(&self) -> usize {
         let results = self.ops.iter().filter_map(|op| op.result.result.as_ref()).map(|json| json.0.len());
-        let attempts = self.ops.iter().flat_map(Op::attempts_kept).map(|attempt| weight(attempt));
+        let attempts = self.ops.iter().flat_map(Op::retained_attempts).map(|attempt| output_size(attempt));
         results.chain(attempts).sum()
     }
 
     /// The per-line overhead is an implementation choice of the core.
     pub fn log_bytes(&self) -> usize {
-        self.log_kept().map(|(_, line)| line.kind.len() + line.text.len() + 16).sum()
+        self.retained_log().map(|(_, line)| line.kind.len() + line.text.len() + 16).sum()
     }
 
     /// Returns how many more bytes of results and outputs the job can store.
-    pub fn room(&self) -> usize {
+    pub fn free_bytes(&self) -> usize {
         JOB_BYTES_MAX.saturating_sub(self.spec.bytes() + self.output_bytes())
     }
 
     /// Drops the oldest log lines until the job is within its limit.
-    pub(super) fn shed(&mut self) {
+    pub(super) fn evict_log_lines(&mut self) {
         while self.log_dropped < self.log.len()
             && self.spec.bytes() + self.output_bytes() + self.log_bytes() > JOB_BYTES_MAX
         {
@@ -74,7 +74,7 @@ impl Job {
     }
 
     /// The oldest attempt is evicted before the new attempt's outputs are measured.
-    fn keep(&mut self, op: usize, attempt: Attempt) {
+    fn push_attempt(&mut self, op: usize, attempt: Attempt) {
         self.ops[op].history.push(Arc::new(attempt));
         if self.spec.bytes() + self.output_bytes() > JOB_BYTES_MAX {
             let attempt = self.ops[op].history.last_mut().map(Arc::make_mut).expect("it was pushed above");
@@ -82,7 +82,7 @@ impl Job {
                 *output = output.as_ref().map(|_| OMITTED.into());
             }
         }
-        self.shed();
+        self.evict_log_lines();
     }
 
     pub fn has_omitted(&self) -> bool {
@@ -91,14 +91,14 @@ impl Job {
     }
 }
 
-fn weight(attempt: &Attempt) -> usize {
+fn output_size(attempt: &Attempt) -> usize {
     let outputs = [&attempt.stdout, &attempt.stderr].into_iter().flatten();
     outputs.filter(|output| &***output != OMITTED).map(|output| output.len()).sum()
 }
 
 impl Model {
     /// Records the attempt of a lease that is about to end.
-    pub(super) fn remember(&mut self, id: JobId, op: usize, reason: Option<&str>, report: &FinishReport) {
+    pub(super) fn record_attempt(&mut self, id: JobId, op: usize, reason: Option<&str>, report: &FinishReport) {
         let wall = self.now.wall;
         let job = self.job_mut(id);
         let of = &job.ops[op];
@@ -123,34 +123,34 @@ impl Model {
             signal: report.facts.signal,
             process_started: reason.and(report.facts.process_started),
         };
-        job.keep(op, attempt);
+        job.push_attempt(op, attempt);
     }
 
     /// A lease that ends without an outcome counts as an attempt only if the op was started.
-    pub(super) fn remember_started(&mut self, id: JobId, op: usize, reason: &str, report: &FinishReport) {
+    pub(super) fn record_if_started(&mut self, id: JobId, op: usize, reason: &str, report: &FinishReport) {
         if !matches!(self.jobs[&id].ops[op].status, OpStatus::Reserved(_)) {
-            self.remember(id, op, Some(reason), report);
+            self.record_attempt(id, op, Some(reason), report);
         }
     }
 
     /// Records why an op that never ran was finished or buried.
-    pub(super) fn remember_unrun(&mut self, id: JobId, op: usize, reason: &str, error: Option<&str>) {
+    pub(super) fn record_without_lease(&mut self, id: JobId, op: usize, reason: &str, error: Option<&str>) {
         let ended_at = Some(self.now.wall);
         let job = self.job_mut(id);
         let (fail_reason, error) = (Some(reason.into()), error.map(Into::into));
-        job.keep(op, Attempt { ended_at, fail_reason, error, ..Attempt::default() });
+        job.push_attempt(op, Attempt { ended_at, fail_reason, error, ..Attempt::default() });
     }
 
     /// Fails this op and all later ops, each with a reason.
     pub(super) fn fail_from(&mut self, id: JobId, op: usize) {
         let ops = self.jobs[&id].ops.len();
-        (op + 1..ops).for_each(|later| self.remember_unrun(id, later, "preceding_op", None));
+        (op + 1..ops).for_each(|later| self.record_without_lease(id, later, "preceding_op", None));
         self.job_mut(id).end_unfinished(&OpStatus::Error);
     }
 }
 
 /// Rejects a spec that is too large, alone or together with the data that the job stores.
-pub fn too_heavy(spec: &Spec, kept: usize) -> Option<Refusal> {
+pub fn check_size(spec: &Spec, stored_bytes: usize) -> Option<Refusal> {
     let bytes = spec.bytes();
-    (bytes > SPEC_BYTES_MAX || bytes + kept > JOB_BYTES_MAX).then(too_large)
+    (bytes > SPEC_BYTES_MAX || bytes + stored_bytes > JOB_BYTES_MAX).then(too_large)
 }

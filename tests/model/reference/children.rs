@@ -47,7 +47,7 @@ impl Model {
     }
 
     /// An invalid job causes the finish to be rejected. While the queue is drained or full, all jobs are deferred.
-    pub(super) fn submit_or_keep_children(
+    pub(super) fn submit_or_defer_children(
         &mut self,
         parent: JobId,
         op: usize,
@@ -73,16 +73,17 @@ impl Model {
             spec.submitted_by = spec.submitted_by.or(Some((&*self.principal).into()));
             Ok(Arc::new(spec))
         });
-        let kept = signed.collect::<Result<Vec<_>, Refusal>>()?;
-        let answers = vec![Err(("kept".into(), closed.to_string().into())); kept.len()];
-        self.kept_jobs.insert((parent, op as u32), kept);
+        let deferred = signed.collect::<Result<Vec<_>, Refusal>>()?;
+        let answers = vec![Err(("kept".into(), closed.to_string().into())); deferred.len()];
+        self.deferred_jobs.insert((parent, op as u32), deferred);
         Ok(answers)
     }
 
     /// Submits the deferred jobs of the oldest parent, if the queue is open and has enough capacity.
-    pub(super) fn submit_kept_children(&mut self) {
+    pub(super) fn submit_deferred_children(&mut self) {
         let live = self.live().count() as u64;
-        let Some((&(parent, op), jobs)) = self.kept_jobs.first_key_value().filter(|_| self.drained().is_none()) else {
+        let Some((&(parent, op), jobs)) = self.deferred_jobs.first_key_value().filter(|_| self.drained().is_none())
+        else {
             return;
         };
         let (jobs, max) = (jobs.clone(), self.settings.live_jobs_max);
@@ -94,10 +95,10 @@ impl Model {
 
     /// Submits as many jobs as fit, always choosing the first job that depends on no remaining job. The other jobs stay
     /// deferred. Dependencies on deleted jobs are dropped, and dependents of a rejected job are rejected.
-    fn submit_part(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>], room: usize) {
+    fn submit_part(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>], capacity: usize) {
         let on: Vec<Vec<Option<usize>>> = (0..jobs.len()).map(|at| members_awaited(jobs, at)).collect();
         let mut now: BTreeSet<usize> = BTreeSet::new();
-        while now.len() < room {
+        while now.len() < capacity {
             let may = |at: &usize| !now.contains(at) && on[*at].iter().flatten().all(|on| now.contains(on));
             let Some(at) = (0..jobs.len()).find(may) else { break };
             now.insert(at);
@@ -106,36 +107,39 @@ impl Model {
             // The jobs form a dependency cycle and will be rejected.
             now = (0..jobs.len()).collect();
         }
-        self.kept_jobs.remove(&(parent, op));
-        let others = std::mem::take(&mut self.kept_jobs);
-        let part = now.iter().map(|at| self.possible(&told_apart(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new())));
+        self.deferred_jobs.remove(&(parent, op));
+        let others = std::mem::take(&mut self.deferred_jobs);
+        let part = now.iter().map(|at| {
+            self.drop_deleted_references(&rewrite_references(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new()))
+        });
         let part: Vec<Member> = part.collect();
         let answers = self.submit_batch(&part, false).into_iter().map(child);
-        let mut told: BTreeMap<usize, ChildResult> = now.iter().copied().zip(answers).collect();
-        self.kept_jobs = others;
-        let hopeless = |told: &BTreeMap<usize, ChildResult>| {
-            let waits = |at: &usize| on[*at].iter().flatten().any(|on| told.get(on).is_some_and(Result::is_err));
-            (0..jobs.len()).find(|at| !told.contains_key(at) && waits(at))
+        let mut results: BTreeMap<usize, ChildResult> = now.iter().copied().zip(answers).collect();
+        self.deferred_jobs = others;
+        let next_rejected = |results: &BTreeMap<usize, ChildResult>| {
+            let waits = |at: &usize| on[*at].iter().flatten().any(|on| results.get(on).is_some_and(Result::is_err));
+            (0..jobs.len()).find(|at| !results.contains_key(at) && waits(at))
         };
-        while let Some(at) = hopeless(&told) {
-            told.insert(at, child(Err(invalid("depends"))));
+        while let Some(at) = next_rejected(&results) {
+            results.insert(at, child(Err(invalid("depends"))));
         }
-        let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !told.contains_key(at)).collect();
-        let ids = told.iter().filter_map(|(at, child)| Some((*at, *child.as_ref().ok()?))).collect();
-        let kept: Vec<_> = left.iter().map(|at| told_apart(&jobs[*at], *at, &on[*at], &left, &ids)).collect();
-        if !kept.is_empty() {
-            self.kept_jobs.insert((parent, op), kept);
+        let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !results.contains_key(at)).collect();
+        let ids = results.iter().filter_map(|(at, child)| Some((*at, *child.as_ref().ok()?))).collect();
+        let deferred: Vec<_> =
+            left.iter().map(|at| rewrite_references(&jobs[*at], *at, &on[*at], &left, &ids)).collect();
+        if !deferred.is_empty() {
+            self.deferred_jobs.insert((parent, op), deferred);
         }
         if let Some(job) = self.jobs.get_mut(&parent) {
             let result = Arc::make_mut(&mut job.ops[op as usize].result);
             let open = result.jobs.iter_mut().filter(|job| job.as_ref().is_err_and(|(code, _)| &**code == "kept"));
             open.enumerate()
-                .filter_map(|(at, job)| Some((job, told.get(&at)?)))
+                .filter_map(|(at, job)| Some((job, results.get(&at)?)))
                 .for_each(|(job, new)| *job = new.clone());
         }
     }
 
-    fn possible(&self, spec: &Spec) -> Member {
+    fn drop_deleted_references(&self, spec: &Spec) -> Member {
         if spec.awaited().any(|on| *on == JobRef::Id(JobId(0))) {
             return Err(invalid("depends"));
         }
@@ -151,7 +155,7 @@ impl Model {
 
     /// Returns how much of the queue's capacity is reserved for deferred jobs.
     pub(super) fn reserved(&self) -> u64 {
-        self.kept_jobs.values().map(|jobs| jobs.len() as u64).sum()
+        self.deferred_jobs.values().map(|jobs| jobs.len() as u64).sum()
     }
 
     /// Children inherit the priority of the op that submits them, and the job's reasons, unless they set their own.
@@ -160,7 +164,7 @@ impl Model {
         let from = &self.jobs[&parent];
         spec.priority = spec.priority.or(Some(from.ops[op].priority));
         if spec.reasons.is_empty() {
-            let all: Vec<_> = from.spec.reasons.iter().chain(from.reasons_kept()).cloned().collect();
+            let all: Vec<_> = from.spec.reasons.iter().chain(from.retained_reasons()).cloned().collect();
             spec.reasons = last(&all, REASONS_MAX).to_vec();
             // Retain the newest reasons, up to 1 KiB in total.
             while spec.reasons.iter().map(|reason| reason.text.len()).sum::<usize>() > 1024 {
@@ -188,7 +192,7 @@ fn members_awaited(jobs: &[Arc<Spec>], at: usize) -> Vec<Option<usize>> {
 }
 
 /// Rewrites a job for a list that contains only these members, when other jobs of the original list already have IDs.
-fn told_apart(
+fn rewrite_references(
     spec: &Spec,
     at: usize,
     on: &[Option<usize>],

@@ -13,11 +13,11 @@ use raftq_types::{
 
 use super::{
     Model,
-    dependencies::Latch,
+    dependencies::Dependency,
     job::{Job, Lease, OpStatus},
-    limits::{allow, wrong_claim},
     order::Rank,
     rejections::not_claimable,
+    validation::{allow, wrong_claim},
 };
 
 /// A claim in progress.
@@ -180,7 +180,7 @@ impl Model {
             return Err(Refusal::Finished { status });
         }
         let is_ready = match claimant.claim.wanted {
-            ClaimTarget::AnyState(_) => job.depends[job.current()].iter().all(Latch::is_met),
+            ClaimTarget::AnyState(_) => job.depends[job.current()].iter().all(Dependency::is_met),
             _ => status == Status::Queued && !self.is_paused(&job.spec.queue),
         };
         let is_suitable = claimant.accepts(job) && self.fits(&claimant.capacity, job);

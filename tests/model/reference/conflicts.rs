@@ -82,7 +82,7 @@ impl Model {
         let spec = job.with_settings(new).filter(|spec| self.check_edit(id, spec).is_ok());
         self.respecify(id, Spec { when: new.when, ..spec.unwrap_or_else(|| Spec::clone(&job.spec)) }).ok();
         let outcome = self.kick(id).map_or(SubmitOutcome::Existing, |_| SubmitOutcome::Retried);
-        self.bury_stirred();
+        self.check_changed_jobs();
         Ok(outcome)
     }
 
@@ -91,13 +91,13 @@ impl Model {
         let (start, now) = (self.start_time(spec.when), self.now.cluster);
         if spec != *self.jobs[&id].spec {
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
-            self.bury_stirred();
+            self.check_changed_jobs();
         }
         let job = self.job_mut(id);
         job.wait.set_start(start);
         job.submitted_at = now;
         self.changed(id);
-        self.bury_stirred();
+        self.check_changed_jobs();
         Ok(())
     }
 }

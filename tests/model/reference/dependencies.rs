@@ -20,7 +20,7 @@ pub const WAKES_CHUNK: usize = 10_000;
 
 /// One dependency of one op.
 #[derive(Clone, Debug)]
-pub struct Latch {
+pub struct Dependency {
     pub on: JobId,
     pub accept: FinalStatuses,
     /// The first outcome of the other job that this job observed. Later outcomes do not replace it.
@@ -37,7 +37,7 @@ pub fn on_group(position: usize) -> JobId {
     JobId(GROUP + position as u64)
 }
 
-impl Latch {
+impl Dependency {
     fn accepted(&self) -> FinalStatuses {
         let any = FinalStatuses { success: true, error: true, canceled: false };
         if self.accept == FinalStatuses::default() { any } else { self.accept }
@@ -81,11 +81,11 @@ pub type Targets = Vec<Vec<Target>>;
 
 impl Job {
     /// Returns the job's unresolved dependencies on a group.
-    pub(super) fn pending_on<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Latch> {
+    pub(super) fn pending_on<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Dependency> {
         self.depends
             .iter()
             .flatten()
-            .filter(move |latch| latch.outcome.is_none() && latch.group.as_deref() == Some(group))
+            .filter(move |dependency| dependency.outcome.is_none() && dependency.group.as_deref() == Some(group))
     }
 }
 
@@ -110,7 +110,9 @@ impl Model {
             JobRef::Id(id) => return self.jobs.contains_key(id).then_some(Target::Job(*id)),
             JobRef::Back(back) => at.checked_sub(*back as usize)?,
             JobRef::Group(_) => return Some(Target::Group),
-            JobRef::Named(name) => jobs.iter().position(|job| job.as_ref().is_ok_and(|spec| says(spec, name)))?,
+            JobRef::Named(name) => {
+                jobs.iter().position(|job| job.as_ref().is_ok_and(|spec| has_batch_name(spec, name)))?
+            }
         };
         (member != at).then_some(Target::Member(member))
     }
@@ -123,14 +125,14 @@ impl Model {
             return;
         }
         let op = job.current();
-        let Some(failed) = job.depends[op].iter().find(|latch| latch.has_failed()) else { return };
+        let Some(failed) = job.depends[op].iter().find(|dependency| dependency.has_failed()) else { return };
         let why = failed.mismatch().expect("the dependency has an outcome");
         // A dependent of a group is a callback, and a callback that is not needed has not failed.
         if failed.outcome == Some(Status::Canceled) || failed.group.is_some() {
             self.give_reason(id, "dependency", &why);
             self.job_mut(id).end_unfinished(&OpStatus::Canceled);
         } else {
-            self.remember_unrun(id, op, "dependency", Some(&why));
+            self.record_without_lease(id, op, "dependency", Some(&why));
             self.fail_from(id, op);
         }
         self.changed(id);
@@ -148,16 +150,17 @@ impl Model {
     pub(super) fn wake_dependents(&mut self, ended: JobId, status: Status) {
         let is_buried = status == Status::Buried;
         let status = if is_buried { Status::Error } else { status };
-        let hears =
-            |latch: &Latch| latch.on == ended && latch.outcome.is_none() && (!is_buried || wants_failure(latch.accept));
-        let waits = |job: &&Job| job.depends.iter().flatten().any(hears);
+        let is_resolved = |dependency: &Dependency| {
+            dependency.on == ended && dependency.outcome.is_none() && (!is_buried || wants_failure(dependency.accept))
+        };
+        let waits = |job: &&Job| job.depends.iter().flatten().any(is_resolved);
         let waiting: Vec<JobId> = self.live().filter(waits).map(|job| job.id).take(self.wakes_left).collect();
         if waiting.is_empty() {
             self.ended.remove(&ended);
         }
         for id in waiting {
             self.wakes_left -= 1;
-            self.resolve(id, |latch| hears(latch).then_some(status));
+            self.resolve(id, |dependency| is_resolved(dependency).then_some(status));
             if self.ended.keys().next() != Some(&ended) {
                 return;
             }
@@ -174,8 +177,10 @@ impl Model {
     pub(super) fn wake_for_group(&mut self) -> bool {
         let mut pending: Vec<(Arc<str>, JobId, FinalStatuses)> = Vec::new();
         for job in self.live() {
-            let latches = job.depends.iter().flatten().filter(|latch| latch.outcome.is_none());
-            pending.extend(latches.filter_map(|latch| Some((latch.group.clone()?, job.id, latch.accept))));
+            let dependencies = job.depends.iter().flatten().filter(|dependency| dependency.outcome.is_none());
+            pending.extend(
+                dependencies.filter_map(|dependency| Some((dependency.group.clone()?, job.id, dependency.accept))),
+            );
         }
         pending.sort_by_key(|(group, id, _)| (group.clone(), *id));
         let finished = pending.iter().find(|(group, id, accept)| self.outcome_before(group, *id, *accept).is_some());
@@ -187,52 +192,56 @@ impl Model {
         let outcome = self.group_outcome(group);
         for id in woken {
             self.wakes_left = self.wakes_left.saturating_sub(1);
-            self.resolve(id, |latch| (latch.group.as_ref() == Some(group)).then(|| observed(outcome, latch.accept)));
+            self.resolve(id, |dependency| {
+                (dependency.group.as_ref() == Some(group)).then(|| observed(outcome, dependency.accept))
+            });
         }
         true
     }
 
     /// Stores outcomes in a job's pending dependencies. A job that still waits does not change.
-    fn resolve(&mut self, id: JobId, outcome: impl Fn(&Latch) -> Option<Status>) {
+    fn resolve(&mut self, id: JobId, outcome: impl Fn(&Dependency) -> Option<Status>) {
         let job = self.job_mut(id);
         let before = job.status();
-        for latch in job.depends.iter_mut().flatten().filter(|latch| latch.outcome.is_none()) {
-            latch.outcome = outcome(latch);
+        for dependency in job.depends.iter_mut().flatten().filter(|dependency| dependency.outcome.is_none()) {
+            dependency.outcome = outcome(dependency);
         }
         if job.status() != before {
             self.changed(id);
         }
         self.settle(id);
-        self.bury_stirred();
+        self.check_changed_jobs();
     }
 
     /// Recomputes the dependencies of a kicked job. The job waits for unfinished dependencies, even if they had
     /// finished before. For the others, a previously accepted outcome takes precedence over the latest outcome. A
     /// dependency whose outcome can no longer be determined is dropped.
-    pub(super) fn known_anew(&self, id: JobId) -> Vec<Vec<Latch>> {
+    pub(super) fn refreshed_dependencies(&self, id: JobId) -> Vec<Vec<Dependency>> {
         let job = &self.jobs[&id];
         let next = job.next_op();
-        let look = |latch: &Latch| {
-            let job = self.jobs.get(&latch.on);
+        let refresh = |dependency: &Dependency| {
+            let job = self.jobs.get(&dependency.on);
             let other = job.map(Job::status);
-            let outcome = match &latch.group {
-                Some(group) => self.outcome_before(group, id, latch.accept),
-                None if other.is_some_and(|status| !status.is_final()) => Self::outcome_for(job?, latch.accept),
-                None if latch.is_met() => latch.outcome,
-                None => Some(other.or(latch.outcome)?),
+            let outcome = match &dependency.group {
+                Some(group) => self.outcome_before(group, id, dependency.accept),
+                None if other.is_some_and(|status| !status.is_final()) => Self::outcome_for(job?, dependency.accept),
+                None if dependency.is_met() => dependency.outcome,
+                None => Some(other.or(dependency.outcome)?),
             };
-            Some(Latch { outcome, ..latch.clone() })
+            Some(Dependency { outcome, ..dependency.clone() })
         };
-        let renew = |(op, latches): (usize, &Vec<Latch>)| {
-            if op < next { latches.clone() } else { latches.iter().filter_map(look).collect() }
+        let renew = |(op, dependencies): (usize, &Vec<Dependency>)| {
+            if op < next { dependencies.clone() } else { dependencies.iter().filter_map(refresh).collect() }
         };
         job.depends.iter().enumerate().map(renew).collect()
     }
 
-    /// Returns an unfinished job that depends on this job and is not in `going`.
-    pub fn waits_for(&self, id: JobId, going: &[JobId]) -> Option<JobId> {
-        let waits = |job: &&Job| job.depends.iter().flatten().any(|latch| latch.on == id && latch.outcome.is_none());
-        self.live().filter(|job| !going.contains(&job.id)).find(waits).map(|job| job.id)
+    /// Returns an unfinished job that depends on this job and is not in `deleted`.
+    pub fn waits_for(&self, id: JobId, deleted: &[JobId]) -> Option<JobId> {
+        let waits = |job: &&Job| {
+            job.depends.iter().flatten().any(|dependency| dependency.on == id && dependency.outcome.is_none())
+        };
+        self.live().filter(|job| !deleted.contains(&job.id)).find(waits).map(|job| job.id)
     }
 }
 
@@ -245,6 +254,6 @@ fn wants_failure(accept: FinalStatuses) -> bool {
     accept.error && !accept.success
 }
 
-pub fn says(spec: &Spec, name: &str) -> bool {
+pub fn has_batch_name(spec: &Spec, name: &str) -> bool {
     spec.batch_name.as_deref() == Some(name)
 }

@@ -86,7 +86,7 @@ impl Model {
         for name in suspects.iter().filter(|name| **name != lease.worker) {
             let is_lifted = excluded.contains_key(name) && !self.is_excluded(excluded, name, false);
             let worker = self.workers.get_mut(&**name).filter(|worker| worker.is_pool() || !is_lifted);
-            let attempt = job.ops[op].attempts_kept().iter().rfind(|attempt| attempt.worker == *name);
+            let attempt = job.ops[op].retained_attempts().iter().rfind(|attempt| attempt.worker == *name);
             let Some((worker, attempt)) = worker.zip(attempt) else { continue };
             let before = worker.failure_streak.take();
             worker.failure_streak = Some(StartFailureStreak {

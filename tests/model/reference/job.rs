@@ -11,7 +11,7 @@ use raftq_types::{
     },
 };
 
-use super::{Model, dependencies::Latch, wait::Wait};
+use super::{Model, dependencies::Dependency, wait::Wait};
 
 #[derive(Clone, Debug)]
 pub struct Job {
@@ -39,7 +39,7 @@ pub struct Job {
     /// When an op of the job was first started.
     pub started_at: Option<WallMs>,
     /// The dependencies of each op, with their known outcomes.
-    pub depends: Vec<Vec<Latch>>,
+    pub depends: Vec<Vec<Dependency>>,
     /// The minimum resource requests that failures have set.
     pub raised: Needs,
     /// How often the job was released, buried and kicked.
@@ -149,7 +149,7 @@ impl Job {
         match self.wait {
             Wait { suspension: Some(_), .. } => Status::Buried,
             Wait { start: Some(_), .. } => Status::Delayed,
-            _ if self.depends[self.current()].iter().all(Latch::is_met) => Status::Queued,
+            _ if self.depends[self.current()].iter().all(Dependency::is_met) => Status::Queued,
             _ => Status::Blocked,
         }
     }
@@ -232,7 +232,7 @@ impl Model {
         }
         self.note_burial(id);
         self.note_job(id);
-        self.stirred.insert(id);
+        self.unchecked.insert(id);
         self.effects.news.insert(id);
     }
 

@@ -12,8 +12,8 @@ use raftq_types::{
 
 use super::{
     Model,
-    limits::{allow, wrong_key},
     rejections::{busy, conflict},
+    validation::{allow, wrong_key},
 };
 
 const WINDOW: u64 = 1024;

@@ -14,8 +14,8 @@ use super::{
     Model,
     exclusions::STARTUP_MS,
     job::{Job, Lease, OpStatus},
-    limits::{allow, wrong_call},
     rejections::too_large,
+    validation::{allow, wrong_call},
 };
 
 pub const START_FAILURES_MAX: u32 = 5;
@@ -57,7 +57,7 @@ impl Model {
             Some((op, lease)) if lease.id == item.lease => {
                 let lease = lease.clone();
                 let answer = self.holders_call(id, op, &lease, &item.action);
-                self.bury_stirred();
+                self.check_changed_jobs();
                 answer
             }
             _ if is_identical_repeat(job, item.lease, &item.action) => {
@@ -96,14 +96,14 @@ impl Model {
                 }
             }
             LeaseAction::Success { result, jobs, atomic_children, report } => {
-                self.check_room(id, op, result.as_ref())?;
+                self.check_result_size(id, op, result.as_ref())?;
                 let jobs = self.submit_children(id, op, jobs, *atomic_children)?;
                 self.learn(id, report);
                 self.success(id, op, lease, OpResult { result: result.clone(), jobs }, report);
             }
             LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
-                self.check_room(id, op, result.as_ref())?;
-                let jobs = self.submit_or_keep_children(id, op, jobs)?;
+                self.check_result_size(id, op, result.as_ref())?;
+                let jobs = self.submit_or_defer_children(id, op, jobs)?;
                 self.learn(id, report);
                 self.success(id, op, lease, OpResult { result: result.clone(), jobs }, report);
             }
@@ -205,16 +205,16 @@ impl Model {
         let line =
             |(kind, text): &(Box<str>, Box<str>)| LogLine { op: op as u32, at, kind: kind.clone(), text: text.clone() };
         job.log.extend(lines.iter().map(line).map(Arc::new));
-        job.shed();
+        job.evict_log_lines();
         if !lines.is_empty() {
             self.effects.news.insert(id);
         }
     }
 
     /// A result is either stored in full or rejected. A job that finishes as canceled stores no result.
-    fn check_room(&self, id: JobId, op: usize, result: Option<&Json>) -> Result<(), Refusal> {
+    fn check_result_size(&self, id: JobId, op: usize, result: Option<&Json>) -> Result<(), Refusal> {
         let job = &self.jobs[&id];
-        let fits = result.is_none_or(|json| json.0.len() <= job.room());
+        let fits = result.is_none_or(|json| json.0.len() <= job.free_bytes());
         match job.ops[op].status {
             OpStatus::Canceling(..) => Ok(()),
             _ if fits => Ok(()),
@@ -230,7 +230,7 @@ impl Model {
         if !matches!(job.ops[op].status, OpStatus::Canceling(..)) {
             job.ops[op].result = Arc::new(result);
         }
-        self.remember(id, op, None, report);
+        self.record_attempt(id, op, None, report);
         self.mark_healthy(&lease.worker);
         if self.ends_canceled(id, op, lease, LeaseEnd::FinishedSuccess) {
             return;
@@ -274,7 +274,7 @@ impl Model {
             let back = Return { delay_ms: delay_ms.unwrap_or(0), how: LeaseEnd::FinishedFailure, reason, report };
             return self.release(id, op, lease, &back);
         }
-        self.remember(id, op, Some(failure.reason), failure.report);
+        self.record_attempt(id, op, Some(failure.reason), failure.report);
         if self.ends_canceled(id, op, lease, LeaseEnd::FinishedFailure) {
             return;
         }
@@ -364,7 +364,7 @@ impl Model {
     /// Requeues the job without using a retry. A started op that must not run twice is recorded as lost instead.
     fn release(&mut self, id: JobId, op: usize, lease: &Lease, back: &Return<'_>) {
         let is_lost = !self.jobs[&id].spec.policy.rerun_on_loss;
-        self.remember_started(id, op, if is_lost { "lost_contact" } else { back.reason }, back.report);
+        self.record_if_started(id, op, if is_lost { "lost_contact" } else { back.reason }, back.report);
         if self.ends_canceled(id, op, lease, back.how) {
             return;
         }
@@ -383,7 +383,7 @@ impl Model {
     }
 
     fn bury_held(&mut self, id: JobId, op: usize, lease: &Lease) {
-        self.remember_started(id, op, "buried", &FinishReport::default());
+        self.record_if_started(id, op, "buried", &FinishReport::default());
         if self.ends_canceled(id, op, lease, LeaseEnd::Buried) {
             return;
         }

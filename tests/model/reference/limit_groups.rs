@@ -14,8 +14,8 @@ use raftq_types::{
 use super::{
     Model,
     job::Job,
-    limits::{TEN_YEARS_MS, is_valid_rate},
     rejections::invalid,
+    validation::{TEN_YEARS_MS, is_valid_rate},
 };
 
 #[derive(Clone, Debug, Default)]

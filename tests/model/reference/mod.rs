@@ -7,7 +7,6 @@
 //!
 //! If the model and the core disagree, the docs determine which has the bug.
 
-mod again;
 mod attempts;
 mod cancel;
 mod children;
@@ -21,7 +20,6 @@ mod job;
 mod keys;
 mod leases;
 mod limit_groups;
-mod limits;
 mod needs;
 mod notices;
 mod operator;
@@ -32,10 +30,12 @@ mod registry;
 pub mod rejections;
 mod reservations;
 mod restore;
+mod resubmission;
 mod schedules;
 mod settings;
 mod submit;
 mod time;
+mod validation;
 mod wait;
 mod wait_reasons;
 
@@ -54,10 +54,10 @@ use raftq_types::{
 };
 
 use dependencies::WAKES_CHUNK;
-use limits::{allow, wrong_request};
 use rejections::conflict;
+use validation::{allow, wrong_request};
 
-pub use dependencies::Latch;
+pub use dependencies::Dependency;
 pub use effects::Effects;
 pub use job::{Job, Lease, Op, OpStatus};
 pub use keys::{Name, USE_STEP_MS};
@@ -98,7 +98,7 @@ pub struct Model {
     /// The number of finished jobs per queue and status. Removed queues are counted under the empty name.
     pub totals: BTreeMap<Arc<str>, BTreeMap<Status, u64>>,
     /// Deferred child jobs that a finish submitted while the queue was not accepting jobs, by parent and op.
-    pub kept_jobs: BTreeMap<(JobId, u32), Vec<Arc<Spec>>>,
+    pub deferred_jobs: BTreeMap<(JobId, u32), Vec<Arc<Spec>>>,
     pub failures: Failures,
     /// Jobs that were deleted by their finish, by lease.
     pub removed: BTreeMap<LeaseId, JobId>,
@@ -117,8 +117,8 @@ pub struct Model {
     pub replaced: u32,
     /// How many idempotency names were dropped so far.
     pub names_dropped: u32,
-    /// Jobs that have changed, and that the policy has not checked yet.
-    stirred: BTreeSet<JobId>,
+    /// Jobs that have changed, and that `bury_impossible` has not checked yet.
+    unchecked: BTreeSet<JobId>,
     /// The effects of this entry so far.
     pub effects: Effects,
     /// The principal of the current request.
@@ -211,7 +211,7 @@ impl Model {
             Command::Fair { queue, fair } => respond(self.set_fair(queue, *fair)),
             Command::Policy(change) => self.set_settings(change),
             Command::PolicyAndFailureCommand(change, command) => self.set_policy(change, command.as_ref()),
-            Command::Tell(told) => self.tell(told),
+            Command::Tell(notifications) => self.submit_notifications(notifications),
             Command::Chunk { command, ids, versions, next } => self.chunk(command, ids, versions, *next),
             Command::IfVersion { id, version, command } => match self.job(*id).map(|job| job.version) {
                 Ok(now) if now == *version => self.verb(command),
@@ -240,7 +240,7 @@ impl Model {
     ) -> CommandResponse {
         let one = |id: &JobId| {
             let brief = verb(self, *id)?;
-            self.bury_stirred();
+            self.check_changed_jobs();
             Ok(self.jobs.get(id).map_or(brief, |job| job.brief(brief.changed)))
         };
         CommandResponse::Jobs(ids.iter().map(one).collect())

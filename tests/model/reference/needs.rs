@@ -14,8 +14,8 @@ use raftq_types::{
 use super::{
     Model,
     job::Job,
-    limits::{RAM_MB, TEN_YEARS_S},
     placement::Presence::{Departed, Present},
+    validation::{RAM_MB, TEN_YEARS_S},
 };
 
 const RAM_STEP_MB: u64 = 100;
@@ -106,7 +106,7 @@ impl Model {
     }
 
     /// A group is created by the first job that refers to it.
-    pub(super) fn know_group(&mut self, spec: &Spec) {
+    pub(super) fn create_resource_group(&mut self, spec: &Spec) {
         if let Some(group) = &spec.policy.resource_group {
             self.learned.entry(group.clone()).or_default();
         }

@@ -11,7 +11,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::{Model, limits::wrong_text, rejections::invalid};
+use super::{Model, rejections::invalid, validation::wrong_text};
 
 /// The state of failure notifications.
 #[derive(Clone, Debug, Default)]
@@ -50,19 +50,19 @@ impl Model {
     }
 
     pub(super) fn note(&mut self, rule: &FailureRule, notice: FailureNotice) {
-        let is_told = match rule.command() {
+        let has_command = match rule.command() {
             Some(own) => !own.trim().is_empty(),
             None => self.failures.command.is_some(),
         };
-        if is_told {
+        if has_command {
             let number = self.failures.notices.keys().filter(|id| id.index == self.index).count() as u32;
             self.failures.notices.insert(NoticeId { index: self.index, number }, notice);
         }
     }
 
     /// A notice stays pending while the queue is not accepting jobs.
-    pub(super) fn tell(&mut self, told: &[Notification]) -> CommandResponse {
-        for Notification { notice, job } in told {
+    pub(super) fn submit_notifications(&mut self, notifications: &[Notification]) -> CommandResponse {
+        for Notification { notice, job } in notifications {
             let is_known = self.failures.notices.contains_key(notice);
             if is_known && job.as_ref().is_none_or(|job| self.takes(job)) {
                 self.failures.notices.remove(notice);

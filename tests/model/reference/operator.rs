@@ -14,8 +14,8 @@ use raftq_types::{
 };
 
 use super::{
-    Latch, Model,
-    attempts::too_heavy,
+    Dependency, Model,
+    attempts::check_size,
     conflicts::without_conflict_options,
     job::{Job, OpStatus},
     rejections::{busy, conflict, invalid},
@@ -37,8 +37,8 @@ impl Model {
         if !together.contains(&id) || order.contains(&id) {
             return;
         }
-        for latch in self.jobs.get(&id).into_iter().flat_map(|job| job.depends.iter().flatten()) {
-            self.put_behind_awaited(latch.on, together, order);
+        for dependency in self.jobs.get(&id).into_iter().flat_map(|job| job.depends.iter().flatten()) {
+            self.put_behind_awaited(dependency.on, together, order);
         }
         order.push(id);
     }
@@ -68,7 +68,7 @@ impl Model {
         if self.would_end_again(id) {
             return Err(conflict());
         }
-        let (depends, start, spec) = (self.known_anew(id), self.start_after_kick(job), job.spec.clone());
+        let (depends, start, spec) = (self.refreshed_dependencies(id), self.start_after_kick(job), job.spec.clone());
         if was_final {
             self.create_limits(&spec);
         }
@@ -101,7 +101,7 @@ impl Model {
     /// Whether a dependency finished with an unaccepted status. Such a job can be canceled and resubmitted, but not
     /// kicked.
     pub fn would_end_again(&self, id: JobId) -> bool {
-        self.known_anew(id)[self.jobs[&id].next_op()].iter().any(Latch::has_failed)
+        self.refreshed_dependencies(id)[self.jobs[&id].next_op()].iter().any(Dependency::has_failed)
     }
 
     /// An operator can bury any job that has no lease.
@@ -175,14 +175,14 @@ impl Model {
 
     /// Deletes jobs permanently. Jobs that are deleted together can depend on each other.
     pub(super) fn delete(&mut self, ids: &[JobId]) -> CommandResponse {
-        let mut going: Vec<JobId> = ids.iter().copied().filter(|id| self.may_go(*id).is_ok()).collect();
-        while let Some(at) = going.iter().position(|id| self.waits_for(*id, &going).is_some()) {
-            going.remove(at);
+        let mut deleted: Vec<JobId> = ids.iter().copied().filter(|id| self.check_deletion(*id).is_ok()).collect();
+        while let Some(at) = deleted.iter().position(|id| self.waits_for(*id, &deleted).is_some()) {
+            deleted.remove(at);
         }
         self.each(ids, |model, id| {
-            let brief = model.may_go(id)?;
-            match model.waits_for(id, &going) {
-                Some(by) if !going.contains(&id) => Err(Refusal::InUse { by }),
+            let brief = model.check_deletion(id)?;
+            match model.waits_for(id, &deleted) {
+                Some(by) if !deleted.contains(&id) => Err(Refusal::InUse { by }),
                 _ => {
                     model.remove(id);
                     Ok(brief)
@@ -194,11 +194,12 @@ impl Model {
     pub(super) fn remove(&mut self, id: JobId) {
         let outcome = self.jobs.remove(&id).map(|job| job.status());
         // Deferred jobs record that the deleted job did not finish as they require. Job 0 never exists.
-        for kept in self.kept_jobs.values_mut().flatten() {
-            for said in Arc::make_mut(kept).ops.iter_mut().flat_map(|op| &mut op.depends) {
-                if said.on == JobRef::Id(id) && !(Latch { on: id, accept: said.accept, outcome, group: None }).is_met()
+        for deferred in self.deferred_jobs.values_mut().flatten() {
+            for declared in Arc::make_mut(deferred).ops.iter_mut().flat_map(|op| &mut op.depends) {
+                if declared.on == JobRef::Id(id)
+                    && !(Dependency { on: id, accept: declared.accept, outcome, group: None }).is_met()
                 {
-                    said.on = JobRef::Id(JobId(0));
+                    declared.on = JobRef::Id(JobId(0));
                 }
             }
         }
@@ -206,10 +207,11 @@ impl Model {
         self.effects.removed.insert(id);
     }
 
-    fn may_go(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
+    fn check_deletion(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
         let status = self.job(id)?.status();
-        let mut depends = self.kept_jobs.values().flatten().flat_map(|kept| &kept.ops).flat_map(|op| &op.depends);
-        let is_awaited = !status.is_final() && depends.any(|said| said.on == JobRef::Id(id));
+        let mut depends =
+            self.deferred_jobs.values().flatten().flat_map(|deferred| &deferred.ops).flat_map(|op| &op.depends);
+        let is_awaited = !status.is_final() && depends.any(|declared| declared.on == JobRef::Id(id));
 
         let job = self.job(id)?;
         match job.held() {
@@ -239,7 +241,7 @@ impl Model {
         let Some(spec) = &spec else { return Ok(job.brief(false)) };
         self.check_edit(id, spec)?;
         self.create_limits(spec);
-        self.know_group(spec);
+        self.create_resource_group(spec);
         self.restart_idle_groups(&(&spec.groups - &self.jobs[&id].spec.groups));
         let job = self.job(id)?;
         let written =
@@ -250,8 +252,8 @@ impl Model {
                 op.priority = new;
             }
         }
-        let asked = |spec: &Spec| (spec.needs, spec.policy.needs_override, spec.ops.clone());
-        if names_needs || asked(&job.spec) != asked(spec) || job.spec == *spec {
+        let requests = |spec: &Spec| (spec.needs, spec.policy.needs_override, spec.ops.clone());
+        if names_needs || requests(&job.spec) != requests(spec) || job.spec == *spec {
             job.raised = Needs::default();
         }
         if !job.wait.placement.excluded.is_empty() {
@@ -262,7 +264,7 @@ impl Model {
         let (submitted_by, parent) = (job.spec.submitted_by.clone(), job.spec.parent);
         let tenant = spec.tenant.clone().or(job.spec.tenant.clone());
         job.spec = Arc::new(Spec { submitted_by, parent, tenant, ..without_conflict_options(spec) });
-        job.shed();
+        job.evict_log_lines();
         self.changed(id);
         Ok(self.jobs[&id].brief(true))
     }
@@ -271,7 +273,7 @@ impl Model {
         check(new)?;
         self.check_environment(new)?;
         let job = &self.jobs[&id];
-        if let Some(refusal) = too_heavy(new, job.output_bytes()) {
+        if let Some(refusal) = check_size(new, job.output_bytes()) {
             return Err(refusal);
         }
         if new.ops.len() != job.ops.len() {

@@ -102,11 +102,11 @@ impl Model {
     }
 
     /// Suspends the jobs that have just become ready, if they are too large. A tick checks all other jobs.
-    pub(super) fn bury_stirred(&mut self) {
-        for id in std::mem::take(&mut self.stirred) {
+    pub(super) fn check_changed_jobs(&mut self) {
+        for id in std::mem::take(&mut self.unchecked) {
             self.found_impossible[0] += u32::from(self.suspend_if_too_large(id));
         }
-        self.stirred.clear();
+        self.unchecked.clear();
     }
 
     /// Compares every waiting job with the workers, and returns the number of changed jobs.
@@ -126,7 +126,7 @@ impl Model {
         }
         let suspended = self.live_ids(|_| true).into_iter().filter(|id| self.suspend_if_too_large(*id)).count();
         self.found_impossible[1] += suspended as u32;
-        self.stirred.clear();
+        self.unchecked.clear();
         resumed.len() + stranded.len() + suspended
     }
 
@@ -134,7 +134,7 @@ impl Model {
         let job = self.jobs.get(&id).filter(|job| job.status() == Status::Queued);
         let suspends = self.settings.bury_impossible && job.is_some_and(|job| self.is_too_large(job));
         if suspends {
-            self.remember_unrun(id, self.jobs[&id].current(), "resources_impossible", None);
+            self.record_without_lease(id, self.jobs[&id].current(), "resources_impossible", None);
             self.effects.given_up.insert(id);
             self.job_mut(id).wait.suspend(Suspension::Unschedulable);
             self.changed(id);

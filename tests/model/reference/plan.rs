@@ -11,7 +11,7 @@ use raftq_types::{
 
 use super::{
     Model,
-    dependencies::{Target, Targets, says},
+    dependencies::{Target, Targets, has_batch_name},
     rejections::invalid,
     submit::check,
 };
@@ -25,7 +25,7 @@ pub enum Plan {
     /// A live job has the same unique key.
     Existing(Arc<Spec>, JobId),
     /// An earlier job in the batch has the same unique key and replaces this job.
-    Twin(Arc<Spec>, usize),
+    Duplicate(Arc<Spec>, usize),
     /// A job with the same unique key has succeeded, and the request allows each key to succeed only once.
     Done(Arc<Spec>, JobId),
 }
@@ -36,14 +36,14 @@ impl Model {
     /// the jobs that specify no conflict policy.
     pub(super) fn plan(&self, jobs: &[Member], default: OnConflict, replaced: &[JobId]) -> Vec<Result<Plan, Refusal>> {
         let mut links: Vec<Result<Targets, Refusal>> = (0..jobs.len()).map(|at| self.link(jobs, at)).collect();
-        refuse_groups(&mut links);
-        refuse_circles(&mut links);
+        reject_group_dependencies(&mut links);
+        reject_cycles(&mut links);
         let mut plans: Vec<Result<Plan, Refusal>> = Vec::new();
         for (at, link) in links.into_iter().enumerate() {
             let plan = link.and_then(|targets| self.plan_one(&jobs[at], targets, &plans, default, replaced));
             plans.push(plan);
         }
-        refuse_hopeless(&mut plans);
+        reject_dependents(&mut plans);
         plans
     }
 
@@ -51,7 +51,7 @@ impl Model {
         let spec = jobs[at].as_ref().map_err(Refusal::clone)?;
         check(spec)?;
         self.check_environment(spec)?;
-        let taken = |name: &str| jobs[..at].iter().flatten().any(|other| says(other, name));
+        let taken = |name: &str| jobs[..at].iter().flatten().any(|other| has_batch_name(other, name));
         if spec.batch_name.as_deref().is_some_and(taken) {
             return Err(invalid("as"));
         }
@@ -78,10 +78,10 @@ impl Model {
         }
         let has_key = |plan: &Result<Plan, Refusal>| match plan {
             Ok(Plan::New(other, _)) => spec.unique.is_some() && other.unique == spec.unique,
-            Ok(Plan::Existing(..) | Plan::Twin(..) | Plan::Done(..)) | Err(_) => false,
+            Ok(Plan::Existing(..) | Plan::Duplicate(..) | Plan::Done(..)) | Err(_) => false,
         };
         if let Some(first) = earlier.iter().position(has_key) {
-            return Ok(Plan::Twin(spec, first));
+            return Ok(Plan::Duplicate(spec, first));
         }
         if policy == OnConflict::SkipSucceeded
             && let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec))
@@ -99,7 +99,7 @@ impl Model {
 }
 
 /// A job that depends on a group cannot be in the same batch as a job that depends on a later job.
-fn refuse_groups(links: &mut [Result<Targets, Refusal>]) {
+fn reject_group_dependencies(links: &mut [Result<Targets, Refusal>]) {
     let mut links_of = links.iter().enumerate().filter_map(|(at, link)| Some((at, link.as_ref().ok()?)));
     if links_of.any(|(at, targets)| members(targets).iter().any(|member| *member > at)) {
         let is_on_group = |link: &&mut Result<Targets, Refusal>| {
@@ -110,7 +110,7 @@ fn refuse_groups(links: &mut [Result<Targets, Refusal>]) {
 }
 
 /// Rejects jobs that form a dependency cycle.
-fn refuse_circles(links: &mut [Result<Targets, Refusal>]) {
+fn reject_cycles(links: &mut [Result<Targets, Refusal>]) {
     let edges: Vec<Vec<usize>> = links.iter().map(|link| link.as_ref().map_or(Vec::new(), members)).collect();
     for at in (0..links.len()).filter(|at| reaches(&edges, *at, *at)) {
         links[at] = Err(invalid("depends"));
@@ -118,7 +118,7 @@ fn refuse_circles(links: &mut [Result<Targets, Refusal>]) {
 }
 
 /// Rejects jobs that depend, directly or indirectly, on a rejected job or on a cycle that a unique key closes.
-fn refuse_hopeless(plans: &mut [Result<Plan, Refusal>]) {
+fn reject_dependents(plans: &mut [Result<Plan, Refusal>]) {
     let edges: Vec<Vec<usize>> = plans.iter().map(waits_for).collect();
     let lost = |at: usize, plans: &[Result<Plan, Refusal>]| {
         plans
@@ -135,7 +135,7 @@ fn refuse_hopeless(plans: &mut [Result<Plan, Refusal>]) {
 fn waits_for(plan: &Result<Plan, Refusal>) -> Vec<usize> {
     match plan {
         Ok(Plan::New(_, targets)) => members(targets),
-        Ok(Plan::Twin(_, first)) => vec![*first],
+        Ok(Plan::Duplicate(_, first)) => vec![*first],
         Ok(Plan::Existing(..) | Plan::Done(..)) | Err(_) => Vec::new(),
     }
 }

@@ -154,7 +154,7 @@ impl Model {
         }
         let removed = self.remove_worker(name);
         jobs.iter().for_each(|id| self.lose(*id));
-        self.bury_stirred();
+        self.check_changed_jobs();
         Ok(CommandResponse::Evicted { removed, jobs })
     }
 }

@@ -7,16 +7,16 @@ use super::Model;
 
 impl Model {
     /// Turns the state of a backup into the initial state of a new cluster, without leases.
-    pub fn restore(&mut self, restoration: &RestorePoint) {
-        let clocks = EntryClocks { cluster: self.now.cluster, wall: restoration.wall };
-        self.begin(restoration.index, clocks, LeaderTerm::default());
-        self.last_job = self.last_job.max(restoration.last_job);
-        self.last_lease = self.last_lease.max(restoration.last_lease);
-        if restoration.paused {
+    pub fn restore(&mut self, restore_point: &RestorePoint) {
+        let clocks = EntryClocks { cluster: self.now.cluster, wall: restore_point.wall };
+        self.begin(restore_point.index, clocks, LeaderTerm::default());
+        self.last_job = self.last_job.max(restore_point.last_job);
+        self.last_lease = self.last_lease.max(restore_point.last_lease);
+        if restore_point.paused {
             self.paused.insert("".into(), None);
         }
         self.live_ids(|job| job.held().is_some()).into_iter().for_each(|id| self.lose(id));
-        self.bury_stirred();
+        self.check_changed_jobs();
         self.wake_all();
         self.drop_unused_turns();
     }

@@ -14,9 +14,9 @@ use raftq_types::{
 
 use super::{
     Model,
-    limits::TEN_YEARS_MS,
     rejections::{conflict, invalid},
     submit::check,
+    validation::TEN_YEARS_MS,
 };
 
 const TOO_LONG_MS: u64 = TEN_YEARS_MS + 1;

@@ -12,13 +12,13 @@ use raftq_types::{
 
 use super::{
     Model,
-    attempts::too_heavy,
+    attempts::check_size,
     conflicts::without_conflict_options,
-    dependencies::{Latch, Target, Targets, on_group},
+    dependencies::{Dependency, Target, Targets, on_group},
     job::{Job, Op, OpStatus},
-    limits::{allow, too_many_jobs, wrong_policy, wrong_scheduling},
     plan::Plan,
     rejections::invalid,
+    validation::{allow, too_many_jobs, wrong_policy, wrong_scheduling},
     wait::Wait,
 };
 
@@ -99,19 +99,19 @@ impl Model {
             Plan::New(spec, targets) => {
                 self.last_job = id;
                 self.create_limits(&spec);
-                self.know_group(&spec);
+                self.create_resource_group(&spec);
                 let job = self.new_job(&spec, &targets, ids);
                 self.restart_idle_groups(&spec.groups);
                 self.jobs.insert(id, job);
                 self.settle(id);
-                self.stirred.insert(id);
+                self.unchecked.insert(id);
                 self.effects.news.insert(id);
-                self.bury_stirred();
+                self.check_changed_jobs();
                 return Ok(SubmitOutcome::Created);
             }
             Plan::Existing(spec, _) => (spec.on_conflict.unwrap_or(default), spec),
-            Plan::Twin(spec, _) if spec.on_conflict == Some(OnConflict::Replace) => (OnConflict::Replace, spec),
-            Plan::Twin(spec, _) | Plan::Done(spec, _) => (OnConflict::Keep, spec),
+            Plan::Duplicate(spec, _) if spec.on_conflict == Some(OnConflict::Replace) => (OnConflict::Replace, spec),
+            Plan::Duplicate(spec, _) | Plan::Done(spec, _) => (OnConflict::Keep, spec),
         };
         self.join(id, &spec);
         self.resolve_conflict(id, &spec, policy)
@@ -122,7 +122,7 @@ impl Model {
         let job = &self.jobs[&id];
         let added = &newcomer.groups - &job.spec.groups;
         let spec = Spec { groups: &job.spec.groups | &added, ..Spec::clone(&job.spec) };
-        if added.is_empty() || too_heavy(&spec, job.output_bytes()).is_some() {
+        if added.is_empty() || check_size(&spec, job.output_bytes()).is_some() {
             return;
         }
         self.restart_idle_groups(&added);
@@ -131,9 +131,9 @@ impl Model {
         if job.status().is_final() {
             return self.count_finished(id, &added);
         }
-        job.shed();
+        job.evict_log_lines();
         self.changed(id);
-        self.bury_stirred();
+        self.check_changed_jobs();
     }
 
     /// Returns the ID that each job will get, because jobs can depend on later jobs in the batch.
@@ -148,7 +148,7 @@ impl Model {
                     Some(JobId(last))
                 }
                 Ok(Plan::Existing(_, id) | Plan::Done(_, id)) => Some(*id),
-                Ok(Plan::Twin(_, first)) => ids[*first],
+                Ok(Plan::Duplicate(_, first)) => ids[*first],
             });
         }
         ids
@@ -156,14 +156,14 @@ impl Model {
 
     fn new_job(&self, spec: &Spec, targets: &Targets, ids: &[Option<JobId>]) -> Job {
         let mut position = 0..;
-        let mut latch = |(depends, target): (&Depends, &Target)| {
+        let mut dependency = |(depends, target): (&Depends, &Target)| {
             let position = position.next().expect("it goes on");
             let on = match (target, &depends.on) {
                 (Target::Job(id), _) => *id,
                 (Target::Member(at), _) => ids[*at].expect("a job that waits for a refused one is refused"),
                 (Target::Group, JobRef::Group(group)) => {
                     let outcome = self.outcome_before(group, self.last_job, depends.accept);
-                    return Latch {
+                    return Dependency {
                         on: on_group(position),
                         accept: depends.accept,
                         outcome,
@@ -173,14 +173,15 @@ impl Model {
                 (Target::Group, _) => panic!("it was made from the name of a group"),
             };
             let outcome = self.jobs.get(&on).and_then(|other| Self::outcome_for(other, depends.accept));
-            Latch { on, accept: depends.accept, outcome, group: None }
+            Dependency { on, accept: depends.accept, outcome, group: None }
         };
-        let latches = |(op, targets): (&OpSpec, &Vec<Target>)| op.depends.iter().zip(targets).map(&mut latch).collect();
-        let depends: Vec<Vec<Latch>> = spec.ops.iter().zip(targets).map(latches).collect();
+        let dependencies =
+            |(op, targets): (&OpSpec, &Vec<Target>)| op.depends.iter().zip(targets).map(&mut dependency).collect();
+        let depends: Vec<Vec<Dependency>> = spec.ops.iter().zip(targets).map(dependencies).collect();
         let mut spec = without_conflict_options(spec);
-        let said = spec.ops.iter_mut().flat_map(|op| &mut op.depends);
-        let jobs = said.zip(depends.iter().flatten()).filter(|(_, latch)| latch.group.is_none());
-        jobs.for_each(|(said, latch)| said.on = JobRef::Id(latch.on));
+        let declared = spec.ops.iter_mut().flat_map(|op| &mut op.depends);
+        let jobs = declared.zip(depends.iter().flatten()).filter(|(_, dependency)| dependency.group.is_none());
+        jobs.for_each(|(declared, dependency)| declared.on = JobRef::Id(dependency.on));
         spec.submitted_by = spec.submitted_by.or(Some((&*self.principal).into()));
         spec.tenant = spec.tenant.or(spec.submitted_by.as_deref().map(Into::into));
         self.fresh(&spec, depends)
@@ -220,7 +221,7 @@ impl Model {
         }
     }
 
-    fn fresh(&self, spec: &Spec, depends: Vec<Vec<Latch>>) -> Job {
+    fn fresh(&self, spec: &Spec, depends: Vec<Vec<Dependency>>) -> Job {
         let priority = spec.priority.unwrap_or_default();
         let op = |priority: Priority| Op {
             priority,
@@ -277,7 +278,7 @@ pub(super) fn is_aborted(plans: &[Result<Plan, Refusal>], atomic: bool) -> bool 
 /// Rejects the first field that exceeds a limit (docs/reference/limits.md), or a spec whose total size is too
 /// large.
 pub(super) fn check(spec: &Spec) -> Result<(), Refusal> {
-    bad_field(spec).map(|field| invalid(field)).or(too_heavy(spec, 0)).map_or(Ok(()), Err)
+    bad_field(spec).map(|field| invalid(field)).or(check_size(spec, 0)).map_or(Ok(()), Err)
 }
 
 fn bad_field(spec: &Spec) -> Option<&'static str> {

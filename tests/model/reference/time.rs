@@ -16,7 +16,7 @@ use super::{
 /// How many leases, delays, `run_at` times and archive operations one tick handles. The next tick continues the work.
 const CHUNK: usize = 2_048;
 /// How many jobs one tick archives or deletes by policy.
-const RULED_CHUNK: usize = 256;
+const RETENTION_CHUNK: usize = 256;
 
 fn cluster_deadline(job: &Job) -> Option<ClusterMs> {
     job.held().map_or(job.wait.next_expiry(), |(_, lease)| lease.deadline)
@@ -47,10 +47,10 @@ impl Model {
                 self.changed(id);
                 self.settle(id);
             }
-            self.bury_stirred();
-            self.keep_policy(left);
+            self.check_changed_jobs();
+            self.apply_retention(left);
         }
-        self.submit_kept_children();
+        self.submit_deferred_children();
         self.expire_limits();
         CommandResponse::Done
     }
@@ -68,20 +68,20 @@ impl Model {
     fn expire(&mut self, id: JobId) {
         if self.jobs[&id].held().is_some() {
             self.lose(id);
-            self.bury_stirred();
+            self.check_changed_jobs();
         }
         let now = self.now.cluster;
         let wait = &mut self.job_mut(id).wait;
         if wait.suspension.is_none() && wait.expire(now) {
             self.changed(id);
             self.settle(id);
-            self.bury_stirred();
+            self.check_changed_jobs();
         }
     }
 
     /// Applies the retention policy, which archives and later deletes finished jobs that exceed the configured ages.
-    fn keep_policy(&mut self, chunk: usize) {
-        let chunk = chunk.min(RULED_CHUNK);
+    fn apply_retention(&mut self, chunk: usize) {
+        let chunk = chunk.min(RETENTION_CHUNK);
         let now = self.now.wall.0;
         let old = |job: &Job, age: Option<u64>| {
             let end = job.ended_at.filter(|end| age.is_some_and(|age| end.0.saturating_add(age) < now))?;
@@ -113,9 +113,9 @@ impl Model {
             (state.attempts, state.exec_at) = (state.attempts - 1, None);
             state.status = OpStatus::Reserved(lease.clone());
             let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());
-            self.remember(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
+            self.record_attempt(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
         }
-        self.remember_started(id, op, "lost_contact", &FinishReport::default());
+        self.record_if_started(id, op, "lost_contact", &FinishReport::default());
         self.effects.leases_ended.insert((id, lease.id));
         if self.ends_canceled(id, op, lease, LeaseEnd::Expired) {
             return;

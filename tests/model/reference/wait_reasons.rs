@@ -21,10 +21,11 @@ impl Model {
             (None, Some(NotBefore::Cluster(_))) => vec![WaitReason::Delay],
             (None, Some(NotBefore::Wall(_))) => vec![WaitReason::RunAt],
             (None, None) if job.status() == Status::Blocked => {
-                let pending = job.depends[job.current()].iter().filter(|latch| latch.outcome.is_none());
-                let (groups, jobs): (Vec<_>, Vec<_>) = pending.partition(|latch| latch.group.is_some());
-                let groups = groups.into_iter().filter_map(|latch| latch.group.clone()).map(WaitReason::Group);
-                jobs.into_iter().map(|latch| WaitReason::Job(latch.on)).chain(groups).collect()
+                let pending = job.depends[job.current()].iter().filter(|dependency| dependency.outcome.is_none());
+                let (groups, jobs): (Vec<_>, Vec<_>) = pending.partition(|dependency| dependency.group.is_some());
+                let groups =
+                    groups.into_iter().filter_map(|dependency| dependency.group.clone()).map(WaitReason::Group);
+                jobs.into_iter().map(|dependency| WaitReason::Job(dependency.on)).chain(groups).collect()
             }
             (None, None) => self.obstacles(job),
         }

@@ -12,13 +12,13 @@ use crate::log::{Log, after, cancel, request, spec};
 /// How many deadlines one tick handles.
 const CHUNK: usize = 2_048;
 /// How many jobs one tick archives or deletes by policy.
-const RULED: usize = 256;
+const RETENTION_CHUNK: usize = 256;
 /// How many dependents one entry wakes.
 const WAKES: usize = 10_000;
 
 /// Submits ten more jobs than one tick handles. The jobs are split into batches, because the model compares the jobs of
 /// a batch pairwise.
-fn crowd(log: &mut Log, when: StartTime) {
+fn submit_many(log: &mut Log, when: StartTime) {
     let batch = |size: usize| Command::Submit { jobs: vec![Ok(Spec { when, ..spec() }.into()); size], atomic: false };
     let batches = (0..8).map(|_| request(batch(CHUNK / 8))).chain([request(batch(10))]);
     log.entry(batches.collect());
@@ -32,7 +32,7 @@ fn tick(log: &mut Log) -> usize {
 #[test]
 fn tick_with_many_due_delays_expires_in_chunks() {
     let mut log = Log::new();
-    crowd(&mut log, StartTime::Delay(5));
+    submit_many(&mut log, StartTime::Delay(5));
     log.cluster_ms += 5;
     assert_eq!([tick(&mut log), tick(&mut log)], [10, 0]);
 }
@@ -40,7 +40,7 @@ fn tick_with_many_due_delays_expires_in_chunks() {
 #[test]
 fn tick_with_many_due_run_at_times_queues_in_chunks() {
     let mut log = Log::new();
-    crowd(&mut log, StartTime::RunAt(WallMs(1_700_000_000_000 + 2_000)));
+    submit_many(&mut log, StartTime::RunAt(WallMs(1_700_000_000_000 + 2_000)));
     log.cluster_ms += 1_000;
     assert_eq!([tick(&mut log), tick(&mut log)], [10, 0]);
 }
@@ -49,7 +49,7 @@ fn tick_with_many_due_run_at_times_queues_in_chunks() {
 fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     use raftq_types::command::PolicyChange;
     let mut log = Log::new();
-    crowd(&mut log, StartTime::Now);
+    submit_many(&mut log, StartTime::Now);
     let ids = log.pair.model.jobs.keys().copied().collect();
     log.run(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
     let (archive_after_ms, delete_after_ms) = (Some(Some(10)), Some(Some(20)));
@@ -58,16 +58,16 @@ fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     let archived = |log: &Log| log.pair.model.jobs.values().filter(|job| job.archived).count();
     let left = |log: &Log| log.pair.model.jobs.len();
     let all = CHUNK + 10;
-    for ticks in 1..=CHUNK / RULED {
+    for ticks in 1..=CHUNK / RETENTION_CHUNK {
         tick(&mut log);
-        assert_eq!(archived(&log), ticks * RULED);
+        assert_eq!(archived(&log), ticks * RETENTION_CHUNK);
     }
     tick(&mut log);
     assert_eq!((archived(&log), left(&log)), (all, all));
     log.cluster_ms += 10;
-    for ticks in 1..=CHUNK / RULED {
+    for ticks in 1..=CHUNK / RETENTION_CHUNK {
         tick(&mut log);
-        assert_eq!(left(&log), all - ticks * RULED);
+        assert_eq!(left(&log), all - ticks * RETENTION_CHUNK);
     }
     tick(&mut log);
     assert_eq!(left(&log), 0);

@@ -12,7 +12,7 @@ use raftq_types::{
 
 use super::{
     Model,
-    dependencies::{Latch, says},
+    dependencies::{Dependency, has_batch_name},
     job::Job,
     plan::Plan,
     submit::is_aborted,
@@ -91,7 +91,7 @@ impl Model {
         let job = &self.jobs[&id];
         if let Some(spec) = job.with_settings(line).filter(|spec| is_updatable(job) && *spec != *job.spec) {
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
-            self.bury_stirred();
+            self.check_changed_jobs();
         }
     }
 }
@@ -131,7 +131,9 @@ impl List<'_> {
     fn line(&self, at: usize, on: &JobRef) -> Option<usize> {
         let line = match on {
             JobRef::Back(back) => at.checked_sub(*back as usize),
-            JobRef::Named(name) => self.jobs.iter().position(|job| job.as_ref().is_ok_and(|spec| says(spec, name))),
+            JobRef::Named(name) => {
+                self.jobs.iter().position(|job| job.as_ref().is_ok_and(|spec| has_batch_name(spec, name)))
+            }
             JobRef::Id(_) | JobRef::Group(_) => None,
         };
         line.map(|line| self.first(line))
@@ -149,12 +151,14 @@ impl List<'_> {
             self.lines().map(|(at, _)| at).filter(|at| self.job(*at).is_none() && !stay.contains(at)).collect();
         let goes = |at: usize, spec: &Spec, new: &[usize]| {
             let job = self.job(at).filter(|job| is_updatable(job) && job.current() == 0 && (self.replaceable)(job));
-            let is_canceled =
-                |latch: &Latch| new.iter().any(|line| self.job(*line).is_some_and(|job| job.id == latch.on));
+            let is_canceled = |dependency: &Dependency| {
+                new.iter().any(|line| self.job(*line).is_some_and(|job| job.id == dependency.on))
+            };
             job.is_some_and(|job| {
                 spec.awaited().any(|on| self.misses(at, job, on, new))
-                    || job.depends.iter().flatten().any(|latch| {
-                        latch.outcome.is_none() && (is_canceled(latch) || self.waits_in_vain(at, spec, latch))
+                    || job.depends.iter().flatten().any(|dependency| {
+                        dependency.outcome.is_none()
+                            && (is_canceled(dependency) || self.has_stale_failed_dependency(at, spec, dependency))
                     })
             })
         };
@@ -168,23 +172,24 @@ impl List<'_> {
 
     /// Whether a job depends on a failed job, or on a group whose oldest job has failed, although its line no longer
     /// lists that dependency.
-    fn waits_in_vain(&self, at: usize, spec: &Spec, latch: &Latch) -> bool {
-        let awaited = match &latch.group {
+    fn has_stale_failed_dependency(&self, at: usize, spec: &Spec, dependency: &Dependency) -> bool {
+        let awaited = match &dependency.group {
             Some(group) => self.model.live().find(|job| job.spec.groups.contains(group)),
-            None => self.model.jobs.get(&latch.on),
+            None => self.model.jobs.get(&dependency.on),
         };
-        let mut said = spec.ops.iter().flat_map(|op| &op.depends).filter(|said| said.accept == latch.accept);
+        let mut declared =
+            spec.ops.iter().flat_map(|op| &op.depends).filter(|declared| declared.accept == dependency.accept);
         awaited.is_some_and(Job::has_failed)
-            && !said.any(|said| match &said.on {
-                JobRef::Id(id) => *id == latch.on,
-                JobRef::Group(group) => latch.group.as_ref() == Some(group),
-                on => self.line(at, on).and_then(|line| self.job(line)).is_some_and(|job| job.id == latch.on),
+            && !declared.any(|declared| match &declared.on {
+                JobRef::Id(id) => *id == dependency.on,
+                JobRef::Group(group) => dependency.group.as_ref() == Some(group),
+                on => self.line(at, on).and_then(|line| self.job(line)).is_some_and(|job| job.id == dependency.on),
             })
     }
 
     /// Whether a line's job is missing a dependency that the line lists, given that the lines in `new` get new jobs.
     fn misses(&self, at: usize, job: &Job, on: &JobRef, new: &[usize]) -> bool {
-        let awaited: Vec<JobId> = job.depends.iter().flatten().map(|latch| latch.on).collect();
+        let awaited: Vec<JobId> = job.depends.iter().flatten().map(|dependency| dependency.on).collect();
         let is_other = |id: JobId| id != job.id && !awaited.contains(&id);
         let is_later = |other: &Job| !other.status().is_final() && other.id > job.id;
         match on {

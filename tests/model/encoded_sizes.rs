@@ -78,7 +78,7 @@ fn long_name(at: usize) -> Box<str> {
 }
 
 /// Builds dependency cycles of `size` jobs with the longest allowed names.
-fn circles(size: usize) -> Vec<Spec> {
+fn cycles(size: usize) -> Vec<Spec> {
     let next = |at: usize| at / size * size + (at + 1) % size;
     let job = |at: usize| Spec { batch_name: Some(long_name(at)), ..after(JobRef::Named(long_name(next(at)))) };
     (0..MOST).map(job).collect()
@@ -87,7 +87,7 @@ fn circles(size: usize) -> Vec<Spec> {
 #[test]
 fn submit_dependency_cycles_returns_bounded_response() {
     for size in [2, 10, MOST] {
-        assert_eq!(submit(&mut Replica::new(), circles(size)), MOST);
+        assert_eq!(submit(&mut Replica::new(), cycles(size)), MOST);
     }
 }
 
@@ -116,7 +116,7 @@ fn submit_outside_token_scope_returns_bounded_response() {
 }
 
 /// Creates a running job with the maximum number of reasons.
-fn talkative() -> Replica {
+fn with_many_reasons() -> Replica {
     let mut core = Replica::new();
     let text = || "r".repeat(limits::TEXT_BYTES_MAX).into();
     let reason = |_| Reason { source: "submit".into(), text: text(), at: WallMs(0) };
@@ -141,12 +141,12 @@ fn finish(core: &mut Replica, keeps: bool) {
 
 #[test]
 fn finish_with_many_rejected_children_stores_bounded_result() {
-    finish(&mut talkative(), false);
+    finish(&mut with_many_reasons(), false);
 }
 
 #[test]
 fn finish_with_maximum_reasons_defers_and_submits_children() {
-    let mut core = talkative();
+    let mut core = with_many_reasons();
     finish(&mut core, true);
     core.send(request(Command::Drain { drained: false, reason: None }));
     // The child jobs are deferred while the queue accepts no jobs.

@@ -65,20 +65,20 @@ fn is_ok(answer: &CommandResponse) -> bool {
 #[test]
 fn finish_near_size_limit_stores_result_before_outputs() {
     let mut log = with_job(1);
-    let room = job(&log).room();
-    assert!(is_ok(&run(&mut log, success_with(room - 100, OUTPUT))));
+    let free_bytes = job(&log).free_bytes();
+    assert!(is_ok(&run(&mut log, success_with(free_bytes - 100, OUTPUT))));
     assert!(job(&log).has_omitted());
-    assert_eq!(job(&log).room(), 100);
+    assert_eq!(job(&log).free_bytes(), 100);
 }
 
 /// Regression: the finish was rejected for a result that would not have been stored, so the job could not finish.
 #[test]
 fn finish_canceled_job_with_oversized_result_is_accepted() {
     let mut log = with_job(1);
-    let room = job(&log).room();
+    let free_bytes = job(&log).free_bytes();
     log.run(Command::Claim(claim(true)));
     log.run(cancel(1, CancelHow::Kill));
-    assert!(is_ok(&log.call(1, 1, success_with(room + 1, 0))));
+    assert!(is_ok(&log.call(1, 1, success_with(free_bytes + 1, 0))));
     assert_eq!(log.status(1), Status::Canceled);
 }
 
@@ -90,19 +90,19 @@ fn evict_attempt_frees_space_before_log_lines() {
     log.run(Command::Claim(claim(true)));
     log.call(1, 11, touch(10));
     let lines = job(&log).log_bytes();
-    let room = job(&log).room();
-    assert!(is_ok(&log.call(1, 11, success_with(room - lines + 4_000, 0))));
-    assert_eq!((job(&log).log_dropped, job(&log).room()), (0, lines - 4_000 + OUTPUT));
+    let free_bytes = job(&log).free_bytes();
+    assert!(is_ok(&log.call(1, 11, success_with(free_bytes - lines + 4_000, 0))));
+    assert_eq!((job(&log).log_dropped, job(&log).free_bytes()), (0, lines - 4_000 + OUTPUT));
 }
 
 /// Regression: evicting an attempt freed space for its omitted outputs, although they had used no space.
 #[test]
 fn evict_attempt_with_omitted_outputs_frees_no_space() {
     let mut log = with_job(2);
-    let room = job(&log).room();
-    run(&mut log, success_with(room - 10, 0));
+    let free_bytes = job(&log).free_bytes();
+    run(&mut log, success_with(free_bytes - 10, 0));
     (0..30).for_each(|_| assert!(is_ok(&run(&mut log, interrupted(OUTPUT)))));
-    assert_eq!(job(&log).room(), 10);
+    assert_eq!(job(&log).free_bytes(), 10);
 }
 
 /// Regression: when a reason without an attempt replaced an attempt, the space of its outputs was never freed.
@@ -110,11 +110,11 @@ fn evict_attempt_with_omitted_outputs_frees_no_space() {
 fn record_reason_without_attempt_frees_evicted_attempt_space() {
     let mut log = with_job(1);
     (0..10).for_each(|_| assert!(is_ok(&run(&mut log, interrupted(OUTPUT)))));
-    let full = job(&log).room();
+    let full = job(&log).free_bytes();
     let needs = Some(Needs { ram_mb: 200, ..Needs::default() });
     let needy = Spec { needs, ..spec_of(&log) };
     edit(&mut log, needy);
-    let grown = full - job(&log).room();
+    let grown = full - job(&log).free_bytes();
     let resources = Some(Free { ram_mb: Some(100), ..Free::default() });
     let worker = WorkerChange::Put { id: "w".into(), info: Json("{}".into()), ttl_ms: 10_000, resources };
     let policy = PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() };
@@ -124,7 +124,7 @@ fn record_reason_without_attempt_frees_evicted_attempt_space() {
     }
     log.run(Command::Tick { hold_wall: false });
     assert_eq!(log.status(1), Status::Buried);
-    assert_eq!(job(&log).room() + grown, full + OUTPUT);
+    assert_eq!(job(&log).free_bytes() + grown, full + OUTPUT);
 }
 
 fn edit(log: &mut Log, spec: Spec) -> CommandResponse {
@@ -135,15 +135,15 @@ fn edit(log: &mut Log, spec: Spec) -> CommandResponse {
 #[test]
 fn edit_exceeding_size_limit_with_stored_data_is_rejected() {
     let mut log = with_job(2);
-    let room = job(&log).room();
-    run(&mut log, success_with(room - 1_000, 0));
+    let free_bytes = job(&log).free_bytes();
+    run(&mut log, success_with(free_bytes - 1_000, 0));
     let grown = |by: usize| Spec { comment: Some(text(by)), ..spec_of(&log) };
-    let (fits, beyond) = (grown(1_000), grown(1_001));
+    let (fits, oversized) = (grown(1_000), grown(1_001));
     assert!(
-        matches!(edit(&mut log, beyond), CommandResponse::Jobs(jobs) if jobs[0].as_ref().is_err_and(|why| why.code() == "too_large"))
+        matches!(edit(&mut log, oversized), CommandResponse::Jobs(jobs) if jobs[0].as_ref().is_err_and(|why| why.code() == "too_large"))
     );
     assert!(matches!(edit(&mut log, fits), CommandResponse::Jobs(jobs) if jobs[0].is_ok()));
-    assert_eq!(job(&log).room(), 0);
+    assert_eq!(job(&log).free_bytes(), 0);
 }
 
 fn spec_of(log: &Log) -> Spec {
@@ -154,8 +154,8 @@ fn spec_of(log: &Log) -> Spec {
 #[test]
 fn edit_with_larger_spec_evicts_log_lines() {
     let mut log = with_job(2);
-    let room = job(&log).room();
-    run(&mut log, success_with(room - 20_000, 0));
+    let free_bytes = job(&log).free_bytes();
+    run(&mut log, success_with(free_bytes - 20_000, 0));
     run(&mut log, touch(4));
     log.call(1, 2, interrupted(0));
     let grown = Spec { comment: Some(text(4_000)), ..spec_of(&log) };
@@ -167,13 +167,13 @@ fn edit_with_larger_spec_evicts_log_lines() {
 #[test]
 fn submit_duplicate_counts_added_groups_toward_size_limit() {
     let mut log = with_job(2);
-    let room = job(&log).room();
-    let twin = |group: &str| Spec { unique: Some("one".into()), groups: [group.into()].into(), ..spec() };
-    log.submit(vec![twin("etl")]);
-    assert_eq!(job(&log).room(), room - 3);
-    run(&mut log, success_with(room - 3 - 5, 0));
-    log.submit(vec![twin("nightly")]);
+    let free_bytes = job(&log).free_bytes();
+    let duplicate = |group: &str| Spec { unique: Some("one".into()), groups: [group.into()].into(), ..spec() };
+    log.submit(vec![duplicate("etl")]);
+    assert_eq!(job(&log).free_bytes(), free_bytes - 3);
+    run(&mut log, success_with(free_bytes - 3 - 5, 0));
+    log.submit(vec![duplicate("nightly")]);
     assert_eq!(job(&log).spec.groups.len(), 1, "there is no room for its name");
-    log.submit(vec![twin("night")]);
-    assert_eq!((job(&log).spec.groups.len(), job(&log).room()), (2, 0));
+    log.submit(vec![duplicate("night")]);
+    assert_eq!((job(&log).spec.groups.len(), job(&log).free_bytes()), (2, 0));
 }

@@ -1,6 +1,6 @@
-//! Applies hundreds of entries from one seed to one state, to reach cases that the short logs of `agree` cannot.
+//! Applies hundreds of entries from one seed to one state, to reach cases that the short logs of `short_logs` cannot.
 //!
-//! `RAFTQ_SEEDS=5000 cargo test --test model simulation` runs more seeds. `RAFTQ_SEED=17` reruns a single seed.
+//! `RAFTQ_SEEDS=5000 cargo test --test model long_logs` runs more seeds. `RAFTQ_SEED=17` reruns a single seed.
 
 use proptest::{
     strategy::{Strategy, ValueTree},
@@ -34,7 +34,7 @@ fn live(seed: u64) -> Result<(), String> {
             pair.restart()?;
         }
     }
-    pair.run_dry()
+    pair.finish_all_jobs()
 }
 
 /// Generates the log for a seed.

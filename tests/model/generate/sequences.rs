@@ -6,7 +6,8 @@ use proptest::{collection::vec, option, prelude::*, sample::select};
 use super::{
     entries::KeySeed,
     leases::{
-        ActionSeed, ClaimSeed, FreeSeed, ItemSeed, RefusedChildren, ReportSeed, ResultSeed, Whose, claim, item, outputs,
+        ActionSeed, ClaimSeed, FreeSeed, ItemSeed, LeaseChoice, RefusedChildren, ReportSeed, ResultSeed, claim, item,
+        outputs,
     },
     picks::Pick,
     settings::{Amounts, WorkerSeed, worker},
@@ -16,7 +17,7 @@ use super::{
 
 type Requests = Vec<(KeySeed, Step)>;
 
-pub fn storm() -> BoxedStrategy<Requests> {
+pub fn sequence() -> BoxedStrategy<Requests> {
     prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list(), 4 => relocation()].boxed()
 }
 
@@ -39,7 +40,10 @@ fn list() -> BoxedStrategy<Requests> {
             (specs[at].unique, specs[0].lost_limit) = (Some(key), lost_limit);
             let claim = Step::Claim(ClaimSeed { queues: vec![2], start: true, max: 1, ..ClaimSeed::default() });
             let end = |item| {
-                [claim.clone(), Step::Leases { items: vec![ItemSeed { whose: Whose::Latest, ..item }], claim: None }]
+                [
+                    claim.clone(),
+                    Step::Leases { items: vec![ItemSeed { lease: LeaseChoice::Latest, ..item }], claim: None },
+                ]
             };
             let ends: Vec<Step> = items.into_iter().flat_map(end).collect();
             [Step::Submit { specs: specs.clone(), atomic, once: true }].into_iter().chain(ends)
@@ -53,7 +57,7 @@ fn list() -> BoxedStrategy<Requests> {
 fn restart() -> BoxedStrategy<Requests> {
     let restart = (0..3usize, worker(), worker(), claim(), item()).prop_map(|(id, before, after, claim, item)| {
         let claim = Step::Claim(ClaimSeed { worker: id, ..claim });
-        let call = Step::Leases { items: vec![ItemSeed { whose: Whose::Latest, ..item }], claim: None };
+        let call = Step::Leases { items: vec![ItemSeed { lease: LeaseChoice::Latest, ..item }], claim: None };
         let [before, after] = [before, after].map(|change| Step::Worker { id, change });
         [before, claim.clone(), after, claim, call].map(|step| (KeySeed::None, step)).to_vec()
     });
@@ -68,7 +72,10 @@ fn relocation() -> BoxedStrategy<Requests> {
     let attempt = (0..3usize, prop_oneof![3 => failure, 1 => item().prop_map(|item| item.action)]);
     let attempt = attempt.prop_map(|(worker, action)| {
         let claim = ClaimSeed { worker, ids: Some(vec![Pick::Newest]), start: true, max: 1, ..ClaimSeed::default() };
-        vec![Step::Claim(claim), Step::Leases { items: vec![ItemSeed { whose: Whose::Latest, action }], claim: None }]
+        vec![
+            Step::Claim(claim),
+            Step::Leases { items: vec![ItemSeed { lease: LeaseChoice::Latest, action }], claim: None },
+        ]
     });
     let leave = (0..3usize).prop_map(|id| vec![Step::Worker { id, change: WorkerSeed::Remove }]);
     let requests = (eager(), vec(prop_oneof![3 => attempt, 1 => leave], 1..6)).prop_map(|(mut spec, events)| {
@@ -82,7 +89,7 @@ fn relocation() -> BoxedStrategy<Requests> {
 
 /// Generates the requests of two entries. A job that needs an entire machine waits. A minute later, a worker claims a
 /// lower-priority job and then requests more jobs.
-pub fn squeeze() -> BoxedStrategy<[Requests; 2]> {
+pub fn starvation() -> BoxedStrategy<[Requests; 2]> {
     const WHOLE: u64 = 5;
     let job = |priority, ram| {
         eager().prop_map(move |spec| SpecSeed {
@@ -111,8 +118,8 @@ pub fn squeeze() -> BoxedStrategy<[Requests; 2]> {
         .boxed()
 }
 
-/// Like [`squeeze`], but the jobs compete for the only slot of a limit group, which the lower-priority job releases.
-pub fn squeeze_limit() -> BoxedStrategy<[Requests; 2]> {
+/// Like [`starvation`], but the jobs compete for the only slot of a limit group, which the lower-priority job releases.
+pub fn limit_starvation() -> BoxedStrategy<[Requests; 2]> {
     let with_limit = |(key, step)| match step {
         Step::Submit { specs, atomic, once } => {
             let specs = specs.into_iter().map(|spec| SpecSeed { limit: Some((0, None)), needs: None, ..spec });
@@ -120,9 +127,9 @@ pub fn squeeze_limit() -> BoxedStrategy<[Requests; 2]> {
         }
         step => (key, step),
     };
-    let requests = squeeze().prop_map(move |[mut first, mut second]| {
-        let release = ActionSeed::Release { delay_ms: 0, says: false, priority: None };
-        let items = vec![ItemSeed { whose: Whose::Latest, action: release }];
+    let requests = starvation().prop_map(move |[mut first, mut second]| {
+        let release = ActionSeed::Release { delay_ms: 0, has_text: false, priority: None };
+        let items = vec![ItemSeed { lease: LeaseChoice::Latest, action: release }];
         first.push((KeySeed::None, Step::Limit { name: 0, max: Some(1) }));
         second.push((KeySeed::None, Step::Leases { items, claim: None }));
         [first, second].map(|requests| requests.into_iter().map(with_limit).collect())
@@ -175,7 +182,7 @@ fn turn() -> impl Strategy<Value = Vec<Step>> {
         let report = ReportSeed { outputs, ..ReportSeed::default() };
         ActionSeed::Success {
             children: Vec::new(),
-            refused: RefusedChildren::AreTold,
+            refused: RefusedChildren::Reported,
             result: ResultSeed::Filling(left),
             report,
             remove: false,
@@ -187,24 +194,24 @@ fn turn() -> impl Strategy<Value = Vec<Step>> {
         seq: None,
         progress: None,
         checkpoint: None,
-        beyond: None,
+        oversized: None,
     });
     let call = prop_oneof![10 => failure, 1 => success, 1 => touch].prop_map(|action| {
-        let call = Step::Leases { items: vec![ItemSeed { whose: Whose::Latest, action }], claim: None };
+        let call = Step::Leases { items: vec![ItemSeed { lease: LeaseChoice::Latest, action }], claim: None };
         let ids = Some(vec![Pick::Newest]);
         vec![Step::Claim(ClaimSeed { ids, start: true, max: 1, ..ClaimSeed::default() }), call]
     });
     let edit = spec().prop_map(|spec| vec![Step::Edit { pick: Pick::Newest, to: Some(spec), is_current: None }]);
-    let put_aside = Just(vec![Step::Bury { picks: vec![Pick::Newest], says: true }]);
-    let take_back = Just(vec![Step::Kick(vec![Pick::Newest])]);
-    prop_oneof![20 => call, 1 => edit, 1 => put_aside, 2 => take_back]
+    let hold = Just(vec![Step::Bury { picks: vec![Pick::Newest], has_text: true }]);
+    let kick = Just(vec![Step::Kick(vec![Pick::Newest])]);
+    prop_oneof![20 => call, 1 => edit, 1 => hold, 2 => kick]
 }
 
 /// Buries and kicks a job until it has more reasons than are retained.
 fn reasons() -> impl Strategy<Value = Requests> {
     (any::<usize>(), 90..120usize).prop_map(|(pick, times)| {
         let picks = vec![Pick::Live(pick)];
-        repeat(times, &[Step::Bury { picks: picks.clone(), says: true }, Step::Kick(picks)])
+        repeat(times, &[Step::Bury { picks: picks.clone(), has_text: true }, Step::Kick(picks)])
     })
 }
 

@@ -1,8 +1,8 @@
 //! Turns an abstract step into a concrete request that is meaningful in the current state.
 
+mod boundaries;
 mod calls;
-mod odd;
-mod picked;
+mod job_ids;
 mod specs;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -21,13 +21,13 @@ use raftq_types::{
 
 use rand::{SeedableRng, rngs::StdRng};
 
-use self::picked::{id, ids, recent};
+use self::job_ids::{id, ids, recent};
 use super::{
     StateView,
-    entries::{EntrySeed, KeySeed, OfficeSeed},
+    entries::{EntrySeed, KeySeed, LeaderSeed},
     features,
     settings::{AgeRule, Amounts, PoolSeed, SettingsSeed, WorkerSeed},
-    steps::{Chosen, Step},
+    steps::{Selection, Step},
 };
 
 const KINDS: [&str; 3] = ["exec", "sleep", "etl.load"];
@@ -37,10 +37,10 @@ const JUMP: u64 = 50;
 
 /// Records requests and leases, so that later steps can retry them, send them late, or send them for the wrong job.
 #[derive(Clone, Debug)]
-pub struct Hand {
+pub struct RequestBuilder {
     clocks: EntryClocks,
     leader_term: LeaderTerm,
-    asked: Vec<CommandRequest>,
+    keyed_requests: Vec<CommandRequest>,
     /// Number of request bodies so far.
     digests: u128,
     next_number: BTreeMap<usize, u64>,
@@ -53,12 +53,12 @@ pub struct Hand {
     features: Option<StdRng>,
 }
 
-impl Hand {
+impl RequestBuilder {
     pub fn new() -> Self {
         Self {
             clocks: EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) },
             leader_term: LeaderTerm { term: 1, node: 1, incarnation: 11 },
-            asked: Vec::new(),
+            keyed_requests: Vec::new(),
             digests: 0,
             next_number: BTreeMap::new(),
             fresh: 0,
@@ -77,17 +77,17 @@ impl Hand {
         // A real wall clock never reads exactly the epoch.
         self.clocks.wall = WallMs(wall_ms.max(1_000));
         match seed.leader_term {
-            OfficeSeed::Same => return (self.clocks, self.leader_term),
-            OfficeSeed::Reelected => {}
-            OfficeSeed::OtherNode(node) => self.leader_term.node = node,
-            OfficeSeed::Restarted => self.leader_term.incarnation += 1,
+            LeaderSeed::Same => return (self.clocks, self.leader_term),
+            LeaderSeed::Reelected => {}
+            LeaderSeed::OtherNode(node) => self.leader_term.node = node,
+            LeaderSeed::Restarted => self.leader_term.incarnation += 1,
         }
         self.leader_term.term += 1;
         (self.clocks, self.leader_term)
     }
 
     /// Builds a restore of the current state.
-    pub fn restoration(&self, state: &dyn StateView, paused: bool) -> RestorePoint {
+    pub fn restore_point(&self, state: &dyn StateView, paused: bool) -> RestorePoint {
         RestorePoint {
             index: Index(state.index().0 + JUMP),
             wall: self.clocks.wall,
@@ -101,7 +101,7 @@ impl Hand {
         // The leader's own commands have no key.
         let key = if let Step::Tick { .. } = step { KeySeed::None } else { key };
         if let KeySeed::Again { pick } | KeySeed::Conflict { pick } = key
-            && let Some(earlier) = recent(&self.asked, pick)
+            && let Some(earlier) = recent(&self.keyed_requests, pick)
         {
             let mut request = earlier.clone();
             if let KeySeed::Conflict { .. } = key {
@@ -113,7 +113,7 @@ impl Hand {
         let (principal, key) = self.key(key);
         let request = CommandRequest { principal: principal.into(), key, command: self.extended_command(state, step) };
         if request.key.is_some() {
-            self.asked.push(request.clone());
+            self.keyed_requests.push(request.clone());
         }
         request
     }
@@ -197,12 +197,12 @@ impl Hand {
                 items: items.iter().map(|item| self.item(state, item)).collect(),
                 claim: claim.as_ref().map(|seed| calls::claim(state, seed)),
             },
-            Step::Cancel { picks, how, says } => {
+            Step::Cancel { picks, how, has_text } => {
                 let how = [CancelHow::Waiting, CancelHow::Kill, CancelHow::AfterOp][*how as usize];
-                Command::Cancel { ids: ids(state, picks), how, reason: reason(*says) }
+                Command::Cancel { ids: ids(state, picks), how, reason: reason(*has_text) }
             }
             Step::Kick(picks) => Command::Kick { ids: ids(state, picks) },
-            Step::Bury { picks, says } => Command::Bury { ids: ids(state, picks), reason: reason(*says) },
+            Step::Bury { picks, has_text } => Command::Bury { ids: ids(state, picks), reason: reason(*has_text) },
             Step::Priority { picks, priority } => {
                 Command::Priority { ids: ids(state, picks), priority: Priority(*priority) }
             }
@@ -217,15 +217,15 @@ impl Hand {
                 let spec = Ok(to.as_ref().and_then(|seed| self.edited(state, id, seed)));
                 let read_at = is_current.map(|is_current| version(state, id, is_current));
                 let edit = Box::new(JobEdit { spec, read_at });
-                match state.rules().explicit_needs_edits && to.as_ref().is_some_and(|seed| seed.says) {
+                match state.rules().explicit_needs_edits && to.as_ref().is_some_and(|seed| seed.has_text) {
                     true => Command::EditNeeds { id, edit },
                     false => Command::Edit { id, edit },
                 }
             }
-            Step::Beyond { verb, many } => beyond(self.command(state, verb), *many),
-            Step::Odd { step, which, odd } => {
+            Step::Oversized { verb, many } => oversized(self.command(state, verb), *many),
+            Step::Boundary { step, which, odd } => {
                 let mut command = self.command(state, step);
-                odd::put(&mut command, *which, *odd);
+                boundaries::put(&mut command, *which, *odd);
                 command
             }
             Step::Chunk { verb, chosen } => chunk(state, self.command(state, verb), *chosen),
@@ -234,7 +234,9 @@ impl Hand {
                 let version = version(state, id, *is_current);
                 Command::IfVersion { id, version, command: Box::new(self.command(state, then)) }
             }
-            Step::Drain { drained, reason: says } => Command::Drain { drained: *drained, reason: reason(*says) },
+            Step::Drain { drained, reason: has_text } => {
+                Command::Drain { drained: *drained, reason: reason(*has_text) }
+            }
             Step::Pause { queue, paused } => {
                 Command::Pause { queue: queue.map(|queue| QUEUES[queue].into()), paused: *paused }
             }
@@ -271,7 +273,7 @@ fn version(state: &dyn StateView, id: JobId, is_current: bool) -> Index {
     if is_current { now } else { Index(now.0 + 1) }
 }
 
-fn chunk(state: &dyn StateView, command: Command, chosen: Chosen) -> Command {
+fn chunk(state: &dyn StateView, command: Command, chosen: Selection) -> Command {
     let (Command::Cancel { ids, .. }
     | Command::Kick { ids }
     | Command::Bury { ids, .. }
@@ -283,15 +285,15 @@ fn chunk(state: &dyn StateView, command: Command, chosen: Chosen) -> Command {
     };
     let (ids, next) = (ids.clone(), ids.last().copied());
     let versions = match chosen {
-        Chosen::ByName => Vec::new(),
-        Chosen::AsTheyAre => ids.iter().map(|id| version(state, *id, true)).collect(),
-        Chosen::AsSomeWere => ids.iter().enumerate().map(|(at, id)| version(state, *id, at % 2 == 0)).collect(),
+        Selection::ById => Vec::new(),
+        Selection::Unchanged => ids.iter().map(|id| version(state, *id, true)).collect(),
+        Selection::HalfChanged => ids.iter().enumerate().map(|(at, id)| version(state, *id, at % 2 == 0)).collect(),
     };
     Command::Chunk { command: Box::new(command), ids, versions, next }
 }
 
 /// Makes a command too large: too many items, or a reason that is too long.
-fn beyond(mut command: Command, many: bool) -> Command {
+fn oversized(mut command: Command, many: bool) -> Command {
     const ONE_TOO_MANY: usize = 10_001;
     match &mut command {
         Command::Cancel { ids, reason, .. } | Command::Bury { ids, reason } if !many => {
@@ -318,8 +320,8 @@ fn beyond(mut command: Command, many: bool) -> Command {
     command
 }
 
-fn reason(says: bool) -> Option<Box<str>> {
-    says.then(|| "upgrade".into())
+fn reason(has_text: bool) -> Option<Box<str>> {
+    has_text.then(|| "upgrade".into())
 }
 
 fn pool(seed: &PoolSeed) -> PoolChange {

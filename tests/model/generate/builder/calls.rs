@@ -9,27 +9,33 @@ use raftq_types::{
 };
 
 use super::{
-    Hand, KINDS, QUEUES, free,
-    picked::{id, ids, recent},
+    KINDS, QUEUES, RequestBuilder, free,
+    job_ids::{id, ids, recent},
 };
 use crate::generate::{
     StateView,
-    leases::{ActionSeed, Beyond, ClaimSeed, FreeSeed, ItemSeed, RefusedChildren, ReportSeed, ResultSeed, Whose},
+    leases::{
+        ActionSeed, ClaimSeed, FreeSeed, ItemSeed, LeaseChoice, Oversized, RefusedChildren, ReportSeed, ResultSeed,
+    },
     picks::Pick,
 };
 
-impl Hand {
+impl RequestBuilder {
     pub(super) fn item(&mut self, state: &dyn StateView, seed: &ItemSeed) -> LeaseItem {
         let held: Vec<(JobId, LeaseId)> = state.jobs().filter_map(|job| Some((job.id, job.lease?))).collect();
-        let (job, lease) = match seed.whose {
-            Whose::Again(pick) if !self.calls.is_empty() => {
+        let (job, lease) = match seed.lease {
+            LeaseChoice::Again(pick) if !self.calls.is_empty() => {
                 return recent(&self.calls, pick).expect("there are some").clone();
             }
-            Whose::Held(pick) | Whose::Again(pick) if !held.is_empty() => held[pick % held.len()],
-            Whose::Granted(pick) if !self.granted.is_empty() => *recent(&self.granted, pick).expect("there are some"),
-            Whose::Latest => self.granted.last().copied().unwrap_or((JobId(1), LeaseId(1))),
-            Whose::MadeUp(pick) => (id(state, pick), LeaseId(state.last_lease().0 + 7)),
-            Whose::Held(pick) | Whose::Granted(pick) | Whose::Again(pick) => (id(state, Pick::Any(pick)), LeaseId(1)),
+            LeaseChoice::Held(pick) | LeaseChoice::Again(pick) if !held.is_empty() => held[pick % held.len()],
+            LeaseChoice::Granted(pick) if !self.granted.is_empty() => {
+                *recent(&self.granted, pick).expect("there are some")
+            }
+            LeaseChoice::Latest => self.granted.last().copied().unwrap_or((JobId(1), LeaseId(1))),
+            LeaseChoice::MadeUp(pick) => (id(state, pick), LeaseId(state.last_lease().0 + 7)),
+            LeaseChoice::Held(pick) | LeaseChoice::Granted(pick) | LeaseChoice::Again(pick) => {
+                (id(state, Pick::Any(pick)), LeaseId(1))
+            }
         };
         let item = LeaseItem { job, lease, action: self.action(state, job, &seed.action) };
         self.calls.push(item.clone());
@@ -41,14 +47,14 @@ impl Hand {
             ActionSeed::Start { pid } => {
                 LeaseAction::Start { host: pid.map(|pid| format!("host{pid}").into()), pid: *pid }
             }
-            ActionSeed::Touch { lines: count, line_bytes, seq, progress, checkpoint, beyond } => {
+            ActionSeed::Touch { lines: count, line_bytes, seq, progress, checkpoint, oversized } => {
                 let number = |number: &Option<u8>| number.map(|number| Json(number.to_string().into()));
                 let (mut log, mut progress, mut checkpoint) =
                     (lines(*count, *line_bytes), number(progress), number(checkpoint));
-                match beyond {
-                    Some(Beyond::Line) => log.push(("note".into(), text(4_097))),
-                    Some(Beyond::Progress) => progress = Some(Json(text(4_097))),
-                    Some(Beyond::Checkpoint) => checkpoint = Some(Json(text((256 << 10) + 1))),
+                match oversized {
+                    Some(Oversized::Line) => log.push(("note".into(), text(4_097))),
+                    Some(Oversized::Progress) => progress = Some(Json(text(4_097))),
+                    Some(Oversized::Checkpoint) => checkpoint = Some(Json(text((256 << 10) + 1))),
                     _ => {}
                 }
                 LeaseAction::Touch { log, log_seq: *seq, progress, checkpoint }
@@ -57,9 +63,11 @@ impl Hand {
                 let (result, jobs) = (result(state.free_bytes(job), *has), self.specs(state, children));
                 let report = Box::new(report(seed));
                 let success = match refused {
-                    RefusedChildren::AreKept => LeaseAction::SuccessKeepingJobs { result, jobs, report },
-                    RefusedChildren::AreTold => LeaseAction::Success { result, jobs, atomic_children: false, report },
-                    RefusedChildren::RefuseIt => LeaseAction::Success { result, jobs, atomic_children: true, report },
+                    RefusedChildren::Deferred => LeaseAction::SuccessKeepingJobs { result, jobs, report },
+                    RefusedChildren::Reported => LeaseAction::Success { result, jobs, atomic_children: false, report },
+                    RefusedChildren::RejectFinish => {
+                        LeaseAction::Success { result, jobs, atomic_children: true, report }
+                    }
                 };
                 if *remove { LeaseAction::With(Box::new(success), LeaseActionModifier::Remove) } else { success }
             }
@@ -69,11 +77,12 @@ impl Hand {
                 delay_ms: *delay_ms,
                 report: Box::new(report(seed)),
             },
-            ActionSeed::Release { delay_ms, says, priority } => {
-                with(*priority, LeaseAction::Release { delay_ms: *delay_ms, reason: says.then(|| "must go".into()) })
-            }
-            ActionSeed::Bury { says, priority } => {
-                with(*priority, LeaseAction::Bury { reason: says.then(|| "looks wrong".into()) })
+            ActionSeed::Release { delay_ms, has_text, priority } => with(
+                *priority,
+                LeaseAction::Release { delay_ms: *delay_ms, reason: has_text.then(|| "must go".into()) },
+            ),
+            ActionSeed::Bury { has_text, priority } => {
+                with(*priority, LeaseAction::Bury { reason: has_text.then(|| "looks wrong".into()) })
             }
         }
     }
@@ -132,12 +141,12 @@ pub fn text(bytes: usize) -> Box<str> {
 }
 
 /// Builds a result that reaches or exceeds the job's size limit, given the data that the job already stores.
-fn result(room: usize, seed: ResultSeed) -> Option<Json> {
+fn result(free_bytes: usize, seed: ResultSeed) -> Option<Json> {
     match seed {
         ResultSeed::None => None,
         ResultSeed::Small => Some(Json("{\"rows\": 3}".into())),
-        ResultSeed::Filling(left) => Some(Json(text(room.saturating_sub(left).max(1)))),
-        ResultSeed::TooLarge => Some(Json(text(room + 1))),
+        ResultSeed::Filling(left) => Some(Json(text(free_bytes.saturating_sub(left).max(1)))),
+        ResultSeed::TooLarge => Some(Json(text(free_bytes + 1))),
     }
 }
 
@@ -158,11 +167,11 @@ fn report(seed: &ReportSeed) -> FinishReport {
         log_seq: seed.seq,
         ..FinishReport::default()
     };
-    match seed.beyond {
-        Some(Beyond::Error) => report.error = Some(text(4_097)),
-        Some(Beyond::Stdout) => report.stdout = Some(text(65_537)),
-        Some(Beyond::Stderr) => report.stderr = Some(text(65_537)),
-        Some(Beyond::Line) => report.log.push(("note".into(), text(4_097))),
+    match seed.oversized {
+        Some(Oversized::Error) => report.error = Some(text(4_097)),
+        Some(Oversized::Stdout) => report.stdout = Some(text(65_537)),
+        Some(Oversized::Stderr) => report.stderr = Some(text(65_537)),
+        Some(Oversized::Line) => report.log.push(("note".into(), text(4_097))),
         _ => {}
     }
     report

@@ -20,13 +20,13 @@ const KEY_WINDOW: u64 = 1024;
 
 /// The commitments that the core's responses have made so far.
 #[derive(Default)]
-pub struct Promises {
+pub struct Guarantees {
     last_job: JobId,
     last_lease: LeaseId,
     /// Jobs whose cancel was acknowledged as `canceled`.
     canceled: BTreeSet<JobId>,
     drained: Option<bool>,
-    answers: BTreeMap<(String, String), Kept>,
+    answers: BTreeMap<(String, String), KeyHistory>,
     grants: BTreeMap<LeaseId, Grant>,
     /// The start times of the delayed jobs.
     start_times: BTreeMap<JobId, NotBefore>,
@@ -34,7 +34,7 @@ pub struct Promises {
 }
 
 #[derive(Default)]
-struct Kept {
+struct KeyHistory {
     used: ClusterMs,
     highest: u64,
     answers: BTreeMap<u64, (u128, CommandResponse)>,
@@ -76,9 +76,9 @@ fn unwrapped(entry: &QueueEntry, applied: &ApplyResult) -> (QueueEntry, Vec<Comm
     (entry, answers.collect())
 }
 
-impl Promises {
+impl Guarantees {
     /// Checks one applied entry and the resulting rows.
-    pub fn see(&mut self, entry: &QueueEntry, applied: &ApplyResult, next: NextDeadline, store: &Store) -> Verdict {
+    pub fn check(&mut self, entry: &QueueEntry, applied: &ApplyResult, next: NextDeadline, store: &Store) -> Verdict {
         let (entry, answers) = &unwrapped(entry, applied);
         self.new_leader(entry);
         for (request, answer) in entry.requests.iter().zip(answers) {
@@ -94,7 +94,7 @@ impl Promises {
         self.p4_canceled_never_starts(entry, store)?;
         self.p10_leases_last(entry, &live)?;
         self.p10_delays_last(entry, &live)?;
-        p12_nothing_is_forgotten(entry, next, &live)?;
+        p12_every_deadline_is_scheduled(entry, next, &live)?;
         let delayed = live.values().filter(|job| job.status() == Status::Delayed);
         self.start_times = delayed.filter_map(|job| Some((job.id, job.wait.not_before?))).collect();
         if let Some(Row::Pool(pool)) = store.rows.get(&RowKey::Pool) {
@@ -218,16 +218,16 @@ impl Promises {
             return Ok(Novelty::Repeat);
         }
         let now = entry.clocks.cluster;
-        let kept = self.answers.entry((request.principal.to_string(), name.to_string())).or_default();
-        let fresh = now.0 < kept.used.0 + KEY_UNUSED_MS;
-        if !fresh && !std::mem::take(&mut kept.answers).is_empty() {
-            kept.unsure_to = Some(kept.highest);
+        let history = self.answers.entry((request.principal.to_string(), name.to_string())).or_default();
+        let fresh = now.0 < history.used.0 + KEY_UNUSED_MS;
+        if !fresh && !std::mem::take(&mut history.answers).is_empty() {
+            history.unsure_to = Some(history.highest);
         }
-        if kept.unsure_to.is_some_and(|to| *number <= to) {
+        if history.unsure_to.is_some_and(|to| *number <= to) {
             return Ok(Novelty::Unknown);
         }
-        let refused = kept.answers.get(number).is_some_and(|(first, _)| first != digest);
-        if refused || *number + KEY_WINDOW <= kept.highest {
+        let refused = history.answers.get(number).is_some_and(|(first, _)| first != digest);
+        if refused || *number + KEY_WINDOW <= history.highest {
             return Ok(Novelty::Repeat);
         }
         // An empty claim and an edit of a changed job are not final responses, because both commands are proposed again
@@ -237,16 +237,16 @@ impl Promises {
             CommandResponse::Refused(refusal) => matches!(refusal, Refusal::Changed { .. } | Refusal::EnvironmentGone),
             _ => false,
         };
-        if is_nothing && !kept.answers.contains_key(number) {
+        if is_nothing && !history.answers.contains_key(number) {
             return Ok(Novelty::New);
         }
-        kept.used = now;
-        match kept.answers.get(number) {
+        history.used = now;
+        match history.answers.get(number) {
             Some((_, first)) if first == answer => Ok(Novelty::Repeat),
             Some((_, first)) => Err(format!("P7: {name}/{number} was answered {first:?} and then {answer:?}")),
             None => {
-                kept.highest = kept.highest.max(*number);
-                kept.answers.insert(*number, (*digest, answer.clone()));
+                history.highest = history.highest.max(*number);
+                history.answers.insert(*number, (*digest, answer.clone()));
                 Ok(Novelty::New)
             }
         }
@@ -320,7 +320,7 @@ impl Promises {
 
 /// Every live job is claimable, has a lease that can end, or has a visible obstacle. The state requests a tick for the
 /// earliest deadline.
-fn p12_nothing_is_forgotten(entry: &QueueEntry, next: NextDeadline, live: &BTreeMap<JobId, &Job>) -> Verdict {
+fn p12_every_deadline_is_scheduled(entry: &QueueEntry, next: NextDeadline, live: &BTreeMap<JobId, &Job>) -> Verdict {
     let mut first: (Option<ClusterMs>, Option<WallMs>) = (None, None);
     for job in live.values() {
         if job.status().is_final() {

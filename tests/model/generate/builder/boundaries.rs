@@ -14,7 +14,7 @@ use raftq_types::{
 
 /// The largest integer that JSON represents exactly, and the limit of most fields.
 const EXACT: u64 = (1 << 53) - 1;
-const ODD: [u64; 6] = [0, 1, u32::MAX as u64, EXACT, EXACT + 1, u64::MAX];
+const BOUNDARIES: [u64; 6] = [0, 1, u32::MAX as u64, EXACT, EXACT + 1, u64::MAX];
 
 /// A numeric field of a request.
 enum Number<'a> {
@@ -26,7 +26,7 @@ enum Number<'a> {
 /// Changes one number of the command, if it has any.
 pub fn put(command: &mut Command, which: usize, odd: usize) {
     let mut numbers = of_command(command);
-    let (count, odd) = (numbers.len(), ODD[odd % ODD.len()]);
+    let (count, odd) = (numbers.len(), BOUNDARIES[odd % BOUNDARIES.len()]);
     match numbers.get_mut(which % count.max(1)) {
         Some(Number::U32(number)) => **number = u32::try_from(odd).unwrap_or(u32::MAX),
         Some(Number::U64(number)) => **number = odd,

@@ -1,7 +1,7 @@
 //! The main property test. After any log, the core and the model have returned the same responses and hold the same
 //! jobs, every guarantee holds, and every job can still finish.
 //!
-//! `PROPTEST_CASES=100000 cargo test --test model agree` runs more cases. proptest shrinks and prints a failing case,
+//! `PROPTEST_CASES=100000 cargo test --test model short_logs` runs more cases. proptest shrinks and prints a failing case,
 //! and saves its seed in `proptest-regressions/`.
 
 use proptest::{
@@ -33,6 +33,6 @@ proptest! {
             pair.step(seed).map_err(|what| TestCaseError::fail(format!("entry {number}: {what}")))?;
         }
         pair.check_memory().and_then(|()| pair.restart()).map_err(TestCaseError::fail)?;
-        pair.run_dry().map_err(TestCaseError::fail)?;
+        pair.finish_all_jobs().map_err(TestCaseError::fail)?;
     }
 }

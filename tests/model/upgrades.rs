@@ -11,17 +11,17 @@ use raftq_types::{
 };
 
 use crate::{
-    agreement::{Happened, claim_everything},
-    generate::{EntrySeed, Hand},
+    agreement::{LogStep, claim_everything},
+    generate::{EntrySeed, RequestBuilder},
+    guarantees::Guarantees,
     log::success,
-    promises::Promises,
+    long_logs::log,
     random::for_each_seed,
     replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
-    simulation::log,
 };
 
 const ENTRIES: usize = 250;
-/// An entry with more requests than this is a storm, in which each request depends on the previous response.
+/// An entry with more requests than this is a sequence, in which each request depends on the previous response.
 const REQUESTS_PER_ENTRY_MAX: usize = 4;
 /// Far above the number of ops of a job times the length of a dependency chain.
 const ROUNDS_MAX: usize = 200;
@@ -30,9 +30,9 @@ const DAY_MS: u64 = 86_400_000;
 /// A replica and the generator of its log.
 pub struct RandomRun {
     pub replica: Replica,
-    hand: Hand,
+    builder: RequestBuilder,
 
-    promises: Promises,
+    guarantees: Guarantees,
 }
 
 #[test]
@@ -45,11 +45,11 @@ fn apply_random_logs_across_upgrade_preserves_guarantees() {
 
 impl RandomRun {
     pub fn at(level: FeatureLevel) -> Self {
-        Self { replica: Replica::at(level), hand: Hand::new(), promises: Promises::default() }
+        Self { replica: Replica::at(level), builder: RequestBuilder::new(), guarantees: Guarantees::default() }
     }
 
     /// Applies the log of a seed and returns its entries. With an odd seed, the level rises in the middle of the log.
-    pub fn complete(seed: u64, entries: usize) -> (Self, Vec<Happened>) {
+    pub fn complete(seed: u64, entries: usize) -> (Self, Vec<LogStep>) {
         let first_level = if seed.is_multiple_of(2) { FeatureLevel::NEWEST } else { PREVIOUS_SCHEDULER_LEVEL };
         let (mut run, mut applied) = (Self::at(first_level), Vec::new());
         for (number, entry) in log(seed, entries).iter().enumerate() {
@@ -65,29 +65,29 @@ impl RandomRun {
     }
 
     /// Applies the entries that one seed produces in the current state.
-    pub fn step(&mut self, seed: &EntrySeed) -> Vec<Happened> {
-        let mut restoration = seed.restore.map(|paused| self.hand.restoration(&self.replica, paused));
-        if let Some(point) = &restoration {
+    pub fn step(&mut self, seed: &EntrySeed) -> Vec<LogStep> {
+        let mut restore_point = seed.restore.map(|paused| self.builder.restore_point(&self.replica, paused));
+        if let Some(point) = &restore_point {
             self.replica.restore(point);
-            self.promises.restored();
+            self.guarantees.restored();
         }
-        let (clocks, leader_term) = self.hand.begin(seed);
+        let (clocks, leader_term) = self.builder.begin(seed);
         let per_entry = if seed.requests.len() > REQUESTS_PER_ENTRY_MAX { 1 } else { REQUESTS_PER_ENTRY_MAX };
         let (level, mut applied) = (self.replica.state.level(), Vec::new());
         for steps in seed.requests.chunks(per_entry) {
             let requests: Vec<CommandRequest> =
-                steps.iter().map(|(key, step)| self.hand.request(&self.replica, *key, step)).collect();
+                steps.iter().map(|(key, step)| self.builder.request(&self.replica, *key, step)).collect();
             let entry = QueueEntry { clocks, leader_term, requests };
             self.apply(&entry);
-            applied.push(Happened { level, restoration: restoration.take(), entry });
+            applied.push(LogStep { level, restore_point: restore_point.take(), entry });
         }
         applied
     }
 
     fn apply(&mut self, entry: &QueueEntry) {
         let applied = self.replica.apply(entry);
-        applied.answers.iter().for_each(|response| self.hand.answered(response));
-        let verdict = self.promises.see(entry, &applied, self.replica.state.next_deadline(), &self.replica.store);
+        applied.answers.iter().for_each(|response| self.builder.answered(response));
+        let verdict = self.guarantees.check(entry, &applied, self.replica.state.next_deadline(), &self.replica.store);
         verdict.unwrap_or_else(|problem| panic!("{problem}"));
     }
 

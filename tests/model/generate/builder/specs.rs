@@ -13,7 +13,7 @@ use raftq_types::{
     schedule::{Missed, NextSlot, Overlap, Timing},
 };
 
-use super::{Hand, KINDS, QUEUES, calls::text, free, limit_group, picked::id};
+use super::{KINDS, QUEUES, RequestBuilder, calls::text, free, job_ids::id, limit_group};
 use crate::generate::{
     StateView,
     schedules::ScheduleSeed,
@@ -21,7 +21,7 @@ use crate::generate::{
     specs::{DependsSeed, FailureCommand, Fault, OnSeed, OpSeed, SpecSeed},
 };
 
-impl Hand {
+impl RequestBuilder {
     pub(super) fn schedule(&self, state: &dyn StateView, name: Arc<str>, seed: &ScheduleSeed) -> ScheduleChange {
         match seed {
             ScheduleSeed::Remove => ScheduleChange::Remove { name },
@@ -70,10 +70,10 @@ impl Hand {
             needs: seed.needs.as_ref().map(needs),
             policy: policy(seed),
             when: self.when(seed),
-            meta: seed.says.then(|| Json("{\"team\": 3}".into())),
-            comment: seed.says.then(|| "nightly".into()),
-            reasons: seed.says.then(|| self.reason()).into_iter().collect(),
-            keep_output: seed.says,
+            meta: seed.has_text.then(|| Json("{\"team\": 3}".into())),
+            comment: seed.has_text.then(|| "nightly".into()),
+            reasons: seed.has_text.then(|| self.reason()).into_iter().collect(),
+            keep_output: seed.has_text,
             batch_name: seed.batch_name.map(batch_name),
             environment: seed.environment.map(|number| number as u128),
             ops: seed.ops.iter().map(|op| op_spec(state, op)).collect(),

@@ -19,7 +19,7 @@ const ROUNDS_OF_DELAYS: usize = 20;
 
 impl Pair {
     /// Removes every pause and limit, and works until no live job is left.
-    pub fn run_dry(&mut self) -> Result<(), String> {
+    pub fn finish_all_jobs(&mut self) -> Result<(), String> {
         for round in 0..ROUNDS_MAX {
             if self.model.live().next().is_none() {
                 return Ok(());
