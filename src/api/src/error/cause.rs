@@ -1,12 +1,12 @@
 //! The details that describe the typed cause of a rejection.
 
 use raftq_types::refusal::{BatchLabel, Bound, ClaimCause, FieldCause, Refusal, StateCause};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value, json};
 
 /// The cause of an `invalid`, `conflict`, `too_large` or `busy` error, and its values.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CauseDetails {
     /// Why the request was rejected, such as `out_of_range`. Later versions can add causes.
     #[serde(skip_serializing_if = "Option::is_none")]

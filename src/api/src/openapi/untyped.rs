@@ -15,14 +15,10 @@ use crate::{
 
 /// Details that depend on the error code.
 #[derive(JsonSchema)]
-#[schemars(transform = schema::optional_fields)]
+#[schemars(transform = schema::optional_fields, transform = schema::add_fields::<crate::CauseDetails>)]
 pub struct ErrorDetails {
     /// `invalid`: the invalid field, parameter or header.
     field: String,
-    /// `not_found` and `conflict`: the job.
-    id: i64,
-    /// `not_found`: the schedule, worker, queue or resource group.
-    name: String,
     /// The job's status.
     status: StatusName,
     /// `stale_lease` and `claimed`: the worker that holds the job.
