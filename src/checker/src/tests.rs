@@ -66,7 +66,7 @@ fn history_that_violates_guarantee_is_detected() {
         (
             "P7",
             also(SUBMITTED, |observations| {
-                observations.repeats.push([CommandResponse::Done, CommandResponse::Jobs(Vec::new())])
+                observations.repeats.push([CommandResponse::Done, CommandResponse::Jobs(Vec::new())]);
             }),
         ),
         ("P7", one_job(&[(Read, Is(Some(Status::Queued)))])),

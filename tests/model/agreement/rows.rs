@@ -131,7 +131,7 @@ fn default(key: &RowKey) -> Option<Row> {
 /// Ignores the error message of a rejected child job, which can differ.
 fn same_result(mine: &OpResult, theirs: &OpResult) -> Result<(), String> {
     let codes = |of: &OpResult| {
-        let codes = of.jobs.iter().map(|job| job.as_ref().copied().map_err(|(code, _)| code.clone()));
+        let codes = of.jobs.iter().map(|job| (job.id(), job.code().map(str::to_owned)));
         codes.collect::<Vec<_>>()
     };
     same("the result", &mine.result, &theirs.result)?;

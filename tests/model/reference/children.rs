@@ -74,7 +74,11 @@ impl Model {
             Ok(Arc::new(spec))
         });
         let deferred = signed.collect::<Result<Vec<_>, Refusal>>()?;
-        let answers = vec![Err(("kept".into(), closed.to_string().into())); deferred.len()];
+        let result = match closed {
+            Refusal::QueueFull { .. } => ChildResult::AwaitsCapacity,
+            _ => ChildResult::AwaitsUndrain,
+        };
+        let answers = vec![result; deferred.len()];
         self.deferred_jobs.insert((parent, op as u32), deferred);
         Ok(answers)
     }
@@ -117,14 +121,16 @@ impl Model {
         let mut results: BTreeMap<usize, ChildResult> = now.iter().copied().zip(answers).collect();
         self.deferred_jobs = others;
         let next_rejected = |results: &BTreeMap<usize, ChildResult>| {
-            let waits = |at: &usize| on[*at].iter().flatten().any(|on| results.get(on).is_some_and(Result::is_err));
+            let waits = |at: &usize| {
+                on[*at].iter().flatten().any(|on| results.get(on).is_some_and(|child| child.id().is_none()))
+            };
             (0..jobs.len()).find(|at| !results.contains_key(at) && waits(at))
         };
         while let Some(at) = next_rejected(&results) {
             results.insert(at, child(Err(invalid("depends"))));
         }
         let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !results.contains_key(at)).collect();
-        let ids = results.iter().filter_map(|(at, child)| Some((*at, *child.as_ref().ok()?))).collect();
+        let ids = results.iter().filter_map(|(at, child)| Some((*at, child.id()?))).collect();
         let deferred: Vec<_> =
             left.iter().map(|at| rewrite_references(&jobs[*at], *at, &on[*at], &left, &ids)).collect();
         if !deferred.is_empty() {
@@ -132,7 +138,7 @@ impl Model {
         }
         if let Some(job) = self.jobs.get_mut(&parent) {
             let result = Arc::make_mut(&mut job.ops[op as usize].result);
-            let open = result.jobs.iter_mut().filter(|job| job.as_ref().is_err_and(|(code, _)| &**code == "kept"));
+            let open = result.jobs.iter_mut().filter(|job| job.is_deferred());
             open.enumerate()
                 .filter_map(|(at, job)| Some((job, results.get(&at)?)))
                 .for_each(|(job, new)| *job = new.clone());
@@ -212,7 +218,7 @@ fn rewrite_references(
     Arc::new(spec)
 }
 
-/// Converts a response to its form in the parent's result, without the message, which can differ.
+/// Converts a response to its form in the parent's result.
 fn child(verdict: Result<Submitted, Refusal>) -> ChildResult {
-    verdict.map(|submitted| submitted.id).map_err(|refusal| (refusal.code().into(), "".into()))
+    verdict.map_or_else(|refusal| ChildResult::Rejected(refusal.into()), |job| ChildResult::Submitted(job.id))
 }

@@ -179,7 +179,7 @@ impl Submission {
         let mut keep = |environment: &Environment| {
             let (digest, json) = encode_environment(environment)?;
             environments.entry(digest).or_insert(json);
-            Ok(digest)
+            Ok::<_, Refusal>(digest)
         };
         let mut digest_of = |environment: Option<Environment>| environment.as_ref().map(&mut keep).transpose();
         let common = digest_of(environment);

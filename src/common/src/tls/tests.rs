@@ -363,7 +363,7 @@ fn peer_certificate_requires_client_auth_usage() {
 fn one_day_certificate_warns_only_in_last_third() {
     let hour = 3_600;
     let ends_soon = |life: u64, left: u64| {
-        ActiveCertificate { of: "api", ends: 1_000 * hour, life }.expires_soon((1_000 - left) * hour)
+        ActiveCertificate { purpose: "api", ends: 1_000 * hour, lifetime_s: life }.expires_soon((1_000 - left) * hour)
     };
     assert_eq!([(24, 9), (24, 7)].map(|(life, left)| ends_soon(life * hour, left)), [false, true]);
     assert_eq!([31, 29].map(|days| ends_soon(365 * 24 * hour, days * 24)), [false, true]);

@@ -43,7 +43,7 @@ use std::{
 };
 
 use futures::FutureExt;
-use raftq_common::{checker, os::rlimit};
+use raftq_common::os::rlimit;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{runtime::Handle, task::JoinSet};
 
@@ -136,7 +136,7 @@ async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String
         world.record_final_state().await?;
         world.check_outputs().await?;
         let observations = world.shared.history.observations();
-        checker::check_guarantees(&observations).map(|()| observations.waits.len())
+        raftq_checker::check_guarantees(&observations).map(|()| observations.waits.len())
     };
     // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
     let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());
