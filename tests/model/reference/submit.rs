@@ -278,7 +278,7 @@ pub(super) fn is_aborted(plans: &[Result<Plan, Refusal>], atomic: bool) -> bool 
 /// Rejects the first field that exceeds a limit (docs/reference/limits.md), or a spec whose total size is too
 /// large.
 pub(super) fn check(spec: &Spec) -> Result<(), Refusal> {
-    bad_field(spec).map(|field| invalid(field)).or(check_size(spec, 0)).map_or(Ok(()), Err)
+    bad_field(spec).map(invalid).or(check_size(spec, 0)).map_or(Ok(()), Err)
 }
 
 fn bad_field(spec: &Spec) -> Option<&'static str> {

@@ -114,7 +114,7 @@ impl Serialize for ChildrenDoc<'_> {
             match child.id() {
                 Some(id) => list.serialize_element::<(bool, JobId)>(&(true, id))?,
                 None => {
-                    list.serialize_element(&(false, json!({ "code": child.code(), "message": child.to_string() })))?
+                    list.serialize_element(&(false, json!({ "code": child.code(), "message": child.to_string() })))?;
                 }
             }
         }

@@ -69,7 +69,7 @@ impl RawTls {
                 PortTlsMode::Off => PortFiles::default(),
                 PortTlsMode::Optional | PortTlsMode::Require => port_files(name, dir.as_deref(), files)?,
             };
-            Ok(PortSettings { files, mode })
+            Ok::<_, ConfigError>(PortSettings { files, mode })
         };
         let (api, peer) = (port("api", self.api, self.api_mode)?, port("peer", self.peer, self.peer_mode)?);
         // Without an explicit CA, anyone with a certificate from a public CA could act as a node.

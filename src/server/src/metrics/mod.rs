@@ -131,8 +131,8 @@ fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
 fn write_certificates(ports: &TlsPorts, text: &mut PrometheusWriter) {
     let ends = "expiry time of an active certificate, in seconds since 1970";
     text.family("raftq_certificate_expires_seconds", "gauge", ends);
-    for ActiveCertificate { of, ends, .. } in ports.certificates() {
-        text.sample("raftq_certificate_expires_seconds", &format!("use=\"{of}\""), ends as f64);
+    for ActiveCertificate { purpose, ends, .. } in ports.certificates() {
+        text.sample("raftq_certificate_expires_seconds", &format!("use=\"{purpose}\""), ends as f64);
     }
     let failed = f64::from(u8::from(ports.has_reload_failed()));
     text.single("raftq_certificate_reload_failed", "gauge", "1 while new certificates can't be used", failed);

@@ -182,7 +182,7 @@ impl OutputReader {
             let placeholder = (0, Bytes::from_static(OUTPUT_OMITTED.as_bytes()));
             self.texts.parts = self.holder.is_none().then_some(placeholder).into_iter().collect();
         }
-        let stored = place.kept.unwrap_or_default();
+        let stored = place.best_chunk.unwrap_or_default();
         let texts = self.texts.parts.iter().map(|(begins, text)| ((*begins).max(from), begins + text.len() as u64));
         let ranges: Vec<_> = texts
             .chain([(stored.begins, stored.whole_to)])
@@ -222,7 +222,7 @@ impl OutputReader {
                 Some(holder) => {
                     let stored = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
                     let is_news = stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from);
-                    (is_news, OutputLocation { node: Some(holder), kept: stored, unasked: self.unasked.clone() })
+                    (is_news, OutputLocation { node: Some(holder), best_chunk: stored, unasked: self.unasked.clone() })
                 }
                 // Short output is not in a file yet.
                 None => {
