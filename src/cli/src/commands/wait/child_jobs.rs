@@ -1,6 +1,6 @@
 //! Describes what became of the jobs that a job's commands wrote to their `RAFTQ_JOBS_FILE`.
 
-use raftq_api::KEPT;
+use raftq_types::job::DEFERRED_CODE;
 use serde_json::Value;
 
 use crate::requests::job_json::JobJson;
@@ -12,7 +12,8 @@ pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     let results: Vec<&Value> = op_results.iter().filter_map(|result| result["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = results.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
     let refused: Vec<&Value> = results.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
-    let (deferred, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|error| error["code"] == KEPT);
+    let (deferred, refused): (Vec<&Value>, Vec<&Value>) =
+        refused.into_iter().partition(|error| error["code"] == DEFERRED_CODE);
     let mut parts = Vec::new();
     if !submitted.is_empty() {
         parts.push(format!("submitted {}", format_job_list(&submitted)));
