@@ -2,6 +2,7 @@
 //!
 //! All functions are pure, so that views can be compared with golden files.
 
+use raftq_api::JobStatus;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The rendering parameters of a view.
@@ -28,12 +29,12 @@ pub enum Style {
 impl Style {
     /// Returns the color of a job's API status, or of its term from [`super::vocabulary`].
     pub fn for_status(status: &str) -> Self {
-        match status {
-            "success" | "succeeded" => Self::Good,
-            "error" | "buried" | "failed" => Self::Bad,
-            "running" | "reserved" | "canceling" => Self::Busy,
-            "delayed" | "blocked" | "on hold" => Self::Held,
-            "canceled" => Self::Dim,
+        match (JobStatus::from(status), status) {
+            (JobStatus::Success, _) | (_, "succeeded") => Self::Good,
+            (JobStatus::Error | JobStatus::Buried, _) | (_, "failed") => Self::Bad,
+            (JobStatus::Running | JobStatus::Reserved | JobStatus::Canceling, _) => Self::Busy,
+            (JobStatus::Delayed | JobStatus::Blocked, _) | (_, "on hold") => Self::Held,
+            (JobStatus::Canceled, _) => Self::Dim,
             _ => Self::Plain,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{AttemptRecord, OpRecord, spec::exec_args::output_files};
+use raftq_api::{AttemptRecord, JobStatus, OpRecord, spec::exec_args::output_files};
 use serde_json::Value;
 
 use super::{DetailMode, describe_op, describe_result, is_default};
@@ -51,7 +51,7 @@ fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let parts = [
         attempt.started_at.or(attempt.ended_at).map(units::format_time),
         attempt.host.as_ref().or(attempt.worker.as_ref()).map(|place| format!("on {place}")),
-        Some(attempt.fail_reason.as_deref().unwrap_or("success").to_owned()),
+        Some(attempt.fail_reason.clone().unwrap_or_else(|| JobStatus::Success.to_string())),
         attempt.exit_code.map(|code| format!("exit code {code}")).or(signal),
         attempt.wall_ms.map(|ms| format!("after {}", format_milliseconds(ms))),
         attempt.peak_ram_mb.map(|megabytes| format!("{megabytes} MB")),

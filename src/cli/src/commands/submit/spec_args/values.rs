@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftq_api::{Backoff, Body, Depends, explain_json};
+use raftq_api::{Backoff, Body, Depends, JobStatus, explain_json};
 use serde_json::{Number, json, value::RawValue};
 
 use crate::{
@@ -81,7 +81,7 @@ pub fn parse_depends(text: &str) -> Result<Depends, String> {
     let (target, statuses) = match text.strip_prefix("group:") {
         // A group's name can contain colons, so the last part is a list of statuses only if it starts with a status.
         Some(rest) => {
-            let is_status = |word: &str| matches!(word, "success" | "succeeded" | "error" | "failed" | "canceled");
+            let is_status = |word: &str| parse_outcome(word).is_final();
             let parts = rest.rsplit_once(':').filter(|(_, last)| last.split(',').next().is_some_and(is_status));
             let (name, statuses) = parts.unwrap_or((rest, ""));
             (json!(format!("group:{name}")), statuses)
@@ -92,16 +92,16 @@ pub fn parse_depends(text: &str) -> Result<Depends, String> {
             (json!(id.parse::<u64>().map_err(invalid)?), statuses)
         }
     };
-    let statuses: Vec<&str> = statuses.split(',').filter(|status| !status.is_empty()).map(api_status).collect();
+    let statuses: Vec<JobStatus> = statuses.split(',').filter(|status| !status.is_empty()).map(parse_outcome).collect();
     serde_json::from_value(json!([target, statuses])).map_err(|error| error.to_string())
 }
 
 /// Accepts the terms that a terminal shows, as well as the API's statuses.
-fn api_status(word: &str) -> &str {
+fn parse_outcome(word: &str) -> JobStatus {
     match word {
-        "succeeded" => "success",
-        "failed" => "error",
-        word => word,
+        "succeeded" => JobStatus::Success,
+        "failed" => JobStatus::Error,
+        word => word.into(),
     }
 }
 
