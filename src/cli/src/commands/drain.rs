@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Subcommand;
-use raftq_api::{DrainRequest, DrainView};
-use raftq_client::Method;
-use serde::Deserialize;
+use raftq_api::{
+    DrainRequest, DrainView, JobStatus, StatsResponse,
+    endpoints::{SetDrain, ShowDrain, ShowStats},
+};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ enum DrainCommand {
 
 pub async fn run(context: &CliContext, args: DrainArgs) -> CliResult {
     let (view, waits) = match args.command {
-        DrainCommand::Status => (context.read("/v1/drain", &[]).await?, false),
+        DrainCommand::Status => (context.request(ShowDrain).send().await?, false),
         DrainCommand::On { reason, wait } => (set_drain(context, true, reason).await?, wait),
         DrainCommand::Off => (set_drain(context, false, None).await?, false),
     };
@@ -58,7 +59,7 @@ pub async fn run(context: &CliContext, args: DrainArgs) -> CliResult {
 
 async fn set_drain(context: &CliContext, drained: bool, reason: Option<String>) -> Result<DrainView, CliError> {
     let request = DrainRequest { drained, reason: reason.map(Into::into) };
-    context.write(Method::PUT, "/v1/drain", &request).await
+    context.request(SetDrain).body(&request).send().await
 }
 
 fn print(context: &CliContext, view: &DrainView) -> Result<(), CliError> {
@@ -72,27 +73,18 @@ fn print(context: &CliContext, view: &DrainView) -> Result<(), CliError> {
     Ok(context.output.record(&record)?)
 }
 
-/// The response to `GET /v1/stats`.
-#[derive(Deserialize)]
-struct Stats {
-    /// The number of live jobs by status.
-    live: BTreeMap<String, u64>,
-    /// The estimated time until all jobs finish, based on the rate of the last minute.
-    etc_ms: Option<u64>,
-}
-
 /// Polls the job counts instead of each job, as `raftq wait` does. Each poll is one read for any number of jobs.
 async fn wait_until_drained(context: &CliContext) -> CliResult {
     let (mut reported, mut report_at, mut blockers) = (None, Instant::now(), BlockerReporter::default());
     loop {
-        let stats: Stats = context.read("/v1/stats", &[]).await?;
-        let left = stats.remaining();
+        let stats = context.request(ShowStats).send().await?;
+        let left = count_remaining(&stats);
         if left == 0 {
             return Ok(ExitKind::Ok);
         }
         if Instant::now() >= report_at {
             if reported != Some(left) {
-                context.output.note(&stats.describe());
+                context.output.note(&describe_remaining(&stats));
             }
             blockers.report(context).await?;
             (reported, report_at) = (Some(left), Instant::now() + REPORT_INTERVAL);
@@ -105,24 +97,23 @@ async fn wait_until_drained(context: &CliContext) -> CliResult {
     }
 }
 
-impl Stats {
-    /// Counts the waiting and running jobs, excluding buried jobs.
-    fn remaining(&self) -> u64 {
-        self.live.iter().filter(|(status, _)| *status != "buried").map(|(_, count)| count).sum()
-    }
+/// Counts the waiting and running jobs, excluding buried jobs.
+fn count_remaining(stats: &StatsResponse) -> u64 {
+    stats.live.iter().filter(|(status, _)| *status != JobStatus::Buried.name()).map(|(_, count)| count).sum()
+}
 
-    /// Describes the remaining jobs. Includes buried jobs, because blocked jobs may depend on them.
-    fn describe(&self) -> String {
-        let mut by_state = BTreeMap::<&str, u64>::new();
-        for (status, count) in self.live.iter().filter(|(_, count)| **count > 0) {
-            let state = if status == "buried" { "failed or on hold" } else { state_name(status, None) };
-            *by_state.entry(state).or_default() += count;
-        }
-        let counts: Vec<String> = by_state.iter().rev().map(|(state, count)| format!("{count} {state}")).collect();
-        let etc =
-            self.etc_ms.map(|ms| format!("; about {} at this rate", units::format_duration(Duration::from_millis(ms))));
-        format!("{}{}", counts.join(", "), etc.unwrap_or_default())
+/// Describes the remaining jobs. Includes buried jobs, because blocked jobs may depend on them.
+fn describe_remaining(stats: &StatsResponse) -> String {
+    let mut by_state = BTreeMap::<String, u64>::new();
+    for (status, count) in stats.live.iter().filter(|(_, count)| **count > 0) {
+        let status = JobStatus::from(status.as_str());
+        let state = if status == JobStatus::Buried { "failed or on hold" } else { state_name(&status, None) };
+        *by_state.entry(state.to_owned()).or_default() += count;
     }
+    let counts: Vec<String> = by_state.iter().rev().map(|(state, count)| format!("{count} {state}")).collect();
+    let estimate =
+        stats.etc_ms.map(|ms| format!("; about {} at this rate", units::format_duration(Duration::from_millis(ms))));
+    format!("{}{}", counts.join(", "), estimate.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -133,8 +124,8 @@ mod tests {
     fn remaining_jobs_are_reported_with_an_estimate() {
         let live = [("buried", 2), ("queued", 40), ("reserved", 0), ("running", 3)];
         let live: BTreeMap<String, u64> = live.map(|(status, count)| (status.to_owned(), count)).into();
-        let stats = Stats { live, etc_ms: Some(250_000) };
-        assert_eq!(stats.remaining(), 43);
-        assert_eq!(stats.describe(), "40 waiting, 3 running, 2 failed or on hold; about 4m10s at this rate");
+        let stats = StatsResponse { live, etc_ms: Some(250_000), ..StatsResponse::default() };
+        assert_eq!(count_remaining(&stats), 43);
+        assert_eq!(describe_remaining(&stats), "40 waiting, 3 running, 2 failed or on hold; about 4m10s at this rate");
     }
 }

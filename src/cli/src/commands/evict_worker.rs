@@ -3,8 +3,7 @@
 //! Otherwise, the jobs stay `running` until their leases expire, which can take a day. If the worker is still alive,
 //! its commands would run concurrently with the retries, so the cluster requires `--force` for a recently active worker.
 
-use raftq_api::{ErrorBody, EvictRequest, EvictResponse};
-use raftq_client::{Method, path_segment};
+use raftq_api::{ErrorBody, EvictRequest, endpoints::EvictWorker};
 use serde_json::{Value, json};
 
 use crate::{
@@ -16,9 +15,7 @@ use crate::{
 
 pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> CliResult {
     let (lost, removed) = if legacy::cluster_rules(context).await?.worker_controls {
-        let path = format!("/v1/workers/{}/evict", path_segment(worker));
-        let response: Result<EvictResponse, CliError> =
-            context.write(Method::POST, &path, &EvictRequest { force }).await;
+        let response = context.request(EvictWorker(worker.to_owned())).body(&EvictRequest { force }).send().await;
         let response = response.map_err(|failure| with_force_hint(worker, failure))?;
         (response.lost, response.removed)
     } else {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use futures::future::join_all;
+use raftq_api::Field;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::{
@@ -182,7 +183,7 @@ impl ReadAhead {
 }
 
 async fn read_ops(context: &CliContext, id: u64) -> Result<Box<JobJson>, CliError> {
-    context.read_between_polls(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await
+    context.between_polls().read_job(id, &[Field::Id, Field::Ops]).await.map(Box::new)
 }
 
 async fn print(

@@ -5,18 +5,11 @@ mod request;
 use std::{borrow::Cow, path::PathBuf, time::Duration};
 
 use raftq_api::json::big_numbers;
-use raftq_client::{Call, Client, Method, Options, TIMEOUT_DEFAULT, path_with_query};
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
+use raftq_client::{Call, Client, Options, TIMEOUT_DEFAULT};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{
-    GlobalArgs,
-    error::CliError,
-    output::Console,
-    parse::units,
-    requests::{legacy, token_source},
-};
+use super::{GlobalArgs, error::CliError, output::Console, parse::units, requests::token_source};
 
 /// How often a waiting command polls the number of remaining jobs.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -107,15 +100,6 @@ impl CliContext {
         Self { is_between_polls: true, ..self.clone() }
     }
 
-    /// Sends a read between two polls. The last poll returns at the deadline, so this read gets extra time.
-    pub async fn read_between_polls<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &[(&str, String)],
-    ) -> Result<T, CliError> {
-        self.read_until(path, query, self.deadline_between_polls()).await
-    }
-
     /// Returns the deadline for a read between polls, which tolerates the same outages as the polls.
     pub fn deadline_between_polls(&self) -> Instant {
         self.wait_deadline().map_or_else(|| Instant::now() + UNREACHABLE_MAX, |end| end + LAST_RESPONSE_GRACE)
@@ -136,29 +120,6 @@ impl CliContext {
         self.local
     }
 
-    pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, CliError> {
-        self.read_until(path, query, self.deadline()).await
-    }
-
-    /// Sends a read, and repeats the read without the job fields that a released node rejects.
-    async fn read_until<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &[(&str, String)],
-        deadline: Instant,
-    ) -> Result<T, CliError> {
-        let call =
-            |query: &[(&str, String)]| self.apply_consistency(Call::read(path_with_query(path, query), deadline));
-        let failure = match self.send_json(call(query)).await {
-            Err(failure) if legacy::rejects_field(&failure, "fields") => failure,
-            outcome => return outcome,
-        };
-        match legacy::without_typed_fields(query) {
-            Some(query) => self.send_json(call(&query)).await,
-            None => Err(failure),
-        }
-    }
-
     /// Sends a request and decodes the response. Numbers in user-supplied JSON retain their full precision until
     /// [`Console`] prints them.
     pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, CliError> {
@@ -167,21 +128,6 @@ impl CliContext {
             answer.body = escaped.into();
         }
         Ok(answer.json()?)
-    }
-
-    pub async fn write<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<T, CliError> {
-        let body = serde_json::to_string(body).map_err(anyhow::Error::from)?;
-        let body = big_numbers::restore_numbers(body).into();
-        self.send_json(Call::write_bytes(method, path, body, self.deadline())).await
-    }
-
-    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, CliError> {
-        self.write(Method::POST, path, body).await
     }
 
     /// Applies `--local` to `call`.

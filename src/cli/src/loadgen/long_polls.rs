@@ -6,7 +6,10 @@
 use std::{io, time::Duration};
 
 use hyper::Method;
-use raftq_api::WAIT_MS_MAX;
+use raftq_api::{
+    JobId, WAIT_MS_MAX,
+    endpoints::{Claim, Endpoint, ShowMetrics, WaitJob, WaitQuery},
+};
 use raftq_client::raw::connection::{RawConnection, RawRequest};
 use raftq_common::os::rlimit;
 use tokio::{task::JoinSet, time::Instant};
@@ -91,11 +94,12 @@ impl LongPolls {
 
 impl LongPoll {
     fn claim(body: Vec<u8>) -> Self {
-        Self { method: Method::POST, path: "/v1/claim".to_owned(), body }
+        Self { method: Method::POST, path: Claim.path(), body }
     }
 
     fn wait_for(job: u64) -> Self {
-        let path = format!("/v1/jobs/{job}/wait?timeout_ms={WAIT_MS_MAX}&since={NEWEST_VERSION}");
+        let query = WaitQuery { since: Some(NEWEST_VERSION), timeout_ms: Some(WAIT_MS_MAX), ..WaitQuery::default() };
+        let path = WaitJob(JobId(job)).path_and_query(&query);
         Self { method: Method::GET, path, body: Vec::new() }
     }
 }
@@ -115,7 +119,7 @@ async fn repeat(mut connection: RawConnection, request: LongPoll) -> io::Result<
 /// The number of waiting requests, as the node counts them.
 async fn pending_count(target: &TargetCluster, node: &str) -> Result<u64, LoadError> {
     let mut connection = RawConnection::over(target.open(node).await?);
-    let (method, path) = (&Method::GET, "/metrics");
+    let (method, path) = (&Method::GET, ShowMetrics::ROUTE.path);
     let request = RawRequest { method, path, key: None, local: true, timeout_ms: WAIT_MS_MAX, body: b"" };
     let metrics = String::from_utf8_lossy(connection.exchange(request).await?.body).into_owned();
     let value = |name: &str| {

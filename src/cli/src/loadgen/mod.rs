@@ -38,7 +38,7 @@ pub use self::{
     long_polls::{LongPolls, check_open_files},
     loop_client::KeyMode,
     recorder::HistoryRecorder,
-    requests::{PAGE_SIZE, Page, RequestFactory, Row, submission, submitted_id},
+    requests::{PAGE_SIZE, RequestFactory, status_query, submission, submitted_id},
     run::{LoadConfig, LoadRun, RESPONSE_TIMEOUT, Workload},
     samples::{MeasurementWindow, Samples, percentile},
     stop::StopSignal,

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
-use raftq_api::ErrorBody;
+use raftq_api::{
+    ErrorBody, JobRecord,
+    endpoints::{Endpoint, ShowJob},
+};
 use raftq_checker::{self as checker, CallOutcome, History, JobId, Operation};
-use serde::Deserialize;
 
 use super::{
     connections::{ConnectionOptions, LoopConnections},
@@ -24,11 +26,6 @@ pub struct HistoryRecorder {
     history: History,
     /// The sampling interval in job IDs, which bounds memory use in runs that last hours.
     every: u64,
-}
-
-#[derive(Deserialize)]
-struct ReadResponse {
-    status: Box<str>,
 }
 
 impl HistoryRecorder {
@@ -74,7 +71,7 @@ impl HistoryRecorder {
             }
             let Some(job) = self.recent_job(round) else { continue };
             let started_at = self.now();
-            let response = client.try_read(&format!("/v1/jobs/{job}")).await;
+            let response = client.try_read(&ShowJob(job).path()).await;
             if let Some(outcome) = response.and_then(|response| status(response.as_deref())) {
                 self.record(job, started_at, Operation::Read, outcome);
             }
@@ -96,8 +93,8 @@ impl HistoryRecorder {
 fn status(response: Result<&[u8], &ErrorBody>) -> Option<CallOutcome> {
     match response {
         Ok(body) => {
-            let read: ReadResponse = serde_json::from_slice(body).ok()?;
-            CallOutcome::from_status(&read.status)
+            let job: JobRecord = serde_json::from_slice(body).ok()?;
+            CallOutcome::from_status(job.status.name())
         }
         Err(error) => (&*error.code == "not_found").then_some(CallOutcome::Is(None)),
     }

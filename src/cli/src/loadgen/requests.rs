@@ -1,10 +1,14 @@
 //! Builds the request paths and bodies for a run, and validates the responses.
 
-use raftq_api::SubmitResult;
+use raftq_api::{
+    Field, JobId, SubmitResult,
+    endpoints::{Endpoint, JobListQuery, JobListResponse, ListJobs, ShowJob, ShowStats},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::LoadError;
+use crate::parse::selector::join_ids;
 
 /// The queues and jobs that a run's requests refer to.
 pub struct RequestFactory {
@@ -21,18 +25,12 @@ pub const PAGE_SIZE: u64 = 100;
 /// A kind that no pool claims.
 const KIND: &str = "bench";
 
-/// The response to a multi-job read.
+/// The part of a listed job that a run checks. Decoding whole jobs would take CPU time from the measured nodes.
 #[derive(Deserialize)]
-pub struct Page {
-    pub jobs: Vec<Row>,
-}
-
-#[derive(Deserialize)]
-pub struct Row {
-    pub id: u64,
-    pub status: Option<String>,
+struct ListedJob {
+    id: u64,
     #[serde(default)]
-    pub missing: bool,
+    missing: bool,
 }
 
 impl RequestFactory {
@@ -58,21 +56,28 @@ impl RequestFactory {
     /// The path that reads `batch` jobs, from a position that depends on the round. Also returns the number of jobs.
     pub fn read_path(&self, round: usize, batch: u64) -> (String, u64) {
         let count = (batch as usize).min(self.ids.len());
-        let ids: Vec<String> = (0..count).map(|k| self.ids[(round + k) % self.ids.len()].to_string()).collect();
-        match &ids[..] {
-            [id] => (format!("/v1/jobs/{id}"), 1),
-            ids => (format!("/v1/jobs?fields=id,status&limit={count}&ids={}", ids.join(",")), count as u64),
+        let ids: Vec<u64> = (0..count).map(|k| self.ids[(round + k) % self.ids.len()]).collect();
+        if let [id] = ids[..] {
+            return (ShowJob(JobId(id)).path(), 1);
         }
+        (ListJobs.path_and_query(&status_query(&ids)), count as u64)
     }
+}
+
+/// Returns the query that reads the statuses of these jobs.
+pub fn status_query(ids: &[u64]) -> JobListQuery {
+    let fields = Some(Field::join(&[Field::Id, Field::Status]));
+    JobListQuery { ids: Some(join_ids(ids)), fields, limit: Some(ids.len()), ..JobListQuery::default() }
 }
 
 /// Returns the path for one page of the unfiltered job list.
 pub fn page_path() -> (String, u64) {
-    (format!("/v1/jobs?limit={PAGE_SIZE}"), PAGE_SIZE)
+    let query = JobListQuery { limit: Some(PAGE_SIZE as usize), ..JobListQuery::default() };
+    (ListJobs.path_and_query(&query), PAGE_SIZE)
 }
 
 pub fn stats_path() -> (String, u64) {
-    ("/v1/stats".to_owned(), 1)
+    (ShowStats.path(), 1)
 }
 
 /// The body that submits `count` jobs to `queue`, each with `payload` bytes.
@@ -97,8 +102,8 @@ pub fn submitted_id(result: SubmitResult) -> Result<u64, LoadError> {
 pub fn check_read(body: &[u8], jobs: u64) -> Result<(), LoadError> {
     let found = match jobs {
         1 => u64::from(contains(body, b"\"status\"") || contains(body, b"\"submitted\"")),
-        _ => serde_json::from_slice::<Page>(body)
-            .map_or(0, |page| page.jobs.iter().filter(|row| !row.missing && row.id > 0).count() as u64),
+        _ => serde_json::from_slice::<JobListResponse<ListedJob>>(body)
+            .map_or(0, |page| page.jobs.iter().filter(|job| !job.missing && job.id > 0).count() as u64),
     };
     if found == jobs { Ok(()) } else { Err(LoadError::Invalid(format!("a read gave {found} of {jobs} jobs"))) }
 }

@@ -4,7 +4,10 @@ use std::{rc::Rc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use nix::sys::resource::{UsageWho, getrusage};
-use raftq_api::{ClaimAnswer, ClaimedJob, LeasesAnswer, SubmitAnswer};
+use raftq_api::{
+    ClaimedJob, SubmitAnswer,
+    endpoints::{Claim, Endpoint, SubmitJobs, UpdateLeases},
+};
 use raftq_checker::{FinishKind, JobId, Operation};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -194,7 +197,7 @@ impl<'a> LoadLoop<'a> {
             self.submit(0).await?;
             let claim = self.run.requests.claim(self.batch).to_string();
             let started_at = self.now();
-            let claimed: ClaimAnswer = self.post("/v1/claim", claim.as_bytes(), 0).await?;
+            let claimed = self.post::<Claim>(claim.as_bytes(), 0).await?;
             self.samples.granted.extend(claimed.jobs.iter().map(|granted| granted.job.id.0));
             for granted in &claimed.jobs {
                 granted.lease.inspect(|lease| self.record(granted.job.id, started_at, Operation::Grant(*lease)));
@@ -249,7 +252,7 @@ impl<'a> LoadLoop<'a> {
     /// Submits jobs and adds `counted` to the job total. Pass 0 if jobs are counted when they finish.
     async fn submit(&mut self, counted: u64) -> Result<(), LoadError> {
         let (sent, started_at) = (Instant::now(), self.now());
-        let body = self.client.post("/v1/jobs", &self.submission).await?;
+        let body = self.client.post(SubmitJobs::ROUTE.path, &self.submission).await?;
         self.run.downtime.record_response(Instant::now(), self.run.window);
         self.samples.record_request(self.run.window, sent, counted);
         for result in decode::<SubmitAnswer>(&body)?.results {
@@ -277,7 +280,7 @@ impl<'a> LoadLoop<'a> {
             request["claim"] = self.run.requests.claim(self.batch);
         }
         let started_at = self.now();
-        let response: LeasesAnswer = self.post("/v1/leases", request.to_string().as_bytes(), finished).await?;
+        let response = self.post::<UpdateLeases>(request.to_string().as_bytes(), finished).await?;
         for (held, result) in held.iter().zip(response.results) {
             match result.error {
                 None => {
@@ -293,9 +296,12 @@ impl<'a> LoadLoop<'a> {
         Ok(response.jobs)
     }
 
-    async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &[u8], jobs: u64) -> Result<T, LoadError> {
+    async fn post<E>(&mut self, body: &[u8], jobs: u64) -> Result<E::Response, LoadError>
+    where
+        E: Endpoint<PathParameter = (), Response: DeserializeOwned>,
+    {
         let sent = Instant::now();
-        let response = self.client.post(path, body).await?;
+        let response = self.client.post(E::ROUTE.path, body).await?;
         self.run.downtime.record_response(Instant::now(), self.run.window);
         self.samples.record_request(self.run.window, sent, jobs);
         decode(&response)

@@ -2,8 +2,8 @@
 
 use std::{cell::RefCell, io, time::Duration};
 
-use raftq_api::ClusterStatus;
-use raftq_client::{Call, Client, ClientError};
+use raftq_api::endpoints::ShowCluster;
+use raftq_client::{Client, ClientError};
 use raftq_common::net::NodeConnection;
 use tokio::time::Instant;
 
@@ -23,8 +23,7 @@ impl TargetCluster {
     /// Waits until a node responds and reports a leader, because the cluster may have just started.
     pub async fn discover(client: &Client, deadline: Instant) -> Result<Self, LoadError> {
         loop {
-            let call = Call::read("/v1/cluster", deadline).local();
-            let cluster: ClusterStatus = client.call(call).await?.json()?;
+            let cluster = client.endpoint(ShowCluster).deadline(deadline).local().send().await?;
             if let Some(leader) = cluster.leader {
                 let members = cluster.members.into_iter().map(|member| member.api).collect();
                 let version = cluster.version.unwrap_or_else(|| "unknown".to_owned());

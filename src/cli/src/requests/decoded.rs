@@ -52,7 +52,7 @@ pub fn sample<T: DeserializeOwned>(response: Value) -> Decoded<T> {
 
 #[cfg(test)]
 mod tests {
-    use raftq_api::JobView;
+    use raftq_api::JobRecord;
     use serde_json::json;
 
     use super::*;
@@ -60,8 +60,8 @@ mod tests {
     #[test]
     fn serialize_with_unknown_field_keeps_field() {
         let response = json!({ "id": 7, "added_later": [1] });
-        let job: Decoded<JobView> = serde_json::from_value(response.clone()).unwrap();
-        assert_eq!(job.typed.id, 7);
+        let job: Decoded<JobRecord> = serde_json::from_value(response.clone()).unwrap();
+        assert_eq!(job.id(), 7);
         assert_eq!(json!(job), response);
     }
 }

@@ -4,7 +4,10 @@
 use std::{cmp::Ordering, collections::VecDeque};
 
 use bytes::Bytes;
-use raftq_api::ErrorBody;
+use raftq_api::{
+    ErrorBody, JobId,
+    endpoints::{Endpoint, ReadStderr, ReadStdout},
+};
 use raftq_client::{Answer, Call, path_with_query};
 use regex::bytes::Regex;
 
@@ -130,7 +133,11 @@ impl OutputStream {
     ) -> Result<StreamChunk, CliError> {
         let query: Vec<_> =
             attempt.into_iter().filter_map(|(name, number)| Some((name, number?.to_string()))).collect();
-        let path = path_with_query(&format!("/v1/jobs/{}/output/{}", self.job, self.name.as_str()), &query);
+        let path = match self.name {
+            StreamName::Stdout => ReadStdout(JobId(self.job)).path(),
+            StreamName::Stderr => ReadStderr(JobId(self.job)).path(),
+        };
+        let path = path_with_query(&path, &query);
         let range = match range {
             ByteRange::From(first) => format!("bytes={first}-{}", first + CHUNK_BYTES - 1),
             ByteRange::Between(first, end) => format!("bytes={first}-{}", end - 1),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures::{Stream, future::join_all, stream};
 use raftq_api::{
     BulkAnswer, BulkRequest,
-    endpoints::{ChangeJobs, JobListQuery},
+    endpoints::{ChangeJobs, Endpoint, JobListQuery},
 };
-use raftq_client::{Call, ClientError};
+use raftq_client::ClientError;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -48,13 +48,13 @@ impl CliContext {
     pub async fn query_each_node(
         &self,
         servers: &[String],
-        path: &str,
+        endpoint: &(impl Endpoint + Clone),
         connect_timeout: Duration,
     ) -> Vec<Result<Value, ClientError>> {
         let deadline = self.deadline().min(Instant::now() + NODE_TIMEOUT);
         let requests = servers.iter().map(|server| async move {
             let client = self.client.for_node(server, connect_timeout)?;
-            client.call(Call::read(path, deadline).local()).await?.json()
+            client.endpoint(endpoint.clone()).deadline(deadline).local().send_raw().await?.json()
         });
         join_all(requests).await
     }

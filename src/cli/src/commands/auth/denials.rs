@@ -3,22 +3,22 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftq_api::{AuthResponse, DenialCountView};
+use raftq_api::{DenialCountView, endpoints::ShowAuth};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{context::CliContext, error::CliError};
+use crate::{context::CliContext, error::CliError, requests::decoded::Decoded};
 
 /// Returns the `GET /v1/auth` response with the rejections of all known nodes. The response stays JSON, because
 /// `--json` also prints the fields that newer nodes add.
 pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliError> {
-    let mut response: Value = context.read("/v1/auth", &[]).await?;
-    if AuthResponse::deserialize(&response).map_err(anyhow::Error::from)?.refused.is_none() || context.is_local() {
+    let Decoded { raw: mut response, typed: auth } = context.request(ShowAuth).send_decoded().await?;
+    if auth.refused.is_none() || context.is_local() {
         return Ok(response);
     }
     let servers = context.servers();
     let mut lists = Vec::new();
-    for (server, outcome) in servers.iter().zip(context.query_each_node(&servers, "/v1/auth", Duration::ZERO).await) {
+    for (server, outcome) in servers.iter().zip(context.query_each_node(&servers, &ShowAuth, Duration::ZERO).await) {
         match outcome {
             Ok(mut outcome) => lists.push(outcome["refused"].take()),
             Err(error) => context.output.note(&format!("cannot list the requests that {server} denied: {error}")),

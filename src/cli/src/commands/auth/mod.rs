@@ -2,8 +2,10 @@
 
 mod denials;
 
-use raftq_api::{AuthModeResponse, AuthRequest, AuthResponse, DenialView, DeniedRequestView, UserView};
-use raftq_client::Method;
+use raftq_api::{
+    AuthRequest, AuthResponse, DenialView, DeniedRequestView, UserView,
+    endpoints::{SetAuth, ShowAuth},
+};
 
 use crate::{
     context::CliContext,
@@ -29,7 +31,7 @@ pub struct AuthArgs {
 
 /// Prompts before opening the cluster to unauthenticated clients, if other machines can reach the cluster.
 async fn confirm_open_access(context: &CliContext) -> Result<bool, CliError> {
-    let response: AuthResponse = context.read("/v1/auth", &[]).await?;
+    let response = context.request(ShowAuth).send().await?;
     match response.reachable {
         Some(address) => {
             confirm::confirm_prompt(context, &format!("let anyone who can connect to {address} run commands"))
@@ -44,7 +46,7 @@ pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
         let request = AuthRequest { mode: mode.into(), same_user: args.same_user };
-        context.write::<AuthModeResponse>(Method::PUT, "/v1/auth", &request).await?;
+        context.request(SetAuth).body(&request).send().await?;
         return Ok(ExitKind::Ok);
     }
     let answer = denials::fetch_cluster_denials(context).await?;

@@ -9,6 +9,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use clap::Args;
+use raftq_api::endpoints::Transfer;
 use serde_json::{Value, json};
 use tokio::{process::Command, time::Instant};
 
@@ -75,7 +76,7 @@ async fn disrupt_leader(context: &CliContext, args: &DrillArgs, downtime: &Downt
         downtime.begin_round();
         match &args.disturb {
             Some(line) => run_shell(line).await?,
-            None => drop(context.post("/v1/cluster/transfer", &json!({})).await?),
+            None => drop(context.request(Transfer).send_json().await?),
         }
         if let Some(line) = &args.restore {
             tokio::time::sleep(args.pause).await;

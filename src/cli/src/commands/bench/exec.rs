@@ -10,8 +10,10 @@ use std::{
 
 use clap::Args;
 use futures::TryStreamExt;
-use raftq_api::{PoolRequest, PoolView, SubmitAnswer};
-use raftq_client::Method;
+use raftq_api::{
+    Field, JobStatus, PoolRequest, PoolView,
+    endpoints::{JobListQuery, SetPool, ShowPool, SubmitJobs},
+};
 use raftq_common::os::shutdown_signals::TerminationSignals;
 use serde_json::{Value, json};
 use tokio::{signal::unix::SignalKind, time::Instant};
@@ -44,7 +46,7 @@ const POLL: Duration = Duration::from_millis(20);
 const BASELINE_DURATION: Duration = Duration::from_secs(2);
 
 pub async fn run(context: &CliContext, args: ExecArgs) -> CliResult {
-    let pool: PoolView = context.read("/v1/pool", &[]).await?;
+    let pool = context.request(ShowPool).send().await?;
     let Some(size) = args.pool_size else { return measure(context, &args, &pool).await };
     // From here on, a signal stops only the measurement, so that the pool's original size is restored.
     let mut signals = TerminationSignals::listen()?;
@@ -64,7 +66,7 @@ fn signal_exit_code(signal: SignalKind) -> ExitKind {
 
 async fn resize(context: &CliContext, size: u32) -> Result<PoolView, CliError> {
     let request = PoolRequest { size: Some(size), ..PoolRequest::default() };
-    context.write(Method::PUT, "/v1/pool", &request).await
+    context.request(SetPool).body(&request).send().await
 }
 
 async fn measure(context: &CliContext, args: &ExecArgs, pool: &PoolView) -> CliResult {
@@ -77,7 +79,7 @@ async fn measure(context: &CliContext, args: &ExecArgs, pool: &PoolView) -> CliR
     let last = submit(context, args, queue, &group).await?;
     let ended = wait_until_finished(context, last, &group, began + args.time_limit).await?;
     let seconds = (ended - began).as_secs_f64();
-    let successes = count(context, &group, "success", args.jobs).await?;
+    let successes = count(context, &group, &[JobStatus::Success], args.jobs).await?;
     print(context, args, pool.size, args.jobs as f64 / seconds, baseline, args.jobs - successes)?;
     Ok(ExitKind::ok_if(successes == args.jobs))
 }
@@ -89,8 +91,8 @@ async fn submit(context: &CliContext, args: &ExecArgs, queue: &str, group: &str)
     let mut last = None;
     while left > 0 {
         let chunk = left.min(CHUNK);
-        let request = json!({ "jobs": vec![&spec; chunk as usize] });
-        let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
+        let request = json!({ "jobs": vec![&spec; chunk as usize] }).to_string();
+        let response = context.request(SubmitJobs).map_call(|call| call.encoded_body(request)).send().await?;
         last = response.results.last().and_then(|result| result.id).map(|id| id.0);
         if let Some(error) = response.results.into_iter().find_map(|result| result.error) {
             return Err(CliError::Rejected(error));
@@ -108,7 +110,7 @@ async fn wait_until_finished(
     group: &str,
     deadline: Instant,
 ) -> Result<Instant, CliError> {
-    const LIVE: &str = "queued,delayed,blocked,reserved,running,canceling";
+    let unsettled = [JobStatus::WAITING, JobStatus::LEASED].concat();
     if let Some(id) = last
         && let Ok(settled) = tokio::time::timeout_at(deadline, wait::wait_until_settled(context, id)).await
     {
@@ -116,7 +118,7 @@ async fn wait_until_finished(
     }
     loop {
         let now = Instant::now();
-        if count(context, group, LIVE, 1).await? == 0 {
+        if count(context, group, &unsettled, 1).await? == 0 {
             return Ok(now);
         }
         if now >= deadline {
@@ -127,13 +129,14 @@ async fn wait_until_finished(
 }
 
 /// Counts the group's jobs that have one of these statuses, up to `limit`.
-async fn count(context: &CliContext, group: &str, status: &str, limit: u64) -> Result<u64, CliError> {
-    let query = vec![
-        ("group", group.to_owned()),
-        ("status", status.to_owned()),
-        ("fields", "id".to_owned()),
-        ("limit", limit.min(CHUNK).to_string()),
-    ];
+async fn count(context: &CliContext, group: &str, statuses: &[JobStatus], limit: u64) -> Result<u64, CliError> {
+    let query = JobListQuery {
+        group: Some(group.to_owned()),
+        status: Some(JobStatus::join(statuses)),
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(limit.min(CHUNK) as usize),
+        ..JobListQuery::default()
+    };
     let mut pages = pin!(context.list_jobs::<Value>(query));
     let mut found = 0;
     while found < limit

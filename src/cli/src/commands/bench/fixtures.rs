@@ -3,15 +3,14 @@
 use std::collections::HashSet;
 
 use futures::TryStreamExt;
-use raftq_api::{BulkAnswer, SubmitAnswer};
-use raftq_client::Method;
-use serde_json::json;
+use raftq_api::{BulkAnswer, BulkDo, BulkRequest, JobRecord, JobStatus, endpoints::SubmitJobs};
+use serde_json::Map;
 
 use super::args::LoadArgs;
 use crate::{
     context::CliContext,
     error::CliError,
-    loadgen::{PAGE_SIZE, Page, RequestFactory, Row, Samples, Workload, submission, submitted_id},
+    loadgen::{PAGE_SIZE, RequestFactory, Samples, Workload, status_query, submission, submitted_id},
 };
 
 /// The number of jobs per request during setup and verification.
@@ -45,8 +44,8 @@ async fn submit(context: &CliContext, queue: &str, count: u64, payload: usize) -
     let mut ids = Vec::new();
     while (ids.len() as u64) < count {
         let chunk = (count - ids.len() as u64).min(CHUNK as u64);
-        let request = submission(queue, chunk, payload);
-        let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
+        let request = submission(queue, chunk, payload).to_string();
+        let response = context.request(SubmitJobs).map_call(|call| call.encoded_body(request)).send().await?;
         for result in response.results {
             ids.push(submitted_id(result)?);
         }
@@ -62,14 +61,11 @@ pub async fn count_missing(context: &CliContext, samples: &Samples) -> Result<u6
     let progress = context.output.progress(Some(samples.submitted.len() as u64), "looked for");
     let mut missing = 0;
     for ids in samples.submitted.chunks(CHUNK) {
-        let listed: Vec<String> = ids.iter().map(u64::to_string).collect();
-        let query = [("ids", listed.join(",")), ("fields", "id,status".into()), ("limit", CHUNK.to_string())];
-        let page: Page = context.read("/v1/jobs", &query).await?;
-        let is_there = |row: &Row| !row.missing && row.status.is_some();
-        let is_right = |row: &Row| !finished.contains(&row.id) || row.status.as_deref() == Some("success");
-        let right: HashSet<u64> =
-            page.jobs.iter().filter(|row| is_there(row) && is_right(row)).map(|row| row.id).collect();
-        missing += ids.iter().filter(|id| !right.contains(id)).count() as u64;
+        let page = context.read_job_page::<JobRecord>(&status_query(ids)).await?;
+        let is_intact =
+            |job: &&JobRecord| !job.missing && (!finished.contains(&job.id.0) || job.status == JobStatus::Success);
+        let intact: HashSet<u64> = page.jobs.iter().filter(is_intact).map(|job| job.id.0).collect();
+        missing += ids.iter().filter(|id| !intact.contains(id)).count() as u64;
         progress.inc(ids.len() as u64);
     }
     progress.finish_and_clear();
@@ -87,8 +83,9 @@ pub async fn delete(context: &CliContext, requests: &RequestFactory) {
 async fn delete_all(context: &CliContext, requests: &RequestFactory) -> Result<(), CliError> {
     let progress = context.output.progress(None, "deleted");
     for queue in [&requests.queue, &requests.idle_queue] {
-        let request = json!({ "do": "delete", "select": { "queue": queue } });
-        let request = serde_json::from_value(request).map_err(anyhow::Error::from)?;
+        let select = Map::from_iter([("queue".to_owned(), queue.as_str().into())]);
+        let request =
+            BulkRequest { act: BulkDo::Verb("delete".to_owned()), select, limit: None, after: None, dry_run: false };
         let deleted = async |done: BulkAnswer| {
             progress.inc(done.changed);
             Ok(())

@@ -12,8 +12,11 @@ use std::{
 use anyhow::Context as _;
 use futures::TryStreamExt;
 use jiff::Timestamp;
-use raftq_api::{ClusterStatus, ErrorBody, RestoreResponse, StatsResponse};
-use raftq_client::{Call, ClientError, Download, Method, TIMEOUT_DEFAULT, path_with_query};
+use raftq_api::{
+    ErrorBody, RestoreResponse,
+    endpoints::{Backup, ConfirmBackup, Endpoint, Restore, RestoreQuery, ShowDrain, ShowStats},
+};
+use raftq_client::{ClientError, Download, TIMEOUT_DEFAULT};
 use raftq_common::clock::Clock;
 use raftq_server::node::{BackupSummary, examine_backup};
 use serde_json::{Value, json};
@@ -184,12 +187,7 @@ fn run(line: &str, backup: &Path) -> Result<(), CliError> {
 /// Notifies the cluster that a backup is complete. If the request fails, the backup is still valid, but an alert may
 /// report a missing backup.
 async fn confirm(context: &CliContext) {
-    let path = "/v1/cluster/backup/confirm";
-    let outcome = match Call::write(Method::POST, path, &json!({}), Instant::now() + TIMEOUT_DEFAULT) {
-        Ok(call) => context.client.call(call).await,
-        Err(error) => Err(error),
-    };
-    match outcome {
+    match context.client.endpoint(ConfirmBackup).deadline(Instant::now() + TIMEOUT_DEFAULT).send_raw().await {
         // Older nodes record a backup as soon as they have sent it.
         Err(ClientError::Refused(error)) if error.code == "not_found" => {}
         Err(error) => context.output.note(&format!(
@@ -260,7 +258,8 @@ impl Drop for PartialFile {
 async fn request_backup(context: &CliContext) -> Result<Download, CliError> {
     require_leader(context, context.deadline()).await?;
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + SNAPSHOT_TIMEOUT * 2);
-    let call = context.apply_consistency(Call::read("/v1/cluster/backup", deadline)).waiting(SNAPSHOT_TIMEOUT);
+    let call =
+        context.request(Backup).map_call(|call| call.deadline(deadline).waiting(SNAPSHOT_TIMEOUT)).into_call()?;
     tokio::select! {
         download = context.client.download(call) => Ok(download?),
         failure = wait_for_leader_loss(context) => Err(failure),
@@ -290,7 +289,7 @@ async fn require_leader(context: &CliContext, deadline: Instant) -> Result<(), C
     }
     let with_hint =
         |why: String| format!("{why}. To back up the state of a single node, run `raftq --local cluster backup`");
-    match context.client.call(Call::read("/v1/drain", deadline)).await {
+    match context.client.endpoint(ShowDrain).deadline(deadline).send_raw().await {
         Err(ClientError::NoLeader { servers, problem }) => {
             let why = problem.unwrap_or_else(|| "more than half of the members must be up".to_owned());
             Err(ClientError::NoLeader { servers, problem: Some(with_hint(why)) }.into())
@@ -379,15 +378,14 @@ pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
     let file = open(&args.file)?.make_rereadable()?;
     let backup = read_summary(context, &file)?;
     require_unused_node(context).await?;
-    let mut query = vec![("paused", (!args.resume).to_string())];
-    query.extend(args.after_job.map(|id| ("after_job", id.to_string())));
-    query.extend(args.no_tokens.then(|| ("tokens", false.to_string())));
+    let query =
+        RestoreQuery { after_job: args.after_job, paused: Some(!args.resume), tokens: args.no_tokens.then_some(false) };
     let file = tokio::fs::File::from_std(file.reader()?);
     let bar = context.output.progress(Some(backup.bytes), "sending");
     let sent = bar.clone();
     let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).inspect_ok(move |chunk| sent.inc(chunk.len() as u64));
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RESTORE_TIMEOUT);
-    let path = path_with_query("/v1/cluster/restore", &query);
+    let path = Restore.path_and_query(&query);
     let restored = context.client.upload(&path, backup.bytes, chunks, deadline).await;
     bar.finish_and_clear();
     let restored: Value = restored?.json()?;
@@ -400,12 +398,12 @@ pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
 /// Fails if the node belongs to a cluster that is in use. This check precedes the upload, because an error response
 /// during the transfer could get lost.
 async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
-    let node: ClusterStatus = fetch_status(context).await?;
+    let node = fetch_status(context).await?;
     if node.is_pristine() {
         return Ok(());
     }
     if node.members.len() == 1 {
-        let stats: StatsResponse = context.read("/v1/stats", &[]).await?;
+        let stats = context.request(ShowStats).send().await?;
         if stats.totals.submitted == 0 {
             return Ok(());
         }

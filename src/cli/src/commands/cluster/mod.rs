@@ -15,10 +15,12 @@ mod verify;
 use std::{path::PathBuf, pin::pin, time::Duration};
 
 use clap::{Subcommand, builder::FalseyValueParser};
-use raftq_api::{ClusterStatus, MemberView, Transfer};
-use raftq_client::{ATTEMPT_DEFAULT, Call, ClientError, Method};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use raftq_api::{
+    AddMember, ClusterStatus, InitCluster, MemberView, Transfer,
+    endpoints::{self, Endpoint, PromoteMember, RemoveMember, ShowCluster, Snapshot},
+};
+use raftq_client::{ATTEMPT_DEFAULT, ClientError, EndpointCall};
+use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 #[cfg(not(feature = "server"))]
@@ -27,6 +29,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
+    requests::decoded::Decoded,
 };
 
 /// The time for a leadership transfer: ten seconds for running jobs, and the rest for the transfer itself.
@@ -156,29 +159,27 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         ClusterCommand::Verify { file: None } => return verify::verify_members(context).await,
         ClusterCommand::Init { insecure } => init(context, insecure).await?,
         ClusterCommand::Add { id, api, peer, promote } => {
-            let member = json!({ "id": id, "api": api, "peer": peer, "promote": promote });
-            retry_until_done(context, "/v1/cluster/members", &member).await?
+            add_member(context, &AddMember { peer, id: Some(id), api: Some(api), promote, replaces: None }).await?
         }
         ClusterCommand::Promote { id } => {
-            retry_until_done(context, &format!("/v1/cluster/members/{id}/promote"), &json!({})).await?
+            retry_until_done(context, async || context.request(PromoteMember(id)).send_json().await).await?
         }
         ClusterCommand::Replace { old, new, api, peer } => {
-            let member = json!({ "id": new, "api": api, "peer": peer, "replaces": old });
-            let replace = async || retry_until_done(context, "/v1/cluster/members", &member).await;
-            remove_after_copying(context, replace).await?
+            let member = AddMember { peer, id: Some(new), api: Some(api), promote: false, replaces: Some(old) };
+            remove_after_copying(context, async || add_member(context, &member).await).await?
         }
         ClusterCommand::Remove { id } => {
-            let (path, request) = (format!("/v1/cluster/members/{id}"), json!({}));
-            let remove =
-                async || call_with_handover(context, Method::DELETE, &path, &request, HANDOVER_WAIT, Some(id)).await;
+            let remove = async || {
+                call_with_handover(context, context.client.endpoint(RemoveMember(id)), HANDOVER_WAIT, Some(id)).await
+            };
             remove_after_copying(context, remove).await?
         }
         ClusterCommand::Transfer { to, now } => {
             let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };
-            let request = json!({ "to": to, "now": now });
-            call_with_handover(context, Method::POST, "/v1/cluster/transfer", &request, wait, None).await?
+            let call = context.client.endpoint(endpoints::Transfer).body(&Transfer { to, now });
+            call_with_handover(context, call, wait, None).await?
         }
-        ClusterCommand::Snapshot => context.post("/v1/cluster/snapshot", &json!({})).await?,
+        ClusterCommand::Snapshot => context.request(Snapshot).send_json().await?,
     };
     match confirmation {
         Some(sentence) => context.output.outcome(&sentence, &response)?,
@@ -203,26 +204,28 @@ impl ClusterCommand {
 
 /// Gives a slow node the full timeout, because a retry would fail with an already initialized cluster.
 async fn init(context: &CliContext, insecure: bool) -> Result<Value, CliError> {
-    let deadline = context.deadline();
+    let wait = context.deadline().saturating_duration_since(Instant::now());
+    let request = context.request(endpoints::InitCluster).map_call(|call| call.waiting(wait));
     // Older nodes accept no fields in this request.
-    let request = if insecure { json!({ "insecure": true }) } else { json!({}) };
-    let call = Call::write(Method::POST, "/v1/cluster/init", &request, deadline)?;
-    context.send_json(call.waiting(deadline.saturating_duration_since(Instant::now()))).await
+    let request = if insecure { request.body(&InitCluster { insecure }) } else { request };
+    request.send_json().await
+}
+
+async fn add_member(context: &CliContext, member: &AddMember) -> Result<Value, CliError> {
+    retry_until_done(context, async || context.request(endpoints::AddMember).body(member).send_json().await).await
 }
 
 /// Sends a request that first lets running jobs finish: the jobs on node `leaving`, or on any leader if `leaving` is
 /// `None`. If the request is slow and that node is the leader, prints how much time the jobs have.
 async fn call_with_handover(
     context: &CliContext,
-    method: Method,
-    path: &str,
-    request: &Value,
+    call: EndpointCall<'_, impl Endpoint>,
     wait: Duration,
     leaving: Option<u64>,
 ) -> Result<Value, CliError> {
     let deadline = context.wait_deadline().unwrap_or_else(|| context.deadline() + wait);
     let within = (ATTEMPT_DEFAULT + wait).min(deadline.saturating_duration_since(Instant::now()));
-    let mut calling = pin!(context.client.call(Call::write(method, path, request, deadline)?.waiting(wait)));
+    let mut calling = pin!(call.deadline(deadline).waiting(wait).send_raw());
     let response = match timeout(PROGRESS_NOTE_AFTER, calling.as_mut()).await {
         Ok(response) => response,
         Err(_) => {
@@ -239,9 +242,8 @@ async fn call_with_handover(
 
 /// Returns whether there is a leader and, if `node` is given, whether that node is the leader.
 async fn is_leader(context: &CliContext, node: Option<u64>) -> bool {
-    let call = Call::read("/v1/cluster", Instant::now() + ATTEMPT_DEFAULT).local();
-    let Ok(response) = context.client.call(call).await else { return false };
-    let leader = response.json::<ClusterStatus>().ok().and_then(|status| status.leader);
+    let call = context.client.endpoint(ShowCluster).deadline(Instant::now() + ATTEMPT_DEFAULT).local();
+    let leader = call.send().await.ok().and_then(|status| status.leader);
     leader.is_some_and(|leader| node.is_none_or(|node| node == leader.id))
 }
 
@@ -254,10 +256,13 @@ fn time_limit_message(time: Duration) -> String {
 
 /// Adds a node and waits until the node can vote. The node must first catch up, which can take arbitrarily long. If a
 /// request times out, the retry resumes the catch-up.
-async fn retry_until_done(context: &CliContext, path: &str, request: &Value) -> Result<Value, CliError> {
+async fn retry_until_done(
+    context: &CliContext,
+    send: impl AsyncFn() -> Result<Value, CliError>,
+) -> Result<Value, CliError> {
     let mut has_reported = false;
     loop {
-        match context.post(path, request).await {
+        match send().await {
             Err(CliError::Client(ClientError::Timeout { .. } | ClientError::OutcomeUnknown { .. })) => {}
             outcome => return outcome,
         }
@@ -300,9 +305,8 @@ async fn remove_after_copying(
     }
 }
 
-async fn fetch_status<T: DeserializeOwned>(context: &CliContext) -> Result<T, CliError> {
-    let call = Call::read("/v1/cluster", context.deadline()).local();
-    Ok(context.client.call(call).await?.json()?)
+async fn fetch_status(context: &CliContext) -> Result<Decoded<ClusterStatus>, CliError> {
+    Ok(context.client.endpoint(ShowCluster).deadline(context.deadline()).local().send_raw().await?.json()?)
 }
 
 const MEMBER_FIELDS: [&str; 8] = ["id", "api", "peer", "role", "reachable", "applied", "lag", "disk_free_mb"];

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use raftq_api::{ClusterStatus, ErrorBody, FormerMemberView, RecoverResponse};
-use raftq_client::{Call, Client, ClientError, Method, PATIENCE_DEFAULT};
-use serde_json::{Value, json};
+use raftq_api::{
+    ClusterStatus, ErrorBody, FormerMemberView, RecoverResponse,
+    endpoints::{Recover, RecoverRequest, ShowCluster},
+};
+use raftq_client::{Client, ClientError, PATIENCE_DEFAULT};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::fetch_status;
@@ -14,7 +17,6 @@ use crate::{
     output::{confirm, humanize},
 };
 
-const PATH: &str = "/v1/cluster/recover";
 /// The node waits a few seconds for members that do not respond.
 const CHECK_WAIT: Duration = Duration::from_secs(5);
 /// The node copies its whole state, which takes minutes with millions of jobs.
@@ -42,10 +44,10 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
     }
-    let request = json!({ "accept_data_loss": true, "after_job": args.after_job });
+    let request = RecoverRequest { accept_data_loss: true, after_job: args.after_job };
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RECOVERY_TIMEOUT);
-    let call = Call::write(Method::POST, PATH, &request, deadline)?.without_key().waiting(RECOVERY_TIMEOUT);
-    let answer = survivor.call(call).await?;
+    let call = survivor.endpoint(Recover).body(&request).deadline(deadline).without_key().waiting(RECOVERY_TIMEOUT);
+    let answer = call.send_raw().await?;
     let (response, recovered): (Value, RecoverResponse) = (answer.json()?, answer.json()?);
     let RecoverResponse { node, cluster, .. } = &recovered;
     let last_write = humanize::value("last_write_at", &response["last_write_at"]);
@@ -82,7 +84,7 @@ fn newer_node(error: &ClientError) -> Option<&str> {
 /// Returns the address of the responding member that has applied the most entries.
 async fn find_survivor(context: &CliContext) -> Result<String, CliError> {
     let servers = context.servers();
-    let responses = context.query_each_node(&servers, "/v1/cluster", Duration::ZERO).await;
+    let responses = context.query_each_node(&servers, &ShowCluster, Duration::ZERO).await;
     let statuses = servers
         .into_iter()
         .zip(responses)
@@ -92,14 +94,14 @@ async fn find_survivor(context: &CliContext) -> Result<String, CliError> {
         return Ok(server);
     }
     // A node may be starting, so retry with the full timeout. If that fails, the error explains why.
-    fetch_status::<ClusterStatus>(context).await?;
+    fetch_status(context).await?;
     Ok(context.client.current())
 }
 
 /// Checks the preconditions on the node and returns the node's description of what a recovery would do.
 async fn check(context: &CliContext, survivor: &Client) -> Result<String, ClientError> {
-    let call = Call::write(Method::POST, PATH, &json!({}), context.deadline())?.without_key().waiting(CHECK_WAIT);
-    match survivor.call(call).await {
+    let call = survivor.endpoint(Recover).deadline(context.deadline()).without_key().waiting(CHECK_WAIT);
+    match call.send_raw().await {
         Err(ClientError::Refused(error)) if needs_confirmation(&error) => Ok(error.message),
         Err(ClientError::Refused(error)) if error.code == "not_found" => {
             let message = "cannot recover: the node runs an older version of raftq; upgrade it, restart it, and retry";

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use raftq_api::{ClusterStatus, MemberView};
+use raftq_api::{ClusterStatus, MemberView, endpoints::ShowCluster};
 use raftq_client::ClientError;
 use raftq_common::clock::Clock;
 use serde_json::{Value, json};
@@ -86,7 +86,7 @@ pub async fn status(context: &CliContext) -> CliResult {
 
 async fn query_all(context: &CliContext, servers: &[String]) -> Vec<NodeResponse> {
     // Do not retry: a node that rejects the connection is treated as unreachable.
-    let responses = context.query_each_node(servers, "/v1/cluster", Duration::ZERO).await;
+    let responses = context.query_each_node(servers, &ShowCluster, Duration::ZERO).await;
     let cause = |error| match error {
         ClientError::Unreachable { cause, .. } | ClientError::Timeout { cause, .. } => cause,
         error => error.to_string(),

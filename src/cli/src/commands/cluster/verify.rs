@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{ClusterStatus, MemberView, StateHashView};
+use raftq_api::{ClusterStatus, MemberView, StateHashView, endpoints::ShowCluster};
 use raftq_client::PATIENCE_DEFAULT;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -32,14 +32,14 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
                        with their CA and a token";
         return Err(CliError::usage(message));
     }
-    let members = fetch_status::<ClusterStatus>(context).await?.members;
+    let members = fetch_status(context).await?.typed.members;
     if members.is_empty() {
         return Err(CliError::usage("cannot compare states: this node does not belong to a cluster yet"));
     }
     let servers: Vec<String> = members.iter().map(|member| member.api.clone()).collect();
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
     loop {
-        let responses = context.query_each_node(&servers, "/v1/cluster", PATIENCE_DEFAULT).await;
+        let responses = context.query_each_node(&servers, &ShowCluster, PATIENCE_DEFAULT).await;
         let (mut responding, mut statuses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
         for (member, response) in members.iter().zip(responses) {
             let status = response.ok().and_then(|raw| serde_json::from_value::<ClusterStatus>(raw).ok());

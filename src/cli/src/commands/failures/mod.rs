@@ -2,19 +2,31 @@
 
 pub mod view;
 
-use raftq_api::{FailureGroupView, FailuresResponse};
+use raftq_api::{
+    FailureGroupView, Field,
+    endpoints::{FailuresQuery, JobListQuery, ListFailures},
+};
 use serde_json::json;
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format_cell,
-    parse::units,
-    requests::{decoded::Decoded, job_json::JobJson, pagination::JobPage},
+    parse::{selector::join_ids, units},
+    requests::job_json::JobJson,
 };
 
 /// The fields of each group's example job. `raftq status --json` prints them.
-pub const EXAMPLE_FIELDS: &str = "id,status,name,exit_code,fail_reason,ended_at,changed_at,ops";
+pub const EXAMPLE_FIELDS: &[Field] = &[
+    Field::Id,
+    Field::Status,
+    Field::Name,
+    Field::ExitCode,
+    Field::FailReason,
+    Field::EndedAt,
+    Field::ChangedAt,
+    Field::Ops,
+];
 
 #[derive(Debug, clap::Args)]
 pub struct FailuresArgs {
@@ -30,9 +42,9 @@ pub struct FailuresArgs {
 }
 
 pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
-    let bounds = [("since", args.since), ("until", args.until)];
-    let query: Vec<_> = bounds.into_iter().filter_map(|(name, at)| Some((name, at?.to_string()))).collect();
-    let response: Decoded<FailuresResponse> = context.read("/v1/failures", &query).await?;
+    let query =
+        FailuresQuery { since: args.since.map(|at| at.to_string()), until: args.until.map(|at| at.to_string()) };
+    let response = context.request(ListFailures).query(&query).send_decoded().await?;
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
@@ -55,8 +67,8 @@ pub async fn fetch_examples(context: &CliContext, groups: &[FailureGroupView]) -
     }
     let mut ids: Vec<u64> = groups.iter().map(|group| group.example).collect();
     ids.sort_unstable();
-    let ids = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-    let page: JobPage = context.read("/v1/jobs", &[("ids", ids), ("fields", EXAMPLE_FIELDS.to_owned())]).await?;
+    let (ids, fields) = (Some(join_ids(&ids)), Some(Field::join(EXAMPLE_FIELDS)));
+    let page = context.read_job_page::<JobJson>(&JobListQuery { ids, fields, ..JobListQuery::default() }).await?;
     Ok(page.jobs.into_iter().filter(|job| !job.missing).collect())
 }
 

@@ -2,8 +2,10 @@
 
 mod view;
 
-use raftq_api::{GroupCountsView, GroupListResponse, GroupView};
-use raftq_client::path_segment;
+use raftq_api::{
+    GroupCountsView, GroupListResponse, GroupView,
+    endpoints::{GroupListQuery, ListGroups, ShowGroup},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -39,7 +41,7 @@ pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
 }
 
 async fn show(context: &CliContext, name: &str) -> Result<(), CliError> {
-    let group: Decoded<GroupView> = context.read(&format!("/v1/groups/{}", path_segment(name)), &[]).await?;
+    let group = context.request(ShowGroup(name.to_owned())).send_decoded().await?;
     match context.output.is_terminal() {
         true => context.output.details(&view::describe(&group, context.output.render_context().now))?,
         false if context.output.is_json() => context.output.json(&group.raw)?,
@@ -82,11 +84,9 @@ async fn fetch_page(
     args: &GroupsArgs,
     after: Option<String>,
 ) -> Result<Decoded<GroupListResponse>, CliError> {
-    let parameters =
-        [("active", args.active.then(|| "true".to_owned())), ("prefix", args.prefix.clone()), ("after", after)];
-    let mut query: Vec<_> = parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    query.push(("limit", PAGE_MAX.to_string()));
-    context.read("/v1/groups", &query).await
+    let (prefix, after) = (args.prefix.clone().unwrap_or_default(), after.unwrap_or_default());
+    let query = GroupListQuery { prefix, after, limit: Some(PAGE_MAX), active: args.active };
+    context.request(ListGroups).query(&query).send_decoded().await
 }
 
 /// Returns the name, the total, the six counts, the progress from 0 to 1, and the remaining time in milliseconds.

@@ -3,7 +3,7 @@
 mod why;
 mod workers;
 
-use raftq_api::json::big_numbers;
+use raftq_api::{JobStatus, json::big_numbers};
 use serde_json::{Value, json};
 
 pub use self::{
@@ -66,9 +66,9 @@ fn describe_event(data: &str) -> String {
         return data.to_owned();
     };
     let describe = |(name, value): (&String, &Value)| {
-        let text = match (name.as_str(), value.as_str()) {
-            ("status", Some("buried")) => "failed or on hold".to_owned(),
-            ("status", Some(status)) => state_name(status, None).to_owned(),
+        let text = match (name.as_str(), value.as_str().map(JobStatus::from)) {
+            ("status", Some(JobStatus::Buried)) => "failed or on hold".to_owned(),
+            ("status", Some(status)) => state_name(&status, None).to_owned(),
             _ => humanize::value(name, value),
         };
         format!("{}: {text}", humanize::label(name))

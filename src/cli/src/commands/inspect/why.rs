@@ -1,6 +1,6 @@
 //! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
 
-use raftq_api::{WaitCause, WhyResponse};
+use raftq_api::{Field, JobId, JobStatus, WaitCause, WhyResponse, endpoints::WhyJob};
 
 use crate::{
     commands::{list::table::state_of, wait::blockers},
@@ -12,10 +12,7 @@ use crate::{
         vocabulary::state_name,
     },
     parse::units::{self, IdRange},
-    requests::{
-        decoded::Decoded,
-        job_json::{self, JobJson},
-    },
+    requests::{decoded::Decoded, job_json},
 };
 
 /// The number of root causes to explain. Each explanation takes separate requests.
@@ -44,7 +41,7 @@ pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
 }
 
 async fn fetch(context: &CliContext, id: u64) -> Result<Decoded<WhyResponse>, CliError> {
-    context.read(&format!("/v1/jobs/{id}/why"), &[]).await
+    context.request(WhyJob(JobId(id))).send_decoded().await
 }
 
 /// Prints the reasons for one job. Piped lines start with `prefix`.
@@ -98,14 +95,14 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
 
 /// Returns the job's state. The status `buried` alone does not distinguish a failed job from a job on hold.
 async fn fetch_state(context: &CliContext, response: &WhyResponse) -> String {
-    let fields = [("fields", "status,suspended".to_owned())];
-    if response.status == "buried"
-        && let Ok(job) = context.read::<JobJson>(&format!("/v1/jobs/{}", response.id), &fields).await
-        && job.status() == response.status
+    let status = JobStatus::from(response.status.as_str());
+    if status == JobStatus::Buried
+        && let Ok(job) = context.read_job(response.id, &[Field::Status, Field::Suspended]).await
+        && job.status == status
     {
         return state_of(&job).to_owned();
     }
-    state_name(&response.status, None).to_owned()
+    state_name(&status, None).to_owned()
 }
 
 /// Renders a heading such as `Job 17 is waiting`, followed by one line per reason.

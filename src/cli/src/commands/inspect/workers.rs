@@ -1,6 +1,9 @@
 //! `raftq workers`: lists the workers with their state, capacity and current jobs.
 
-use raftq_api::{PoolView, WorkerListResponse, WorkerType, WorkerView};
+use raftq_api::{
+    Field, JobRecord, JobStatus, PoolView, WorkerListResponse, WorkerType, WorkerView,
+    endpoints::{JobListQuery, ListWorkers, ShowPool},
+};
 
 use crate::{
     commands::evict_worker,
@@ -9,14 +12,10 @@ use crate::{
     output::{
         format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
         humanize,
-        vocabulary::{RUNNING, describe_failure},
+        vocabulary::describe_failure,
     },
     parse::units,
-    requests::{
-        decoded::Decoded,
-        job_json::JobJson,
-        pagination::{JobPage, PAGE_MAX},
-    },
+    requests::{decoded::Decoded, pagination::PAGE_MAX},
 };
 
 const PIPED_FIELDS: [&str; 7] = ["id", "kind", "host", "version", "slots", "last_seen_at", "held"];
@@ -41,14 +40,14 @@ pub struct WorkersArgs {
 #[derive(Default)]
 struct WorkerActivity {
     pool: Option<PoolView>,
-    running: Vec<JobJson>,
+    running: Vec<JobRecord>,
 }
 
 pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
     if let Some(id) = &args.forget {
         return evict_worker::evict_worker(context, id, args.force).await;
     }
-    let response: Decoded<WorkerListResponse<WorkerJson>> = context.read("/v1/workers", &[]).await?;
+    let response: Decoded<WorkerListResponse<WorkerJson>> = context.request(ListWorkers).send_as().await?;
     if context.output.is_terminal() {
         print_table(context, &response.workers).await?;
     } else {
@@ -66,10 +65,11 @@ async fn print_table(context: &CliContext, workers: &[WorkerJson]) -> Result<(),
     if workers.is_empty() {
         return Ok(context.output.line("No workers. Start a worker with `raftq worker --queue NAME`.")?);
     }
-    let query = [("status", RUNNING.join(",")), ("fields", "id,worker".to_owned()), ("limit", PAGE_MAX.to_string())];
+    let (status, fields) = (Some(JobStatus::join(&JobStatus::LEASED)), Some(Field::join(&[Field::Id, Field::Worker])));
+    let query = JobListQuery { status, fields, limit: Some(PAGE_MAX), ..JobListQuery::default() };
     // The table is useful without these details, which an older node or a restricted token may not provide.
-    let running = context.read::<JobPage>("/v1/jobs", &query).await.map(|page| page.jobs).unwrap_or_default();
-    let activity = WorkerActivity { pool: context.read("/v1/pool", &[]).await.ok(), running };
+    let running = context.read_job_page(&query).await.map(|page| page.jobs).unwrap_or_default();
+    let activity = WorkerActivity { pool: context.request(ShowPool).send().await.ok(), running };
     Ok(context.output.raw(render(workers, &activity, context.output.render_context()).as_bytes())?)
 }
 
@@ -128,9 +128,9 @@ fn status(worker: &WorkerView, pool: Option<&PoolView>) -> Cell {
     }
 }
 
-fn job_ids(worker: &str, running: &[JobJson]) -> String {
-    let jobs = running.iter().filter(|job| job.raw["worker"] == worker);
-    let mut ids: Vec<String> = jobs.take(JOB_IDS_MAX + 1).map(|job| job.id().to_string()).collect();
+fn job_ids(worker: &str, running: &[JobRecord]) -> String {
+    let jobs = running.iter().filter(|job| job.worker.as_deref() == Some(worker));
+    let mut ids: Vec<String> = jobs.take(JOB_IDS_MAX + 1).map(|job| job.id.to_string()).collect();
     if let Some(overflow) = ids.get_mut(JOB_IDS_MAX) {
         *overflow = "…".to_owned();
     }
@@ -152,7 +152,8 @@ mod tests {
             json!({ "id": "w\u{7}", "unhealthy": { "job": 9, "reason": "not_found" } }),
         ];
         let workers: [WorkerJson; 2] = workers.map(sample);
-        let activity = WorkerActivity { pool: None, running: vec![sample(json!({ "id": 17, "worker": "gpu-1" }))] };
+        let activity =
+            WorkerActivity { pool: None, running: vec![sample(json!({ "id": 17, "worker": "gpu-1" })).typed] };
         let expected = "WORKER  STATUS     SLOTS  JOBS  QUEUES  RESOURCES\n\
                         gpu-1   paused     1/4    17    etl     gpu (2 devices), 8 cores\n\
                         w\\x07   unhealthy  0      -     -\n";

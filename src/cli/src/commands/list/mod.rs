@@ -4,10 +4,8 @@ mod limit;
 mod printer;
 pub mod table;
 
-use std::time::Duration;
-
-use raftq_api::{ErrorBody, Field};
-use raftq_client::{Call, ClientError, path_with_query};
+use raftq_api::{ErrorBody, Field, JobRecord, JobStatus, endpoints::JobListQuery};
+use raftq_client::ClientError;
 use tokio::time::Instant;
 
 use self::limit::LimitArg;
@@ -16,11 +14,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output,
     parse::{selector::SelectorArgs, units},
-    requests::{
-        job_json::JobJson,
-        legacy,
-        pagination::{JobPage, PAGE_MAX, Query},
-    },
+    requests::{job_json::JobJson, pagination::PAGE_MAX},
 };
 
 /// Returns the text that `--help` prints below the flags.
@@ -103,9 +97,12 @@ const FIELDS: [&str; 8] = ["id", "status", "priority", "queue", "name", "attempt
 const SIMILAR_FIELDS: [&str; 7] = ["id", "status", "exit_code", "fail_reason", "queue", "name", "ended_at"];
 const SIMILAR: &str = "similar";
 /// The duration of one long poll.
-const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
+const LONG_POLL_MS: u64 = 5_000;
 
 pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
+    if args.select.status.is_some() && args.flag_statuses().is_some() {
+        return Err(CliError::usage("cannot combine --status with --waiting, --running, --failed or --finished"));
+    }
     let defaults: &[&str] = if args.similar.is_some() { &SIMILAR_FIELDS } else { &FIELDS };
     let mut fields = chosen_fields(defaults, args.fields.as_deref());
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
@@ -114,7 +111,7 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
     let mut layout = table::Layout::new(args.fields.as_deref());
     let is_terminal = context.output.is_terminal();
     let mut query = args.query();
-    query.push(("fields", if is_terminal { layout.api_fields() } else { api_fields(&fields).join(",") }));
+    query.fields = Some(if is_terminal { layout.api_fields() } else { api_fields(&fields).join(",") });
     if is_terminal && layout.is_standard() && args.similar.is_none() && args.has_default_order() {
         return print_newest(context, &args, query, &layout).await;
     }
@@ -140,7 +137,7 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
     }
 }
 
-async fn print_newest(context: &CliContext, args: &ListArgs, query: Query, layout: &table::Layout) -> CliResult {
+async fn print_newest(context: &CliContext, args: &ListArgs, query: JobListQuery, layout: &table::Layout) -> CliResult {
     let (jobs, has_older) = table::fetch_newest(context, query, args.limit.jobs).await.map_err(with_cli_columns)?;
     printer::print_table(context, &jobs, layout)?;
     if has_older {
@@ -158,11 +155,15 @@ async fn hint_archived_matches(context: &CliContext, args: &ListArgs) {
     if !excludes_archived || !context.output.is_terminal() {
         return;
     }
-    let mut query = args.query();
-    query.retain(|(name, _)| *name != SIMILAR);
-    let newest = [("archived", "true"), ("order", "newest"), ("fields", "id"), ("limit", "1")];
-    query.extend(newest.map(|(name, value)| (name, value.to_owned())));
-    let found: Result<JobPage, CliError> = context.read("/v1/jobs", &query).await;
+    let query = JobListQuery {
+        archived: Some(true),
+        order: Some("newest".to_owned()),
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(1),
+        similar: None,
+        ..args.query()
+    };
+    let found = context.read_job_page::<JobRecord>(&query).await;
     // The hint is optional, so ignore errors.
     if found.is_ok_and(|page| !page.jobs.is_empty()) {
         context.output.note("older jobs match: add --archived to see them");
@@ -173,19 +174,19 @@ async fn hint_archived_matches(context: &CliContext, args: &ListArgs) {
 async fn read_pages(
     context: &CliContext,
     args: &ListArgs,
-    query: &[(&'static str, String)],
+    query: &JobListQuery,
     listing: &mut printer::ListPrinter<'_>,
 ) -> Result<Option<String>, CliError> {
     let mut left = args.effective_limit(context.output.is_terminal());
     let mut after = args.after.clone();
     for ids in args.select.id_chunks(PAGE_MAX) {
-        let query = [query, &ids.map(|ids| ("ids", ids)).into_iter().collect::<Vec<_>>()].concat();
         while left > 0 {
-            let waits = args.wait && listing.is_empty();
-            let page = fetch_page(context, &query, left.min(PAGE_MAX as u64), after.as_deref(), waits).await;
-            let page = page.map_err(with_cli_columns)?;
+            let limit = Some(left.min(PAGE_MAX as u64) as usize);
+            let wait_ms = (args.wait && listing.is_empty()).then_some(LONG_POLL_MS);
+            let query = JobListQuery { ids: ids.clone(), limit, after, wait_ms, ..query.clone() };
+            let page = context.read_job_page(&query).await.map_err(with_cli_columns)?;
             left = left.saturating_sub(page.jobs.len() as u64);
-            after = page.next();
+            after = page.next;
             listing.push_page(page.jobs)?;
             context.output.check_stdout_open()?;
             if after.is_none() {
@@ -194,30 +195,6 @@ async fn read_pages(
         }
     }
     Ok(after)
-}
-
-async fn fetch_page(
-    context: &CliContext,
-    query: &[(&'static str, String)],
-    limit: u64,
-    after: Option<&str>,
-    waits: bool,
-) -> Result<JobPage, CliError> {
-    let mut query = query.to_vec();
-    query.push(("limit", limit.to_string()));
-    query.extend(after.map(|after| ("after", after.to_owned())));
-    query.extend(waits.then(|| ("wait_ms", LONG_POLL_TIMEOUT.as_millis().to_string())));
-    let wait = if waits { LONG_POLL_TIMEOUT } else { Duration::ZERO };
-    let call = |query: &[(&str, String)]| {
-        let call = Call::read(path_with_query("/v1/jobs", query), context.deadline() + wait).waiting(wait);
-        context.apply_consistency(call)
-    };
-    match (context.send_json(call(&query)).await, legacy::without_typed_fields(&query)) {
-        (Err(failure), Some(query)) if legacy::rejects_field(&failure, "fields") => {
-            context.send_json(call(&query)).await
-        }
-        (outcome, _) => outcome,
-    }
 }
 
 /// Adds the CLI's own columns to an error that lists the valid job fields.
@@ -289,35 +266,34 @@ impl ListArgs {
         if is_unlimited && self.limit.jobs > 0 { u64::MAX } else { self.limit.jobs }
     }
 
-    /// Adds the time range to the user's filter.
-    fn add_time_filters(&self, query: &mut Vec<(&'static str, String)>) {
-        let since = |at| format!("not (ended_at < {at} or status = buried and changed_at < {at})");
-        let until = |at| format!("received_at < {at}");
-        let times: Vec<String> = self.since.map(since).into_iter().chain(self.until.map(until)).collect();
-        if times.is_empty() {
-            return;
+    /// Returns the statuses that a flag such as `--running` selects.
+    fn flag_statuses(&self) -> Option<&[JobStatus]> {
+        match (self.pending, self.running, self.error, self.finished) {
+            (true, ..) => Some(&JobStatus::WAITING),
+            (_, true, ..) => Some(&JobStatus::LEASED),
+            (_, _, true, _) => Some(&[JobStatus::Error, JobStatus::Buried]),
+            (.., true) => Some(&JobStatus::FINAL),
+            _ => None,
         }
-        let typed = query.iter().position(|(name, _)| *name == "filter").map(|at| format!("({})", query.remove(at).1));
-        query.push(("filter", typed.into_iter().chain(times).collect::<Vec<_>>().join(" and ")));
     }
 
     /// Builds the query without the IDs, which may not fit in one request.
-    fn query(&self) -> Vec<(&'static str, String)> {
-        let mut query = self.select.properties();
-        let shorthand = match (self.pending, self.running, self.error, self.finished) {
-            (true, ..) => Some("queued,delayed,blocked"),
-            (_, true, ..) => Some("reserved,running,canceling"),
-            (_, _, true, _) => Some("error,buried"),
-            (.., true) => Some("success,error,canceled"),
-            _ => None,
-        };
-        query.extend(shorthand.map(|statuses| ("status", statuses.to_owned())));
-        query.extend((self.archived || self.since.is_some()).then(|| ("archived", "true".to_owned())));
-        self.add_time_filters(&mut query);
-        query.extend(self.unclaimed.then(|| ("unclaimed", "true".to_owned())));
-        query.extend(self.by_priority.then(|| ("order", "priority".to_owned())));
-        query.extend(self.similar.map(|similar| ("similar", similar.to_string())));
-        query
+    fn query(&self) -> JobListQuery {
+        let since = self.since.map(|at| format!("not (ended_at < {at} or status = buried and changed_at < {at})"));
+        let until = self.until.map(|at| format!("received_at < {at}"));
+        let mut selection =
+            self.flag_statuses().map_or_else(|| self.select.clone(), |statuses| self.select.with_statuses(statuses));
+        // Without a time range, the filter stays as typed, so that the positions in a syntax error match.
+        if since.is_some() || until.is_some() {
+            selection = selection.and_filter(since.into_iter().chain(until));
+        }
+        JobListQuery {
+            archived: (self.archived || self.since.is_some()).then_some(true),
+            unclaimed: self.unclaimed.then_some(true),
+            order: self.by_priority.then(|| "priority".to_owned()),
+            similar: self.similar.map(|similar| similar as usize),
+            ..selection.properties()
+        }
     }
 }
 
@@ -347,19 +323,19 @@ mod tests {
 
     #[test]
     fn time_flags_are_combined_with_filter() {
-        let mut query = vec![("filter", "id = 1 or id = 2".to_owned()), ("status", "error".to_owned())];
-        let args = crate::tests::list_args("raftq list --since 1000000000001 --until 2000000000002");
-        args.add_time_filters(&mut query);
+        let mut args = crate::tests::list_args("raftq list --since 1000000000001 --until 2000000000002");
+        args.select.filter = Some("id = 1 or id = 2".to_owned());
         let since = "not (ended_at < 1000000000001 or status = buried and changed_at < 1000000000001)";
         let filter = format!("(id = 1 or id = 2) and {since} and received_at < 2000000000002");
-        assert_eq!(query, [("status", "error".to_owned()), ("filter", filter.clone())]);
+        assert_eq!(args.query().filter.as_ref(), Some(&filter));
         assert!(raftq_api::Filter::parse(&filter).is_ok());
     }
 
     #[test]
     fn failed_alias_selects_failed_jobs() {
-        let query = |line: &str| crate::tests::list_args(line).query();
-        assert_eq!(query("raftq list --failed"), query("raftq list --error"));
+        for line in ["raftq list --failed", "raftq list --error"] {
+            assert_eq!(crate::tests::list_args(line).query().status.as_deref(), Some("error,buried"));
+        }
     }
 
     #[test]

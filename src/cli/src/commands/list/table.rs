@@ -3,7 +3,12 @@
 use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
-use raftq_api::{JobView, OpView, StatsResponse, json::big_numbers, last_line};
+use raftq_api::{
+    Field, JobRecord, JobStatus, OpRecord,
+    endpoints::{JobListQuery, ShowStats},
+    json::big_numbers,
+    last_line,
+};
 use serde_json::Value;
 
 use super::{api_fields, column};
@@ -20,25 +25,25 @@ use crate::{
     parse::units::format_duration,
     requests::{
         job_json::{self, JobJson},
-        pagination::{PAGE_MAX, Query},
+        pagination::PAGE_MAX,
     },
 };
 
 /// The job fields that the standard columns require.
-const FIELDS: [&str; 13] = [
-    "id",
-    "status",
-    "suspended",
-    "queue",
-    "name",
-    "received_at",
-    "started_at",
-    "ended_at",
-    "changed_at",
-    "ready_at",
-    "wait_reasons",
-    "progress",
-    "ops",
+const FIELDS: [Field; 13] = [
+    Field::Id,
+    Field::Status,
+    Field::Suspended,
+    Field::Queue,
+    Field::Name,
+    Field::ReceivedAt,
+    Field::StartedAt,
+    Field::EndedAt,
+    Field::ChangedAt,
+    Field::ReadyAt,
+    Field::WaitReasons,
+    Field::Progress,
+    Field::Ops,
 ];
 /// The fields that already have a standard column, and that `-o +FIELD` therefore does not repeat.
 const STANDARD_COLUMNS: [&str; 4] = ["id", "status", "command", "queue"];
@@ -85,7 +90,7 @@ impl Layout {
     pub fn api_fields(&self) -> String {
         let mut fields = self.requested.clone();
         if self.has_standard_columns {
-            fields.extend(FIELDS.map(str::to_owned));
+            fields.extend(FIELDS.map(|field| field.name().to_owned()));
         } else {
             fields.extend(self.has_column("status").then(|| "suspended".to_owned()));
             fields.extend(self.has_column("held_by").then(|| "wait_reasons".to_owned()));
@@ -97,13 +102,12 @@ impl Layout {
 /// Returns the newest `limit` matching jobs, oldest first, and whether older jobs match.
 pub async fn fetch_newest(
     context: &CliContext,
-    mut query: Query,
+    mut query: JobListQuery,
     limit: u64,
 ) -> Result<(Vec<JobJson>, bool), CliError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let page_size = limit.saturating_add(1).min(JOBS_PER_REQUEST);
-    query.push(("limit", page_size.to_string()));
-    let by_age = [&query[..], &[("order", "newest".to_owned())]].concat();
+    query.limit = Some(limit.saturating_add(1).min(JOBS_PER_REQUEST));
+    let by_age = JobListQuery { order: Some("newest".to_owned()), ..query.clone() };
     let mut pages = pin!(context.list_jobs(by_age));
     let mut jobs = Vec::new();
     while jobs.len() <= limit {
@@ -128,12 +132,12 @@ fn is_order_unsupported(failure: &CliError) -> bool {
 /// The fallback for nodes without a sort order: selects from the last thousand jobs.
 async fn fetch_newest_legacy(
     context: &CliContext,
-    mut query: Query,
+    mut query: JobListQuery,
     limit: usize,
 ) -> Result<(Vec<JobJson>, bool), CliError> {
-    let stats: StatsResponse = context.read("/v1/stats", &[]).await?;
+    let stats = context.request(ShowStats).send().await?;
     let first = stats.totals.submitted.saturating_sub(PAGE_MAX as u64);
-    query.push(("after", first.to_string()));
+    query.after = Some(first.to_string());
     let mut jobs: Vec<JobJson> = context.list_jobs(query).try_concat().await?;
     let older = jobs.len().saturating_sub(limit);
     jobs.drain(..older);
@@ -181,7 +185,7 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
         Some(Column::new("STATUS", ColumnWidth::Content, jobs, status_cell)),
         Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(job.name.clone())).if_nonempty(),
         Some(Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| command(&job.ops).into())),
-        Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| text(job.queue.clone()))),
+        Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| job.queue.clone().into())),
         has_time.then(|| {
             Column::new("TIME", ColumnWidth::Content, jobs, |job| text(run_time(job, render_context.now, is_wide)))
         }),
@@ -209,7 +213,7 @@ fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
 
 /// Returns the job's state in the vocabulary for people.
 pub fn state_of(job: &JobJson) -> &str {
-    state_name(job.status(), job_json::suspension(job))
+    state_name(&job.status, job_json::suspension(job))
 }
 
 fn status_cell(job: &JobJson) -> Cell {
@@ -226,10 +230,10 @@ fn details(job: &JobJson) -> Option<String> {
             let line = stderr.as_deref().and_then(last_line).or_else(|| last_line(error?));
             Some(line.map_or_else(|| cause.clone(), |line| format!("{cause}: {line}")))
         }
-        "running" => {
+        _ if job.status.is_leased() => {
             let percent = job.raw["progress"]["fraction"].as_f64().map(|part| format!("{:.0}%", part * 100.0));
             let worker = job.ops.iter().find_map(|op| op.worker.as_ref()).map(|worker| format!("on {worker}"));
-            let canceling = (job.status() == "canceling").then(|| "being canceled".to_owned());
+            let canceling = (job.status == JobStatus::Canceling).then(|| "being canceled".to_owned());
             Some([canceling, percent, worker].into_iter().flatten().collect::<Vec<_>>().join(" "))
         }
         state => job.wait_messages().into_iter().find(|message| *message != state).map(str::to_owned),
@@ -237,50 +241,47 @@ fn details(job: &JobJson) -> Option<String> {
 }
 
 /// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
-fn run_time(job: &JobView, now: u64, with_limit: bool) -> Option<String> {
-    let ms = if is_running(job) {
+fn run_time(job: &JobRecord, now: u64, with_limit: bool) -> Option<String> {
+    let ms = if job.status.is_executing() {
         let since = job.ops.iter().rev().find_map(|op| op.exec_at).or(job.started_at)?;
         now.saturating_sub(since)
     } else {
         job.last_attempt()?.wall_ms?
     };
-    let maximum = limit(job, "timeout_s").and_then(Value::as_f64).filter(|_| with_limit);
+    let maximum = limit(job, "timeout_s").as_ref().and_then(Value::as_f64).filter(|_| with_limit);
     let maximum = maximum.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let maximum = maximum.map(|maximum| format!(" of {}", format_duration(maximum))).unwrap_or_default();
     Some(format_duration(Duration::from_millis(ms)) + &maximum)
 }
 
 /// Formats the last attempt's peak memory and the limit. For a running command, only the limit is available.
-fn memory(job: &JobView) -> Option<String> {
+fn memory(job: &JobRecord) -> Option<String> {
     let peak = job.last_attempt().and_then(|attempt| attempt.peak_ram_mb);
-    let maximum = limit(job, "max_ram_mb").and_then(Value::as_u64).map(megabytes);
-    match (peak.filter(|mb| *mb > 0 && !is_running(job)).map(megabytes), maximum) {
+    let maximum = limit(job, "max_ram_mb").as_ref().and_then(Value::as_u64).map(megabytes);
+    match (peak.filter(|mb| *mb > 0 && !job.status.is_executing()).map(megabytes), maximum) {
         (Some(peak), Some(maximum)) => Some(format!("{peak} of {maximum}")),
-        (None, Some(maximum)) if is_running(job) => Some(format!("up to {maximum}")),
+        (None, Some(maximum)) if job.status.is_executing() => Some(format!("up to {maximum}")),
         (peak, _) => peak,
     }
 }
 
-fn is_running(job: &JobView) -> bool {
-    matches!(job.status.as_deref(), Some("running" | "canceling"))
-}
-
 /// Returns the limit that all of the job's ops share, or `None` if their limits differ.
-fn limit<'j>(job: &'j JobView, name: &str) -> Option<&'j Value> {
-    let first = &job.ops.first()?.args[name];
-    job.ops.iter().all(|op| op.args[name] == *first).then_some(first)
+fn limit(job: &JobRecord, name: &str) -> Option<Value> {
+    let mut limits = job.ops.iter().map(|op| op.args.to_value().get(name).cloned());
+    let first = limits.next()?;
+    if limits.all(|other| other == first) { first } else { None }
 }
 
 /// The command line of a job's first op, or its kind and the start of its body.
-pub fn command(ops: &[OpView]) -> String {
+pub fn command(ops: &[OpRecord]) -> String {
     let Some(op) = ops.first() else { return String::new() };
     let work = big_numbers::restore_numbers(show::describe_op(op));
-    let first = match op.kind.as_deref() {
-        Some("exec" | "exec_to_files" | "exec_as") | None => work,
-        Some("sleep") if op.args["seconds"].is_number() => {
-            format!("sleep {}", big_numbers::restore_numbers(op.args["seconds"].to_string()))
-        }
-        Some(kind) => format!("{kind} {work}").trim_end().to_owned(),
+    let first = match op.kind.as_str() {
+        "exec" | "exec_to_files" | "exec_as" | "" => work,
+        kind => match op.args.to_value().get("seconds").filter(|seconds| kind == "sleep" && seconds.is_number()) {
+            Some(seconds) => format!("sleep {}", big_numbers::restore_numbers(seconds.to_string())),
+            None => format!("{kind} {work}").trim_end().to_owned(),
+        },
     };
     match ops.len() - 1 {
         0 => first,
@@ -289,12 +290,12 @@ pub fn command(ops: &[OpView]) -> String {
 }
 
 /// Returns when the job entered its state, or when a delayed job is due.
-fn status_time(job: &JobView) -> Option<u64> {
-    match job.status.as_deref()? {
-        "success" | "error" | "canceled" => job.ended_at.or(job.changed_at),
-        "running" | "canceling" => job.started_at.or(job.changed_at),
-        "buried" | "reserved" => job.changed_at,
-        "delayed" => job.ready_at.or(job.received_at),
+fn status_time(job: &JobRecord) -> Option<u64> {
+    match &job.status {
+        status if status.is_final() => job.ended_at.or(job.changed_at),
+        status if status.is_executing() => job.started_at.or(job.changed_at),
+        JobStatus::Buried | JobStatus::Reserved => job.changed_at,
+        JobStatus::Delayed => job.ready_at.or(job.received_at),
         _ => job.received_at,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use raftq_api::{BulkAnswer, BulkRefusal, BulkResult, ErrorBody, JobId, JobView, Suspension};
+use raftq_api::{BulkAnswer, BulkRefusal, BulkResult, ErrorBody, Field, JobId, JobRecord, JobStatus, Suspension};
 use serde_json::Map;
 
 use crate::{
@@ -31,12 +31,12 @@ pub async fn select_for_kick(
     selection: &SelectorArgs,
     scope: KickScope,
 ) -> Result<Vec<IdRange>, CliError> {
-    let status = selection.status.clone().or_else(|| Some("buried".to_owned()));
+    let status = selection.status.clone().or_else(|| Some(JobStatus::Buried.to_string()));
     let selection = SelectorArgs { status, ..selection.clone() };
-    let jobs: Vec<JobView> = resolve_selector::read_jobs(context, &selection, "id,status,held_by").await?;
+    let jobs = resolve_selector::read_jobs(context, &selection, &[Field::Id, Field::Status, Field::HeldBy]).await?;
     let is_in_scope =
-        |job: &&JobView| (job_json::suspension(job) == Some(Suspension::OnHold)) == (scope == KickScope::OnHold);
-    Ok(jobs.iter().filter(|job| !job.missing).filter(is_in_scope).map(|job| IdRange::single(job.id)).collect())
+        |job: &&JobRecord| (job_json::suspension(job) == Some(Suspension::OnHold)) == (scope == KickScope::OnHold);
+    Ok(jobs.iter().filter(|job| !job.missing).filter(is_in_scope).map(|job| IdRange::single(job.id.0)).collect())
 }
 
 /// Derives per-job results from an older node's response. Such a node lists only rejected jobs and truncates a long

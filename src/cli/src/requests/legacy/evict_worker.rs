@@ -7,12 +7,11 @@ use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
 use raftq_api::{
-    ErrorBody, JobId, JobView, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest, WorkerListResponse, WorkerView,
+    ErrorBody, Field, JobId, JobRecord, JobStatus, LeaseItem, LeasesRequest, WorkerView,
+    endpoints::{JobListQuery, ListWorkers, RemoveWorker, UpdateLeases},
 };
-use raftq_client::{Method, path_segment};
 use raftq_common::clock::Clock;
 use raftq_types::{fail_reason, runner::REGISTRATION_TTL_MS};
-use serde_json::{Value, json};
 
 use crate::{context::CliContext, error::CliError, output::format::pluralize, parse::units};
 
@@ -34,8 +33,7 @@ pub async fn evict(context: &CliContext, worker: &str, force: bool) -> Result<(V
     }
     let lost = end_leases(context, held).await?;
     if entry.is_some() || lost.is_empty() {
-        let path = format!("/v1/workers/{}", path_segment(worker));
-        context.write::<Value>(Method::DELETE, &path, &json!({})).await?;
+        context.request(RemoveWorker(worker.to_owned())).send_json().await?;
         return Ok((lost, true));
     }
     Ok((lost, false))
@@ -43,7 +41,7 @@ pub async fn evict(context: &CliContext, worker: &str, force: bool) -> Result<(V
 
 /// The worker's entry in the registry, if there is one.
 async fn registry_entry(context: &CliContext, worker: &str) -> Result<Option<WorkerView>, CliError> {
-    let response: WorkerListResponse = context.read("/v1/workers", &[]).await?;
+    let response = context.request(ListWorkers).send().await?;
     Ok(response.workers.into_iter().find(|entry| entry.id == worker))
 }
 
@@ -67,8 +65,9 @@ fn remaining_liveness_ms(entry: Option<&WorkerView>, heard_at: Option<u64>, now:
 async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<WorkerLeases, CliError> {
     let mut held = WorkerLeases::default();
     // Ops can contain output, so use small pages.
-    let query = vec![("worker", worker.to_owned()), ("fields", "id,ops".to_owned()), ("limit", "100".to_owned())];
-    let mut pages = pin!(context.list_jobs::<JobView>(query));
+    let (fields, limit) = (Some(Field::join(&[Field::Id, Field::Ops])), Some(100));
+    let query = JobListQuery { worker: Some(worker.to_owned()), fields, limit, ..JobListQuery::default() };
+    let mut pages = pin!(context.list_jobs::<JobRecord>(query));
     while let Some(jobs) = pages.try_next().await? {
         held.items.extend(jobs.iter().filter_map(|job| lost_lease_item(worker, job)));
         let ops = jobs.iter().flat_map(|job| &job.ops).filter(|op| op.worker.as_deref() == Some(worker));
@@ -78,12 +77,12 @@ async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<Worke
 }
 
 /// Builds the call that revokes one lease. A reserved job has not run, so its release is not a lost attempt.
-fn lost_lease_item(worker: &str, job: &JobView) -> Option<LeaseItem> {
+fn lost_lease_item(worker: &str, job: &JobRecord) -> Option<LeaseItem> {
     let op = job.ops.iter().find(|op| op.worker.as_deref() == Some(worker))?;
-    let (job, lease) = (JobId(job.id), LeaseId(op.lease?));
+    let (job, lease) = (job.id, op.lease?);
     let error = format!("an operator removed worker {worker}");
-    Some(match op.status.as_deref()? {
-        "reserved" => {
+    Some(match op.status {
+        JobStatus::Reserved => {
             LeaseItem { job, lease, verb: "release".into(), reason: Some(error.into()), ..LeaseItem::default() }
         }
         _ => LeaseItem {
@@ -103,7 +102,7 @@ async fn end_leases(context: &CliContext, items: Vec<LeaseItem>) -> Result<Vec<J
     let mut lost = Vec::new();
     for chunk in items.chunks(JOBS_PER_CALL) {
         let request = LeasesRequest { items: chunk.to_vec(), claim: None };
-        let response: LeasesAnswer = context.write(Method::POST, "/v1/leases", &request).await?;
+        let response = context.request(UpdateLeases).body(&request).send().await?;
         let ended = chunk.iter().zip(&response.results).filter(|(_, result)| result.ok);
         lost.extend(ended.map(|(item, _)| item.job));
     }

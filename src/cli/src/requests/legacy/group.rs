@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use serde::Deserialize;
+use raftq_api::{Field, JobId, JobRecord, JobStatus};
 
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs, requests::resolve_selector};
 
@@ -10,37 +10,25 @@ use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs,
 /// previous night's run.
 const RUN_MS: u64 = 6 * 3_600_000;
 
-#[derive(Deserialize)]
-struct SelectedJob {
-    id: u64,
-    #[serde(default)]
-    status: String,
-    #[serde(default)]
-    unique: Option<String>,
-    #[serde(default)]
-    received_at: u64,
-    #[serde(default)]
-    ended_at: Option<u64>,
-}
-
 /// Returns the live jobs and the failures of the group's current run.
 pub async fn jobs_to_await(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let jobs = resolve_selector::read_jobs(context, selection, "id,status,unique,received_at,ended_at").await?;
+    let fields = [Field::Id, Field::Status, Field::Unique, Field::ReceivedAt, Field::EndedAt];
+    let jobs = resolve_selector::read_jobs(context, selection, &fields).await?;
     Ok(unsettled_jobs(&jobs))
 }
 
 /// Returns the live jobs and the failed jobs that were not retried. A later job with the same unique key is a retry.
-fn unsettled_jobs(jobs: &[SelectedJob]) -> Vec<u64> {
-    let newest: HashMap<&str, u64> = jobs.iter().filter_map(|job| Some((job.unique.as_deref()?, job.id))).collect();
-    let is_last = |job: &SelectedJob| job.unique.as_deref().is_none_or(|unique| newest[unique] == job.id);
-    let received = jobs.iter().map(|job| job.received_at).max().unwrap_or_default();
-    let is_of_this_run = |job: &SelectedJob| job.ended_at.is_none_or(|ended| ended + RUN_MS >= received);
-    let counts = |job: &&SelectedJob| match &*job.status {
-        "success" | "canceled" => false,
-        "error" => is_last(job) && is_of_this_run(job),
+fn unsettled_jobs(jobs: &[JobRecord]) -> Vec<u64> {
+    let newest: HashMap<&str, JobId> = jobs.iter().filter_map(|job| Some((job.unique.as_deref()?, job.id))).collect();
+    let is_last = |job: &JobRecord| job.unique.as_deref().is_none_or(|unique| newest[unique] == job.id);
+    let received = jobs.iter().filter_map(|job| job.received_at).max().unwrap_or_default();
+    let is_of_this_run = |job: &JobRecord| job.ended_at.is_none_or(|ended| ended + RUN_MS >= received);
+    let counts = |job: &&JobRecord| match job.status {
+        JobStatus::Success | JobStatus::Canceled => false,
+        JobStatus::Error => is_last(job) && is_of_this_run(job),
         _ => true,
     };
-    jobs.iter().filter(counts).map(|job| job.id).collect()
+    jobs.iter().filter(counts).map(|job| job.id.0).collect()
 }
 
 #[cfg(test)]
@@ -49,12 +37,11 @@ mod tests {
 
     #[test]
     fn group_failures_count_until_retried() {
-        let job = |id, status: &str, unique: Option<&str>| SelectedJob {
-            id,
-            status: status.to_owned(),
+        let job = |id, status: &str, unique: Option<&str>| JobRecord {
+            id: JobId(id),
+            status: status.into(),
             unique: unique.map(str::to_owned),
-            received_at: 0,
-            ended_at: None,
+            ..JobRecord::default()
         };
         let jobs = [
             job(1, "success", None),
@@ -72,12 +59,12 @@ mod tests {
     #[test]
     fn failures_from_previous_run_are_ignored() {
         const HOUR_MS: u64 = 3_600_000;
-        let job = |id, received_h: u64, ended_h: u64| SelectedJob {
-            id,
-            status: "error".to_owned(),
-            unique: None,
-            received_at: received_h * HOUR_MS,
+        let job = |id, received_h: u64, ended_h: u64| JobRecord {
+            id: JobId(id),
+            status: JobStatus::Error,
+            received_at: Some(received_h * HOUR_MS),
             ended_at: Some(ended_h * HOUR_MS),
+            ..JobRecord::default()
         };
         assert_eq!(unsettled_jobs(&[job(1, 1, 2), job(2, 25, 26), job(3, 26, 27)]), [2, 3]);
     }

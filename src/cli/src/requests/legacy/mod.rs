@@ -10,7 +10,7 @@ pub mod rerun;
 pub mod sentences;
 pub mod unique_key;
 
-use raftq_api::ClusterStatus;
+use raftq_api::endpoints::ShowCluster;
 use raftq_types::feature_level::{FeatureLevel, Rules};
 
 use crate::{context::CliContext, error::CliError};
@@ -23,7 +23,7 @@ const TYPED_FIELDS: [&str; 2] = ["suspended", "wait_reasons"];
 /// Sending the new request and falling back on an error would not work: the error is `busy`, which the client retries
 /// until the command's deadline.
 pub async fn cluster_rules(context: &CliContext) -> Result<&'static Rules, CliError> {
-    let status: ClusterStatus = context.read("/v1/cluster", &[]).await?;
+    let status = context.request(ShowCluster).send().await?;
     Ok(status.feature_level.map_or(FeatureLevel::FIRST, FeatureLevel).rules())
 }
 
@@ -40,21 +40,13 @@ pub fn released_fields(fields: &str) -> Option<String> {
     Some(known.chain(["held_by"]).collect::<Vec<_>>().join(","))
 }
 
-/// Rewrites a query for a released node, which rejects unknown job fields. Returns `None` if nothing would change.
-pub fn without_typed_fields<'q>(query: &[(&'q str, String)]) -> Option<Vec<(&'q str, String)>> {
-    let (_, fields) = query.iter().find(|(name, _)| *name == "fields")?;
-    let fields = released_fields(fields)?;
-    Some(query.iter().filter(|(name, _)| *name != "fields").cloned().chain([("fields", fields)]).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn rewrite_query_with_typed_fields_requests_held_by() {
-        let query = |fields: &str| vec![("limit", "5".to_owned()), ("fields", fields.to_owned())];
-        assert_eq!(without_typed_fields(&query("id,suspended,wait_reasons")), Some(query("id,held_by")));
-        assert_eq!(without_typed_fields(&query("id,bogus")), None);
+    fn released_fields_replaces_typed_fields_with_held_by() {
+        assert_eq!(released_fields("id,suspended,wait_reasons").as_deref(), Some("id,held_by"));
+        assert_eq!(released_fields("id,bogus"), None);
     }
 }

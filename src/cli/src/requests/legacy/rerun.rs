@@ -1,19 +1,18 @@
 //! Reruns several jobs with one request per job, in dependency order. A failure can leave a chain incomplete.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
-use raftq_api::{Depends, ErrorBody, FinalStatuses, JobId, JobRef, RerunRequest, RerunResult, SubmitResult};
-use raftq_client::Method;
-use serde::Deserialize;
+use raftq_api::{
+    Depends, ErrorBody, Field, FinalStatuses, JobId, JobRecord, JobRef, RerunRequest, RerunResult,
+    endpoints::{JobListQuery, RerunJob},
+};
 
 use super::sentences::is_unknown_field;
 use crate::{
     context::CliContext,
     error::{CliError, ExitKind, exit_for_code},
+    parse::selector::join_ids,
     requests::pagination::PAGE_MAX,
 };
 
@@ -34,21 +33,6 @@ pub async fn rerun_each(context: &CliContext, ids: &[JobId]) -> Result<Vec<Rerun
     Ok(results)
 }
 
-#[derive(Deserialize)]
-struct OriginalJob {
-    id: JobId,
-    #[serde(default)]
-    groups: Vec<Arc<str>>,
-    #[serde(default)]
-    ops: Vec<OriginalOp>,
-}
-
-#[derive(Deserialize)]
-struct OriginalOp {
-    #[serde(default)]
-    depends: Vec<Depends>,
-}
-
 /// The new job's ID, or the error that prevented the rerun.
 type Rerun = Result<JobId, ErrorBody>;
 
@@ -57,7 +41,7 @@ type Rerun = Result<JobId, ErrorBody>;
 struct RerunBatch {
     /// The dependencies of each job, across all of its ops.
     depends: BTreeMap<JobId, Vec<Depends>>,
-    members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
+    members: BTreeMap<String, BTreeSet<JobId>>,
     done: BTreeMap<JobId, Rerun>,
     /// The IDs processed so far. A job that is listed twice runs twice.
     taken: BTreeSet<JobId>,
@@ -66,10 +50,13 @@ struct RerunBatch {
 impl RerunBatch {
     async fn read(context: &CliContext, ids: &[JobId]) -> Result<Self, CliError> {
         let mut reruns = Self::default();
-        for some in ids.chunks(PAGE_MAX).filter(|_| ids.len() > 1) {
-            let some = some.iter().map(JobId::to_string).collect::<Vec<_>>().join(",");
-            let jobs: Vec<OriginalJob> =
-                context.list_jobs(vec![("ids", some), ("fields", "id,groups,ops".to_owned())]).try_concat().await?;
+        for chunk in ids.chunks(PAGE_MAX).filter(|_| ids.len() > 1) {
+            let query = JobListQuery {
+                ids: Some(join_ids(chunk.iter().map(|id| &id.0))),
+                fields: Some(Field::join(&[Field::Id, Field::Groups, Field::Ops])),
+                ..JobListQuery::default()
+            };
+            let jobs: Vec<JobRecord> = context.list_jobs(query).try_concat().await?;
             for job in jobs.into_iter().filter(|job| !job.ops.is_empty()) {
                 job.groups.into_iter().for_each(|group| _ = reruns.members.entry(group).or_default().insert(job.id));
                 reruns.depends.insert(job.id, job.ops.into_iter().flat_map(|op| op.depends).collect());
@@ -123,7 +110,7 @@ impl RerunBatch {
         match on {
             JobRef::Id(on) => Vec::from_iter(self.depends.contains_key(on).then_some(*on)),
             JobRef::Group(group) => {
-                self.members.get(group).into_iter().flat_map(|all| all.range(..id)).copied().collect()
+                self.members.get(&**group).into_iter().flat_map(|all| all.range(..id)).copied().collect()
             }
             JobRef::Back(_) | JobRef::Named(_) => Vec::new(),
         }
@@ -150,8 +137,7 @@ impl RerunBatch {
             new.map(|new| Depends { on: JobRef::Id(*new), accept }).collect()
         };
         let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(remap).collect() };
-        let path = format!("/v1/jobs/{id}/rerun");
-        let mut response: Result<SubmitResult, CliError> = context.write(Method::POST, &path, &request).await;
+        let mut response = context.request(RerunJob(id)).body(&request).send().await;
         if response
             .as_ref()
             .is_err_and(|failure| failure.rejection().is_some_and(|error| is_unknown_field(error, "depends")))
@@ -159,7 +145,7 @@ impl RerunBatch {
             context
                 .output
                 .note(&format!("job {id} is rerun without its dependencies, because the node runs an older version"));
-            response = context.write(Method::POST, &path, &RerunRequest::default()).await;
+            response = context.request(RerunJob(id)).send().await;
         }
         match response {
             Ok(new) => Ok(Ok(new.id.unwrap_or_default())),

@@ -1,9 +1,8 @@
 //! Emulates the conflict policy `retry_failed` with up to three submissions.
 
-use raftq_api::{JobId, JobView, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult};
-use raftq_client::Method;
+use raftq_api::{Field, JobId, JobStatus, Spec, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs};
 
-use crate::{context::CliContext, error::CliError};
+use crate::{context::CliContext, error::CliError, requests::job_json::JobJson};
 
 /// Submits a job. If a failed job holds the unique key, retries or replaces that job according to `spec`.
 pub async fn submit_or_retry(context: &CliContext, spec: &Spec) -> Result<SubmitResult, CliError> {
@@ -12,12 +11,12 @@ pub async fn submit_or_retry(context: &CliContext, spec: &Spec) -> Result<Submit
     let Some(holder) = first.id.filter(|_| first.existed == Some(true)) else { return Ok(first) };
     let job = read_job(context, holder).await;
     // A job that must not run twice is left to the user.
-    if !is_buried(&job) || job.rerun_on_loss == Some(false) {
+    if job.status != JobStatus::Buried || job.rerun_on_loss == Some(false) {
         return Ok(first);
     }
     let second = submit(context, &SubmitRequest { once: true, ..request.clone() }).await?;
     if second.id == Some(holder) {
-        let is_retried = !is_buried(&read_job(context, holder).await);
+        let is_retried = read_job(context, holder).await.status != JobStatus::Buried;
         return Ok(SubmitResult { outcome: is_retried.then_some(SubmitOutcome::Retried), ..second });
     }
     // With `once`, the key can also match an earlier job that succeeded.
@@ -25,15 +24,11 @@ pub async fn submit_or_retry(context: &CliContext, spec: &Spec) -> Result<Submit
 }
 
 async fn submit(context: &CliContext, request: &SubmitRequest) -> Result<SubmitResult, CliError> {
-    let response: SubmitAnswer = context.write(Method::POST, "/v1/jobs", request).await?;
+    let response = context.request(SubmitJobs).body(request).send().await?;
     Ok(response.results.into_iter().next().unwrap_or_default())
 }
 
 /// Ignores errors, because a submit-only token cannot read jobs.
-async fn read_job(context: &CliContext, id: JobId) -> JobView {
-    context.read(&format!("/v1/jobs/{id}"), &[("fields", "status,rerun_on_loss".to_owned())]).await.unwrap_or_default()
-}
-
-fn is_buried(job: &JobView) -> bool {
-    job.status.as_deref() == Some("buried")
+async fn read_job(context: &CliContext, id: JobId) -> JobJson {
+    context.read_job(id.0, &[Field::Status, Field::RerunOnLoss]).await.unwrap_or_default()
 }
