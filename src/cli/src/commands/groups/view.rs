@@ -1,6 +1,6 @@
 //! The terminal views of `raftq groups`.
 
-use raftq_api::{GroupCountsView, GroupView};
+use raftq_api::{GroupCountsView, GroupView, JobStatus};
 
 use crate::output::{
     details::Details,
@@ -52,7 +52,8 @@ pub fn describe(group: &GroupView, now: u64) -> Details {
     details.add("Jobs", summarize_counts(&group.counts));
     details.add_optional("Time left", time_left(group).map(|time| format!("about {time}")));
     if let Some(outcome) = &group.outcome {
-        let state = state_name(outcome.0.name(), None);
+        let status = JobStatus::from(outcome.0);
+        let state = state_name(&status, None);
         details.add_styled("Outcome", state, Style::for_status(state));
     }
     details.add_optional("Started", group.started_at.map(|at| humanize::timestamp(at, now)));
