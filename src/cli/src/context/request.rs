@@ -107,7 +107,9 @@ async fn retry_with_released_fields<T, F: Future<Output = Result<T, CliError>>>(
     read: impl Fn(Option<String>) -> F,
 ) -> Result<T, CliError> {
     let released = fields.as_deref().and_then(legacy::released_fields);
-    match read(fields).await {
+    // A separate statement keeps the two reads from occupying the future at the same time.
+    let outcome = read(fields).await;
+    match outcome {
         Err(failure) if released.is_some() && legacy::rejects_field(&failure, "fields") => read(released).await,
         outcome => outcome,
     }

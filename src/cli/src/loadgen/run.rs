@@ -286,7 +286,7 @@ impl<'a> LoadLoop<'a> {
                 None => {
                     self.samples.finished.push(held.job.id.0);
                     held.lease.inspect(|lease| {
-                        self.record(held.job.id, started_at, Operation::End(*lease, FinishKind::Success))
+                        self.record(held.job.id, started_at, Operation::End(*lease, FinishKind::Success));
                     });
                 }
                 Some(error) => return Err(LoadError::Rejected(error)),

@@ -1,6 +1,6 @@
 //! The terminal view of `raftq list`: one line per job, with the newest job last, just above the prompt.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use futures::TryStreamExt;
 use raftq_api::{
@@ -108,7 +108,7 @@ pub async fn fetch_newest(
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     query.limit = Some(limit.saturating_add(1).min(JOBS_PER_REQUEST));
     let by_age = JobListQuery { order: Some("newest".to_owned()), ..query.clone() };
-    let mut pages = pin!(context.list_jobs(by_age));
+    let mut pages = Box::pin(context.list_jobs(by_age));
     let mut jobs = Vec::new();
     while jobs.len() <= limit {
         match pages.try_next().await {
