@@ -533,7 +533,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Autoarchive(args) => modify::autoarchive(&context, args).await,
         Command::Drain(args) => drain::run(&context, args).await,
         Command::Pool(args) => pool::run(&context, args).await,
-        Command::Runners(args) => runners::run(&context, args).await,
+        Command::Runners(args) => Box::pin(runners::run(&context, args)).await,
         Command::Schedule(args) => schedule::run(&context, args).await,
         Command::Cluster(args) => cluster::run(&context, args).await,
         Command::Token(args) => token::token(&context, args).await,
