@@ -38,7 +38,7 @@ pub struct LearnedUsage {
     /// The largest requests of the group's jobs. `None` unless tracked since the first run. Stored separately from the
     /// other fields.
     #[serde(skip)]
-    pub asked: Option<Needs>,
+    pub requested: Option<Needs>,
     /// Whether the buckets of `time` are seconds in proportional steps instead of multiples of a fixed step. Stored
     /// separately from the other fields.
     #[serde(skip)]
@@ -119,9 +119,10 @@ impl LearnedUsage {
 
     /// Records the requests of a job whose run is about to be added. Requires feature level 7.
     pub fn record_request(&mut self, needs: &Needs) {
-        if self.asked.is_some() || self.runs() == 0 {
-            let asked = self.asked.get_or_insert_default();
-            (asked.ram_mb, asked.time_s) = (asked.ram_mb.max(needs.ram_mb), asked.time_s.max(needs.time_s));
+        if self.requested.is_some() || self.runs() == 0 {
+            let requested = self.requested.get_or_insert_default();
+            (requested.ram_mb, requested.time_s) =
+                (requested.ram_mb.max(needs.ram_mb), requested.time_s.max(needs.time_s));
         }
     }
 
@@ -169,11 +170,11 @@ pub fn effective(
     let ram_mb = learned.and_then(LearnedUsage::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
     let time_s =
         learned.and_then(|learned| learned.time_s.map(|s| rounded(s, learned.time_step_s(s), |free| free.time_s)));
-    let asked = learned.and_then(|learned| learned.asked);
+    let requested = learned.and_then(|learned| learned.requested);
     // Runs of small jobs do not predict the usage of a job that requests more than any of them.
-    let tells = |own: u64, asked: Option<u64>| asked.is_none_or(|asked| own <= asked);
-    let choose = |own: u64, learned: Option<u64>, asked: Option<u64>| match (shape.needs_override, learned) {
-        (needs_override::LEARNED, Some(learned)) if tells(own, asked) => learned,
+    let applies = |own: u64, requested: Option<u64>| requested.is_none_or(|requested| own <= requested);
+    let choose = |own: u64, learned: Option<u64>, requested: Option<u64>| match (shape.needs_override, learned) {
+        (needs_override::LEARNED, Some(learned)) if applies(own, requested) => learned,
         (needs_override::LEARNED, Some(learned)) => own.max(learned),
         (needs_override::LARGER, Some(learned)) => own.max(learned),
         _ => own,
@@ -184,10 +185,10 @@ pub fn effective(
     };
     Needs {
         cores_milli: own.cores_milli,
-        ram_mb: choose(own.ram_mb, ram_mb, asked.map(|asked| asked.ram_mb))
+        ram_mb: choose(own.ram_mb, ram_mb, requested.map(|requested| requested.ram_mb))
             .max(raised(shape.ram_floor_mb, |free| free.ram_mb)),
         disk_mb: own.disk_mb,
-        time_s: choose(own.time_s, time_s, asked.map(|asked| asked.time_s))
+        time_s: choose(own.time_s, time_s, requested.map(|requested| requested.time_s))
             .max(raised(shape.time_floor_s, |free| free.time_s)),
     }
 }

@@ -53,14 +53,14 @@ mod tests {
 
     #[test]
     fn long_text_is_truncated_at_character_boundary() {
-        for (text, max, kept) in [
+        for (text, max, prefix) in [
             ("", 0, ""),
             ("abcd", 4, "abcd"),
             ("abcde", 4, "a..."),
             ("\u{e9}\u{e9}\u{e9}", 5, "\u{e9}..."),
             ("\u{e9}\u{e9}", 3, "..."),
         ] {
-            assert_eq!(truncate_text(text, max), kept);
+            assert_eq!(truncate_text(text, max), prefix);
         }
     }
 }

@@ -33,12 +33,12 @@ pub fn expected(model: &Model) -> Expected<'_> {
     expect_settings(&mut rows, model);
     expect_schedules(&mut rows, model);
     rows.insert(RowKey::Counters, ExpectedRow::Exactly(Row::Counters(Box::new(counters(model)))));
-    rows.extend([RowKey::LookAgain, RowKey::Upgrade].map(|key| (key, ExpectedRow::Optional)));
+    rows.extend([RowKey::FeasibilityScanDue, RowKey::Upgrade].map(|key| (key, ExpectedRow::Optional)));
     if let Some(command) = &model.failures.command {
         rows.insert(RowKey::FailureCommand, ExpectedRow::Exactly(Row::FailureCommand((&**command).into())));
     }
     for ((parent, op), jobs) in &model.deferred_jobs {
-        rows.insert(RowKey::KeptJobs(*parent, *op), ExpectedRow::Exactly(Row::KeptJobs(jobs.clone())));
+        rows.insert(RowKey::DeferredChildren(*parent, *op), ExpectedRow::Exactly(Row::DeferredChildren(jobs.clone())));
     }
     for (lease, job) in &model.removed {
         rows.insert(RowKey::Removal(lease.0), ExpectedRow::Exactly(Row::Removal(*job, *lease)));
@@ -235,7 +235,7 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
             more: WorkerDetails::default(),
             capabilities: WorkerCapabilities::default(),
         });
-        let details = WorkerDetails { queues, trouble: failure_streak.map(Box::new) };
+        let details = WorkerDetails { queues, failure_streak: failure_streak.map(Box::new) };
         let row = if capabilities != WorkerCapabilities::default() {
             Row::CapableWorker(record, None, details, Box::new(capabilities))
         } else if details != WorkerDetails::default() {

@@ -22,8 +22,8 @@ pub enum KeyLookup {
 }
 
 /// Looks up the stored response for this key.
-pub fn look_up(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
-    let Some(known) = step.state.keys.get(&step.principal, &key.name) else { return look_up_single_use(step, key) };
+pub fn find_response(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
+    let Some(known) = step.state.keys.get(&step.principal, &key.name) else { return check_single_use(step, key) };
     if let Err(refusal) = limits::check_key_number(key) {
         return KeyLookup::Rejected(refusal);
     }
@@ -34,13 +34,13 @@ pub fn look_up(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
         return KeyLookup::Rejected(Refusal::KeyExpired { oldest: known.highest - (limits::KEY_ANSWERS - 1) });
     }
     match step.read(&slot(step, key)) {
-        Some(Row::KeySlot(kept)) if kept.number == key.number => replay_or_conflict(key, *kept),
+        Some(Row::KeySlot(stored)) if stored.number == key.number => replay_or_conflict(key, *stored),
         _ => KeyLookup::New,
     }
 }
 
 /// Looks up a key whose name is not a regular idempotency name.
-fn look_up_single_use(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
+fn check_single_use(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
     if let Err(refusal) = limits::check_key(key) {
         return KeyLookup::Rejected(refusal);
     }
@@ -49,9 +49,9 @@ fn look_up_single_use(step: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
     {
         return replay_or_conflict(key, StoredResponse::from(*single));
     }
-    let has_room =
+    let has_capacity =
         step.state.keys.name_count() < limits::KEY_NAMES_MAX || free_single_use_location(step, key).is_some();
-    if has_room { KeyLookup::New } else { KeyLookup::Rejected(StateCause::TooManyIdempotencyNames.into()) }
+    if has_capacity { KeyLookup::New } else { KeyLookup::Rejected(StateCause::TooManyIdempotencyNames.into()) }
 }
 
 /// Returns the stored entry if the key's name is a single-use name.
@@ -69,9 +69,9 @@ fn free_single_use_location(step: &ApplyContext, key: &IdempotencyKey) -> Option
     is_free.then(|| KeyLocation::new(&step.principal, &key.name, step.now()))?
 }
 
-fn replay_or_conflict(key: &IdempotencyKey, kept: StoredResponse) -> KeyLookup {
-    if kept.digest == key.digest {
-        return KeyLookup::Replay(kept.answer);
+fn replay_or_conflict(key: &IdempotencyKey, stored: StoredResponse) -> KeyLookup {
+    if stored.digest == key.digest {
+        return KeyLookup::Replay(stored.answer);
     }
     KeyLookup::Rejected(StateCause::IdempotencyKeyReused { name: (&*key.name).into(), number: key.number }.into())
 }
@@ -87,11 +87,11 @@ pub fn store_response(step: &mut ApplyContext, key: &IdempotencyKey, answer: &Co
         _ => {}
     }
     let answer = answer.clone().for_level(step.state.rules());
-    let kept = StoredResponse { number: key.number, digest: key.digest, index: step.index, answer };
+    let stored = StoredResponse { number: key.number, digest: key.digest, index: step.index, answer };
     if step.state.keys.get(&step.principal, &key.name).is_none() {
         if let Some(place) = free_single_use_location(step, key) {
             let (principal, name) = (step.principal.clone(), key.name.clone());
-            let single = SingleUseKey { principal, name, digest: kept.digest, answer: kept.answer };
+            let single = SingleUseKey { principal, name, digest: stored.digest, answer: stored.answer };
             return store_single_use(step, place, Box::new(single));
         }
         if let Some((place, first)) = find_single_use(step, key) {
@@ -99,12 +99,12 @@ pub fn store_response(step: &mut ApplyContext, key: &IdempotencyKey, answer: &Co
             store_regular(step, key, StoredResponse::from(*first), place.last_used());
         }
     }
-    store_regular(step, key, kept, step.now());
+    store_regular(step, key, stored, step.now());
 }
 
-fn store_regular(step: &mut ApplyContext, key: &IdempotencyKey, kept: StoredResponse, used: ClusterMs) {
-    let number = kept.number;
-    step.state.changes.put(response_row_key(&step.principal, &key.name, number), Row::KeySlot(Box::new(kept)));
+fn store_regular(step: &mut ApplyContext, key: &IdempotencyKey, stored: StoredResponse, used: ClusterMs) {
+    let number = stored.number;
+    step.state.changes.put(response_row_key(&step.principal, &key.name, number), Row::KeySlot(Box::new(stored)));
     record_number(step, key, number, used);
 }
 

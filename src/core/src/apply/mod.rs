@@ -24,31 +24,31 @@ impl State {
     ///
     /// `rows` must include the last [`State::take_changes`] that was stored.
     pub fn apply(&mut self, rows: &dyn RowReader, index: Index, entry: &QueueEntry) -> ApplyResult {
-        self.apply_pieces(rows, index, entry, ApplyUnits::default())
+        self.apply_units(rows, index, entry, ApplyUnits::default())
     }
 
     /// Like `apply`, but can skip units of the entry that caused a panic (`step::panic_isolation`).
-    pub fn apply_pieces(
+    pub fn apply_units(
         &mut self,
         rows: &dyn RowReader,
         index: Index,
         entry: &QueueEntry,
-        pieces: ApplyUnits,
+        units: ApplyUnits,
     ) -> ApplyResult {
-        self.pieces = pieces;
+        self.units = units;
         let rules = self.rules();
         let mut step = ApplyContext::begin(self, rows, index, entry);
         let answers = entry.requests.iter().map(|request| apply_request(&mut step, request).for_level(rules)).collect();
         let effects = step.into_effects();
         // The unit tracking is only needed after a panic.
-        self.pieces = ApplyUnits::default();
+        self.units = ApplyUnits::default();
         ApplyResult { answers, effects }
     }
 }
 
 fn apply_request(step: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
     step.principal = request.principal.clone();
-    step.state.pieces.next_request();
+    step.state.units.next_request();
     if let Some(answer) = step.run_unit(|step| apply_idempotently(step, request)) {
         return answer;
     }
@@ -66,7 +66,7 @@ fn apply_idempotently(step: &mut ApplyContext, request: &CommandRequest) -> Comm
         return CommandResponse::Refused(refusal);
     }
     let Some(key) = &request.key else { return dispatch(step, &request.command) };
-    match idempotency::look_up(step, key) {
+    match idempotency::find_response(step, key) {
         idempotency::KeyLookup::New => {
             let answer = dispatch(step, &request.command);
             idempotency::store_response(step, key, &answer);
@@ -120,7 +120,7 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::PolicyAndFailureCommand(change, command) => {
             commands::notices::set_command(step, change, command.as_ref())
         }
-        Command::Tell(told) => commands::notices::submit_notifications(step, told),
+        Command::Tell(notifications) => commands::notices::submit_notifications(step, notifications),
         Command::Token(change) => commands::admin::access::change_token(step, change),
         Command::AuthMode(mode) => commands::admin::access::set_auth_mode(step, *mode),
         Command::As(token, command) => authorize::run_authorized(step, token, command, dispatch),

@@ -75,26 +75,26 @@ fn cancel_running(
     match how {
         CancelHow::Waiting => Err(Refusal::NotCancelable { status: Status::Running }),
         CancelHow::Kill => {
-            ask_to_stop(step, named, CancelSignal::Term, reason);
+            request_stop(step, named, CancelSignal::Term, reason);
             Ok(true)
         }
         CancelHow::AfterOp => Ok(cancel_after(step, named, reason)),
     }
 }
 
-fn ask_to_stop(step: &mut ApplyContext, named: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
+fn request_stop(step: &mut ApplyContext, named: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
     let who = step.principal.clone();
     let lease = step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
-        job.ask_to_stop(signal);
+        job.request_stop(signal);
         job.lease().expect("a running op has a lease").id
     });
     step.emit(Effect::Stop { job: named.id(), lease, signal });
 }
 
 fn cancel_after(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) -> bool {
-    let asked = step.live_job(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
-    if asked {
+    let stop_requested = step.live_job(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
+    if stop_requested {
         return false;
     }
     let who = step.principal.clone();
@@ -107,10 +107,10 @@ fn cancel_after(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&s
 
 /// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
 fn escalate(step: &mut ApplyContext, named: AuthorizedJob, how: CancelHow) -> bool {
-    let asked = &step.live_job(named.id()).expect("its status was read above").current_op().status;
-    let harder = how == CancelHow::Kill && matches!(asked, OpStatus::Canceling(_, CancelSignal::Term));
+    let op_status = &step.live_job(named.id()).expect("its status was read above").current_op().status;
+    let harder = how == CancelHow::Kill && matches!(op_status, OpStatus::Canceling(_, CancelSignal::Term));
     if harder {
-        ask_to_stop(step, named, CancelSignal::Kill, None);
+        request_stop(step, named, CancelSignal::Kill, None);
     }
     harder
 }

@@ -176,7 +176,7 @@ fn satisfiable_deps(step: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>,
 /// deleted before its outcome was recorded is dropped.
 fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(step, job);
-    let look = |dep: &Dependency| {
+    let check_dependency = |dep: &Dependency| {
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
             Some(position) => depend::group_outcome(step, &groups[&position], job.id, dep.accept),
@@ -188,7 +188,7 @@ fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
         };
         Some(Dependency { outcome, ..*dep })
     };
-    deps.iter().filter_map(look).collect()
+    deps.iter().filter_map(check_dependency).collect()
 }
 
 /// Returns a job's stored dependencies and the names of the groups among them.

@@ -36,11 +36,11 @@ pub fn set_command(step: &mut ApplyContext, change: &PolicyChange, command: Opti
 
 /// Submits the jobs that report failures. A notice is retained if the queue cannot accept its job yet. The leader can
 /// send a notice twice, so unknown notices are ignored.
-pub fn submit_notifications(step: &mut ApplyContext, told: &[Notification]) -> CommandResponse {
-    for Notification { notice, job } in told {
-        let is_told = |step: &mut ApplyContext| job.as_ref().is_none_or(|job| try_submit(step, job));
+pub fn submit_notifications(step: &mut ApplyContext, notifications: &[Notification]) -> CommandResponse {
+    for Notification { notice, job } in notifications {
+        let is_submitted = |step: &mut ApplyContext| job.as_ref().is_none_or(|job| try_submit(step, job));
         // Drop a notice that causes a panic, because the leader would otherwise resend it forever.
-        if step.state.notices.contains_key(notice) && step.run_unit(is_told).unwrap_or(true) {
+        if step.state.notices.contains_key(notice) && step.run_unit(is_submitted).unwrap_or(true) {
             step.state.notices.remove(notice);
             step.state.changes.delete(RowKey::Notice(*notice));
         }

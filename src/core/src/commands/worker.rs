@@ -59,13 +59,13 @@ fn register(step: &mut ApplyContext, registration: &WorkerRegistration) -> Resul
     capabilities.named_resources.check()?;
     let known = step.state.workers.all().get(id);
     let has_restarted = known.map_or(0, |known| known.capabilities.instance) != capabilities.instance;
-    let trouble = known.filter(|_| !has_restarted).and_then(|known| known.more.trouble.clone());
+    let failure_streak = known.filter(|_| !has_restarted).and_then(|known| known.more.failure_streak.clone());
     let worker = WorkerRecord {
         info: info.clone(),
         expires: ttl_ms.map_or(ClusterMs::NEVER, |ttl_ms| step.now().after(ttl_ms)),
         seen_at: step.wall(),
         resources: *resources,
-        more: WorkerDetails { queues: queues_in_scope(step, queues), trouble },
+        more: WorkerDetails { queues: queues_in_scope(step, queues), failure_streak },
         capabilities: capabilities.clone(),
     };
     let before = known.map(WorkerRecord::offer);

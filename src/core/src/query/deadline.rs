@@ -12,7 +12,7 @@ impl State {
             return NextDeadline { cluster: Some(self.counters.position.clocks.cluster.after(1_000)), wall: None };
         }
         if self.dependencies.has_pending_wakeups()
-            || self.looks.due
+            || self.feasibility_scan.due
             || deferred_children::is_due(self)
             || !self.halting.is_empty()
             || self.is_upgrading()
@@ -24,7 +24,9 @@ impl State {
             self.keys.next_deadline(),
             self.single_keys.next_deadline(),
             self.workers.next_deadline(),
-            self.looks.next_deadline().filter(|_| self.settings.bury_impossible || self.rules().unified_placement),
+            self.feasibility_scan
+                .next_deadline()
+                .filter(|_| self.settings.bury_impossible || self.rules().unified_placement),
             self.limits.first_deadline().map(|(at, _)| *at),
             self.paused.next_deadline(),
         ];

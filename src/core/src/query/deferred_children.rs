@@ -6,7 +6,7 @@ use crate::state::State;
 
 /// Returns how much of the live job limit is reserved for deferred jobs.
 pub fn reserved_capacity(state: &State) -> u64 {
-    if state.rules().deferred_children_count_as_live { state.kept_jobs.total() } else { 0 }
+    if state.rules().deferred_children_count_as_live { state.deferred_children.total() } else { 0 }
 }
 
 /// The minimum number of jobs to submit together, unless fewer are deferred or the live job limit is small.
@@ -15,7 +15,7 @@ const PART_MIN: u64 = 256;
 /// Returns the oldest parent with deferred jobs, if enough of them fit. Before feature level 7, all of them must fit,
 /// and a list that exceeds the live job limit is tried when no other job is live.
 pub fn next_parent(state: &State) -> Option<(JobId, u32)> {
-    let (parent, count) = state.kept_jobs.first().filter(|_| !state.drain.drained)?;
+    let (parent, count) = state.deferred_children.first().filter(|_| !state.drain.drained)?;
     let max = state.settings.live_jobs_max;
     if state.rules().deferred_children_submit_in_parts {
         // Wait until a sizable part fits, because each partial submission rewrites the rest of the list.

@@ -35,11 +35,11 @@ impl State {
     pub fn demand(&self, queues: Option<&[Arc<str>]>, kinds: Option<&[Arc<str>]>) -> Vec<Demand> {
         let mut ready = self.ready_shapes(queues, kinds);
         ready.sort_unstable_by_key(|(head, ..)| *head);
-        let mut room = LimitSlots::default();
+        let mut free_slots = LimitSlots::default();
         let mut demands: Vec<Demand> = Vec::new();
         let mut places = BTreeMap::new();
         for ((_, head), JobClass { shape, .. }, waiting) in ready {
-            let jobs = room.take(self, shape, waiting);
+            let jobs = free_slots.take(self, shape, waiting);
             if jobs == 0 {
                 continue;
             }

@@ -306,7 +306,7 @@ impl State {
     /// Returns the start failures that make a worker unhealthy.
     pub fn unhealthy<'a>(&self, worker: &'a WorkerRecord) -> Option<&'a StartFailureStreak> {
         let min = if self.rules().lasting_exclusions { 1 } else { legacy::UNHEALTHY_STREAK_MIN };
-        worker.more.trouble.as_deref().filter(|streak| streak.jobs >= min)
+        worker.more.failure_streak.as_deref().filter(|streak| streak.jobs >= min)
     }
 
     pub fn workers(&self) -> &BTreeMap<Arc<str>, WorkerRecord> {

@@ -39,7 +39,7 @@ impl fmt::Display for QueuePosition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortfall {
     need: ResourceKind,
-    asked: u64,
+    requested: u64,
     /// The amount that the largest worker has.
     most: u64,
 }
@@ -68,22 +68,29 @@ impl Shortfall {
 
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { need, asked, most } = self;
+        let Self { need, requested, most } = self;
         match need {
             ResourceKind::CoresMilli => {
-                write!(f, "it needs {} cores; the largest worker has {}", format_milli(*asked), format_milli(*most))
+                write!(f, "it needs {} cores; the largest worker has {}", format_milli(*requested), format_milli(*most))
             }
             ResourceKind::RamMb => {
-                write!(f, "it needs {} of memory; the largest worker has {}", size(*asked), size(*most))
+                write!(f, "it needs {} of memory; the largest worker has {}", size(*requested), size(*most))
             }
             ResourceKind::DiskMb => {
-                write!(f, "it needs {} of disk; the largest worker has {}", size(*asked), size(*most))
+                write!(f, "it needs {} of disk; the largest worker has {}", size(*requested), size(*most))
             }
             ResourceKind::Named(name) if *most == 0 => write!(f, "it needs {name}, which no worker has"),
             ResourceKind::Named(name) => {
-                write!(f, "it needs {name}={}; the largest worker has {}", format_milli(*asked), format_milli(*most))
+                write!(
+                    f,
+                    "it needs {name}={}; the largest worker has {}",
+                    format_milli(*requested),
+                    format_milli(*most)
+                )
             }
-            ResourceKind::TimeS => write!(f, "it needs {asked} s of time; the worker that stays longest has {most} s"),
+            ResourceKind::TimeS => {
+                write!(f, "it needs {requested} s of time; the worker that stays longest has {most} s")
+            }
         }
     }
 }
@@ -102,8 +109,8 @@ impl State {
     /// run are not counted.
     pub fn queue_position(&self, job: &Job) -> QueuePosition {
         let mut count = 0;
-        for (looked, (_, jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
-            if looked == SHAPES_MAX {
+        for (examined, (_, jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
+            if examined == SHAPES_MAX {
                 return QueuePosition { count, is_cut: true };
             }
             let head = &self.live[&jobs.first().expect("a class has a job").1];
@@ -140,16 +147,16 @@ impl State {
         let present = self.placements(job).filter(|placement| placement.availability <= Availability::Paused);
         let offers: Vec<&WorkerOffer> = present.map(|placement| placement.offer).collect();
         let needs = self.needs(job);
-        let standard = NEEDS.into_iter().filter_map(|(need, asked, has)| {
+        let standard = NEEDS.into_iter().filter_map(|(need, requested, has)| {
             // A worker that does not report a resource is assumed to fit.
             let amounts: Option<Vec<u64>> = offers.iter().map(|offer| has(offer.resources.as_ref()?)).collect();
-            Some(Shortfall { need, asked: asked(&needs), most: amounts?.into_iter().max()? })
+            Some(Shortfall { need, requested: requested(&needs), most: amounts?.into_iter().max()? })
         });
-        let named = job.shape.resources.iter().filter_map(|(name, asked)| {
+        let named = job.shape.resources.iter().filter_map(|(name, requested)| {
             let most = offers.iter().map(|offer| offer.named_resources.largest_request(name)).max()?;
-            Some(Shortfall { need: ResourceKind::Named(name.clone()), asked: *asked, most })
+            Some(Shortfall { need: ResourceKind::Named(name.clone()), requested: *requested, most })
         });
-        standard.chain(named).filter(|shortfall| shortfall.asked > shortfall.most).collect()
+        standard.chain(named).filter(|shortfall| shortfall.requested > shortfall.most).collect()
     }
 }
 
@@ -175,9 +182,9 @@ mod tests {
         ] {
             assert_eq!(QueuePosition { count, is_cut }.to_string(), text);
         }
-        let cores = Shortfall { need: ResourceKind::CoresMilli, asked: 64_000, most: 1_500 };
+        let cores = Shortfall { need: ResourceKind::CoresMilli, requested: 64_000, most: 1_500 };
         assert_eq!(cores.to_string(), "it needs 64 cores; the largest worker has 1.5");
-        let memory = Shortfall { need: ResourceKind::RamMb, asked: 900 * 1024, most: 24_102 };
+        let memory = Shortfall { need: ResourceKind::RamMb, requested: 900 * 1024, most: 24_102 };
         assert_eq!(memory.to_string(), "it needs 900 GB of memory; the largest worker has 24 GB");
         assert_eq!([500, 1024, 1536].map(size), ["500 MB", "1 GB", "1.5 GB"]);
     }

@@ -154,16 +154,17 @@ fn has_stale_failed_dependency(
 ) -> bool {
     let groups = &state.dependencies.groups;
     let statuses = |accept: FinalStatuses| [accept.success, accept.error, accept.canceled];
-    let said = line.ops.iter().flat_map(|op| &op.depends).map(|said| match &said.on {
-        JobRef::Group(group) => (None, Some(group), statuses(said.accept)),
-        JobRef::Id(id) => (Some(*id), None, statuses(said.accept)),
-        on => (job_of(on), None, statuses(said.accept)),
+    let declared = line.ops.iter().flat_map(|op| &op.depends).map(|declared| match &declared.on {
+        JobRef::Group(group) => (None, Some(group), statuses(declared.accept)),
+        JobRef::Id(id) => (Some(*id), None, statuses(declared.accept)),
+        on => (job_of(on), None, statuses(declared.accept)),
     });
-    let said: BTreeSet<_> = said.collect();
+    let declared: BTreeSet<_> = declared.collect();
     state.dependencies(job.id).iter().filter(|dep| dep.is_pending()).any(|dep| {
         let group = dep.group_position().and_then(|position| groups.awaited_group(job.id, position));
         let awaited = group.and_then(|group| groups.next_member(group, JobId(0))).unwrap_or(dep.on);
-        has_failed(state, awaited) && !said.contains(&(group.is_none().then_some(dep.on), group, statuses(dep.accept)))
+        has_failed(state, awaited)
+            && !declared.contains(&(group.is_none().then_some(dep.on), group, statuses(dep.accept)))
     })
 }
 

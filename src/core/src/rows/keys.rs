@@ -75,11 +75,11 @@ macro_rules! row_keys {
             /// The spec for the jobs of a schedule.
             ScheduleSpec(name: Arc<str>) = SETTINGS 13 Independent;
             /// Set when workers or resource requests change, so that the next tick scans for unschedulable jobs.
-            LookAgain = SETTINGS 14 Independent;
+            FeasibilityScanDue = SETTINGS 14 Independent;
             /// The finished-job counts of a queue.
             QueueEnds(queue: Arc<str>) = SETTINGS 15 Independent;
             /// The child jobs of this op that were deferred because the queue was not accepting jobs.
-            KeptJobs(parent: JobId, op: u32) = SETTINGS 16 Independent;
+            DeferredChildren(parent: JobId, op: u32) = SETTINGS 16 Independent;
             /// The cluster's failure hook.
             FailureCommand = SETTINGS 17 Independent;
             /// A failure whose hook has not been submitted yet.

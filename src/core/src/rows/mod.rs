@@ -93,7 +93,7 @@ pub enum Row {
     /// Like [`Row::Schedule`], with the processed slots. Requires feature level 2.
     ScheduleSpans(Box<Schedule>, Vec<TakenSpan>),
     /// Requires feature level 2.
-    KeptJobs(Vec<Arc<Spec>>),
+    DeferredChildren(Vec<Arc<Spec>>),
     /// Requires feature level 3.
     FailureCommand(Box<str>),
     /// Requires feature level 3.
@@ -117,7 +117,7 @@ pub enum Row {
     /// A resource group's learned usage and the largest requests of its jobs. Requires feature level 7.
     LearnedOf(Box<LearnedUsage>, Needs),
     /// See [`crate::state::feasibility_scan::FeasibilityScan`]. Requires feature level 7. Lower levels store a mark.
-    Looks(bool, Vec<DepartedWorker>),
+    FeasibilityScan(bool, Vec<DepartedWorker>),
     /// Like [`Row::Limit`], for a group that jobs create implicitly. Requires feature level 8.
     LimitOfJobs(u32),
     /// Requires feature level 9.
@@ -128,7 +128,7 @@ pub enum Row {
     Turn(Turn),
     /// Like [`Row::WorkerAndMore`], with the worker's capabilities.
     CapableWorker(Box<WorkerRecord>, Option<Box<str>>, WorkerDetails, Box<WorkerCapabilities>),
-    /// Like [`Row::Looks`], if a departed worker has named resources.
+    /// Like [`Row::FeasibilityScan`], if a departed worker has named resources.
     DepartedOffers(bool, Vec<(WorkerOffer, ClusterMs)>),
     /// Like [`Row::LearnedOf`], with run times in proportional steps.
     LearnedProportionally(Box<LearnedUsage>, Option<Needs>),

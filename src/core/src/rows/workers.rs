@@ -35,7 +35,7 @@ pub struct WorkerRecord {
 pub struct WorkerDetails {
     /// The queues from which the worker runs commands, if reported.
     pub queues: Vec<Arc<str>>,
-    pub trouble: Option<Box<StartFailureStreak>>,
+    pub failure_streak: Option<Box<StartFailureStreak>>,
 }
 
 /// A streak of jobs that a worker failed to start and passed to other workers
@@ -75,7 +75,11 @@ impl WorkerRecord {
     }
 
     pub fn cooldown_until(&self) -> Option<ClusterMs> {
-        self.more.trouble.as_ref().map(|trouble| trouble.rests_until).filter(|until| *until > ClusterMs(0))
+        self.more
+            .failure_streak
+            .as_ref()
+            .map(|failure_streak| failure_streak.rests_until)
+            .filter(|until| *until > ClusterMs(0))
     }
 }
 

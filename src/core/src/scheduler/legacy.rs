@@ -29,7 +29,7 @@ pub fn needs(state: &State, shape: &JobShape) -> Needs {
         state.rules().learned_needs_have_ceiling && serving.peek().is_some() && serving.all(has_less(has, amount))
     };
     let is_out_of_reach = |has: ResourceSelector, amount: u64| {
-        let mut departed = state.looks.departed().filter(serves);
+        let mut departed = state.feasibility_scan.departed().filter(serves);
         state.rules().unreachable_floors_lapse && all_have_less(has, amount) && departed.all(has_less(has, amount))
     };
     needs::effective(shape, learned, all_have_less, is_out_of_reach)
@@ -53,7 +53,7 @@ pub fn is_unschedulable(state: &State, kind: &str, shape: &JobShape) -> bool {
     let has_slots = is_for_pool && state.pool.size > 0;
     let with_pools = if state.rules().workers_declare_queues { is_for_pool } else { has_slots };
     let needs = needs(state, shape);
-    let departed = state.looks.departed().filter(|offer| offer.accepts(state.rules(), kind, shape));
+    let departed = state.feasibility_scan.departed().filter(|offer| offer.accepts(state.rules(), kind, shape));
     let pool_is_silent = has_slots && !state.workers.offers().any(|offer| offer.is_pool);
     let is_too_small = |offer: &WorkerOffer| offer.resources.is_some_and(|resources| !resources.fits(&needs));
     let mut known = offers(state, kind, shape, with_pools).peekable();

@@ -214,7 +214,7 @@ impl State {
             let offer = &UNREGISTERED_POOL;
             (offer, self.is_excluded(excluded, &pool, true), self.availability(offer, &pool, job))
         });
-        let departed = self.looks.departed().filter(|offer| self.serves(offer, job));
+        let departed = self.feasibility_scan.departed().filter(|offer| self.serves(offer, job));
         registered.chain(unregistered).chain(departed.map(|offer| (offer, false, Availability::Departed)))
     }
 

@@ -91,14 +91,14 @@ impl<'a> Search<'a> {
 
     fn search_lane(&self, key: &LaneKey, lane: &Lane, result: &mut SearchResult) {
         let named = key.resources.iter().map(|name| self.capacity.named.largest_request(name));
-        let room = Size::of_free(&self.capacity.free, named.fold(0, u64::saturating_add));
-        let may_fit = |sizes: &SizeRange| sizes.min.fits_in(&room) && self.is_large_enough(&sizes.max, &room);
+        let free = Size::of_free(&self.capacity.free, named.fold(0, u64::saturating_add));
+        let may_fit = |sizes: &SizeRange| sizes.min.fits_in(&free) && self.is_large_enough(&sizes.max, &free);
         lane.visit_open_lots(&may_fit, |first, obstacle, lot| {
             if result.is_before(first) {
                 return ControlFlow::Break(());
             }
             if !matches!(obstacle, Obstacle::Limit(limit) if self.tentative.exhausts(self.state, limit)) {
-                self.search_lot(obstacle, lot, (&may_fit, &room), result);
+                self.search_lot(obstacle, lot, (&may_fit, &free), result);
             }
             ControlFlow::Continue(())
         });
@@ -108,7 +108,7 @@ impl<'a> Search<'a> {
         &self,
         obstacle: &Obstacle,
         lot: &Lot,
-        (may_fit, room): (&impl Fn(&SizeRange) -> bool, &Size),
+        (may_fit, free): (&impl Fn(&SizeRange) -> bool, &Size),
         result: &mut SearchResult,
     ) {
         let state = self.state;
@@ -121,7 +121,7 @@ impl<'a> Search<'a> {
                 debug_assert!(state.obstacle(head) != *obstacle, "an open lot is not what blocks its class");
                 result.misparked.push(head.id);
             }
-            let job = self.next_job(head).filter(|job| self.can_take(job, room));
+            let job = self.next_job(head).filter(|job| self.can_take(job, free));
             if let Some(rank) = job.map(|job| state.rank(job)).filter(|rank| !result.is_before(*rank)) {
                 result.best = Some(Candidate { rank, head: head.id });
             }
@@ -150,14 +150,14 @@ impl<'a> Search<'a> {
         })
     }
 
-    fn can_take(&self, job: &Job, room: &Size) -> bool {
+    fn can_take(&self, job: &Job, free: &Size) -> bool {
         !job.limits().iter().any(|limit| self.tentative.exhausts(self.state, limit))
             && self.state.place_on_claim(job, self.claim, self.capacity) == Some(Fit::Fits)
             && (self.larger_than_share.is_none()
-                || self.is_large_enough(&Size::of_needs(&self.state.needs(job), 0), room))
+                || self.is_large_enough(&Size::of_needs(&self.state.needs(job), 0), free))
     }
 
-    fn is_large_enough(&self, size: &Size, room: &Size) -> bool {
-        self.larger_than_share.is_none_or(|n| size.cores_milli > room.cores_milli / n || size.ram_mb > room.ram_mb / n)
+    fn is_large_enough(&self, size: &Size, free: &Size) -> bool {
+        self.larger_than_share.is_none_or(|n| size.cores_milli > free.cores_milli / n || size.ram_mb > free.ram_mb / n)
     }
 }

@@ -24,13 +24,13 @@ pub struct DeferredChildren {
 
 impl DeferredChildren {
     pub fn load(rows: &dyn RowReader) -> Self {
-        let mut kept = Self::default();
+        let mut deferred = Self::default();
         load!(
             rows,
-            RowKey::KeptJobs(JobId(0), 0),
-            RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs) => kept.insert(parent, op, &jobs),
+            RowKey::DeferredChildren(JobId(0), 0),
+            RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs) => deferred.insert(parent, op, &jobs),
         );
-        kept
+        deferred
     }
 
     pub fn insert(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {

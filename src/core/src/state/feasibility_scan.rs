@@ -20,9 +20,9 @@ pub struct FeasibilityScan {
 
 impl FeasibilityScan {
     pub fn load(rows: &dyn RowReader) -> Self {
-        match rows.get(&RowKey::LookAgain) {
+        match rows.get(&RowKey::FeasibilityScanDue) {
             None => Self::default(),
-            Some(Row::Looks(due, gone)) => {
+            Some(Row::FeasibilityScan(due, gone)) => {
                 let offer =
                     |(resources, queues, until)| (WorkerOffer { resources, queues, ..WorkerOffer::default() }, until);
                 Self { due, gone: gone.into_iter().map(offer).collect() }
@@ -35,14 +35,14 @@ impl FeasibilityScan {
     fn store(&self, changes: &mut RowChanges) {
         let gone_row = |(offer, until): (&WorkerOffer, &ClusterMs)| (offer.resources, offer.queues.clone(), *until);
         let row = match (self.due, self.gone.is_empty()) {
-            (false, true) => return changes.delete(RowKey::LookAgain),
+            (false, true) => return changes.delete(RowKey::FeasibilityScanDue),
             (true, true) => Row::Mark,
             (due, false) if self.gone.keys().any(|offer| !offer.named_resources.is_empty()) => {
                 Row::DepartedOffers(due, self.gone.clone().into_iter().collect())
             }
-            (due, false) => Row::Looks(due, self.gone.iter().map(gone_row).collect()),
+            (due, false) => Row::FeasibilityScan(due, self.gone.iter().map(gone_row).collect()),
         };
-        changes.put(RowKey::LookAgain, row);
+        changes.put(RowKey::FeasibilityScanDue, row);
     }
 
     pub fn set_due(&mut self, changes: &mut RowChanges, due: bool) {

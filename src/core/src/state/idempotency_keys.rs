@@ -135,7 +135,7 @@ pub fn round_use_time(now: ClusterMs) -> ClusterMs {
 fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name, stored: u64) -> Option<u64> {
     let beyond = stored.saturating_add(1)..stored.saturating_add(LAG_MAX);
     let mut highest = None;
-    let mut look_from = |number: u64| {
+    let mut scan_from = |number: u64| {
         let slots = number % limits::KEY_ANSWERS..number % limits::KEY_ANSWERS + LAG_MAX;
         rows.scan(&response_row_key(principal, name, number), &mut |key, row| match (key, row) {
             (RowKey::KeySlot(whose, of, slot), Row::KeySlot(kept))
@@ -147,11 +147,11 @@ fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name
             _ => false,
         });
     };
-    look_from(beyond.start);
+    scan_from(beyond.start);
     // The ring wraps around after the last slot.
     let round = beyond.start.next_multiple_of(limits::KEY_ANSWERS);
     if beyond.contains(&round) && round != beyond.start {
-        look_from(round);
+        scan_from(round);
     }
     highest
 }

@@ -69,7 +69,7 @@ pub struct QueueIndex {
 struct LimitUsage {
     held: PriorityJobSet,
     /// Ready jobs for which a slot is reserved.
-    kept_for: BTreeSet<JobId>,
+    reserved_for: BTreeSet<JobId>,
     /// Queues with ready jobs in this group, and the number of their shapes. Claims on these queues are woken when the
     /// group has a free slot.
     waiting: BTreeMap<Arc<str>, u32>,
@@ -81,7 +81,7 @@ impl LimitUsage {
     }
 
     fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.kept_for.is_empty() && self.waiting.is_empty()
+        self.held.is_empty() && self.reserved_for.is_empty() && self.waiting.is_empty()
     }
 }
 
@@ -110,7 +110,7 @@ impl JobIndexes {
         if let Some(next) = job.reservation() {
             self.rooms.extend(next.worker.clone().map(|worker| (worker, job.id)));
             for limit in job.limits() {
-                entry(&mut self.limits, limit).kept_for.insert(job.id);
+                entry(&mut self.limits, limit).reserved_for.insert(job.id);
             }
         }
         if job.is_unschedulable() {
@@ -156,7 +156,7 @@ impl JobIndexes {
         }
         for limit in job.limits() {
             let used = self.limits.get_mut(limit).expect("the limits of such a job know it");
-            used.kept_for.remove(&job.id);
+            used.reserved_for.remove(&job.id);
             if used.is_empty() {
                 self.limits.remove(limit);
             }
@@ -255,7 +255,7 @@ impl JobIndexes {
 
     /// Returns the ready jobs for which a slot in this limit group is reserved.
     pub fn reserved_for(&self, limit: &str) -> impl Iterator<Item = JobId> {
-        self.limits.get(limit).into_iter().flat_map(|used| &used.kept_for).copied()
+        self.limits.get(limit).into_iter().flat_map(|used| &used.reserved_for).copied()
     }
 
     /// Returns the job for which this worker reserves capacity.

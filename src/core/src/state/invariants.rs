@@ -101,17 +101,17 @@ impl State {
             halting,
             upgrade,
             workers,
-            looks,
+            feasibility_scan,
             environments,
             schedules,
             totals,
             dependencies,
-            kept_jobs,
+            deferred_children,
             failure_command,
             notices,
             access,
             faults,
-            pieces: _,
+            units: _,
             learned,
             live_rows,
             changes: _,
@@ -123,8 +123,9 @@ impl State {
             && (paused, learned) == (&other.paused, &other.learned)
             && (limits, turns, paused_workers) == (&other.limits, &other.turns, &other.paused_workers)
             && (halting, upgrade) == (&other.halting, &other.upgrade)
-            && (kept_jobs, failure_command, notices) == (&other.kept_jobs, &other.failure_command, &other.notices)
-            && (workers, looks) == (&other.workers, &other.looks)
+            && (deferred_children, failure_command, notices)
+                == (&other.deferred_children, &other.failure_command, &other.notices)
+            && (workers, feasibility_scan) == (&other.workers, &other.feasibility_scan)
             && (access, faults) == (&other.access, &other.faults)
             && (environments, schedules) == (&other.environments, &other.schedules)
     }

@@ -12,12 +12,12 @@ pub fn load(rows: &dyn RowReader) -> BTreeMap<Arc<str>, LearnedUsage> {
         rows,
         RowKey::Learned("".into()),
         RowKey::Learned(group), Row::Learned(learned) => all.insert(group, *learned),
-        RowKey::Learned(group), Row::LearnedOf(mut learned, asked) => {
-            learned.asked = Some(asked);
+        RowKey::Learned(group), Row::LearnedOf(mut learned, requested) => {
+            learned.requested = Some(requested);
             all.insert(group, *learned)
         },
-        RowKey::Learned(group), Row::LearnedProportionally(mut learned, asked) => {
-            (learned.asked, learned.has_proportional_time) = (asked, true);
+        RowKey::Learned(group), Row::LearnedProportionally(mut learned, requested) => {
+            (learned.requested, learned.has_proportional_time) = (requested, true);
             all.insert(group, *learned)
         },
     );
@@ -27,9 +27,9 @@ pub fn load(rows: &dyn RowReader) -> BTreeMap<Arc<str>, LearnedUsage> {
 pub fn learned_row(learned: &LearnedUsage) -> Row {
     let mut learned = Box::new(learned.clone());
     let is_proportional = std::mem::take(&mut learned.has_proportional_time);
-    match learned.asked.take() {
-        asked if is_proportional => Row::LearnedProportionally(learned, asked),
-        Some(asked) => Row::LearnedOf(learned, asked),
+    match learned.requested.take() {
+        requested if is_proportional => Row::LearnedProportionally(learned, requested),
+        Some(requested) => Row::LearnedOf(learned, requested),
         None => Row::Learned(learned),
     }
 }

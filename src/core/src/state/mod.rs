@@ -82,18 +82,18 @@ pub struct State {
     pub(crate) upgrade: Option<UpgradeProgress>,
     pub(crate) workers: WorkerRegistry,
     /// The state of the scan for unschedulable jobs.
-    pub(crate) looks: FeasibilityScan,
+    pub(crate) feasibility_scan: FeasibilityScan,
     pub(crate) environments: EnvironmentTable,
     pub(crate) schedules: Schedules,
     pub(crate) totals: TotalsByQueue,
     pub(crate) dependencies: DependencyIndex,
-    pub(crate) kept_jobs: DeferredChildren,
+    pub(crate) deferred_children: DeferredChildren,
     /// The cluster's failure hook.
     pub(crate) failure_command: Option<Arc<str>>,
     pub(crate) notices: PendingNotices,
     pub(crate) access: AccessState,
     pub(crate) faults: PanicRecord,
-    pub(crate) pieces: ApplyUnits,
+    pub(crate) units: ApplyUnits,
     /// The learned usage of each resource group.
     pub(crate) learned: BTreeMap<Arc<str>, LearnedUsage>,
     pub(crate) live_rows: LiveRows,
@@ -158,12 +158,12 @@ impl State {
         state.single_keys = SingleUseKeys::load(rows);
         state.ended_index = FinishedIndex::load(rows);
         state.workers = WorkerRegistry::load(rows);
-        state.looks = FeasibilityScan::load(rows);
+        state.feasibility_scan = FeasibilityScan::load(rows);
         state.environments = EnvironmentTable::load(rows);
         state.schedules = Schedules::load(rows);
         state.totals = TotalsByQueue::load(rows);
         state.dependencies = DependencyIndex::load(rows, &state.live);
-        state.kept_jobs = DeferredChildren::load(rows);
+        state.deferred_children = DeferredChildren::load(rows);
         state.access = AccessState::load(rows);
         state.refresh_ready();
         state

@@ -120,7 +120,7 @@ mod tests {
     use crate::testing::TestReplica;
 
     /// Submits a job with this key. The response contains the job's ID.
-    fn ask(bench: &mut TestReplica, name: &str, number: u64) -> CommandResponse {
+    fn apply(bench: &mut TestReplica, name: &str, number: u64) -> CommandResponse {
         let key = IdempotencyKey { name: name.into(), number, digest: 0 };
         let spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Text("".into()))]);
         bench.apply("p", Some(key), Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }).answers.remove(0)
@@ -144,24 +144,24 @@ mod tests {
     #[test]
     fn retry_returns_first_response_and_retains_name() {
         let mut bench = TestReplica::default();
-        let first = ask(&mut bench, "a", 0);
+        let first = apply(&mut bench, "a", 0);
         for _ in 0..3 {
             tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-            assert_eq!((ask(&mut bench, "a", 0), names(&bench)), (first.clone(), (1, 1)));
+            assert_eq!((apply(&mut bench, "a", 0), names(&bench)), (first.clone(), (1, 1)));
         }
         tick_after(&mut bench, limits::KEY_UNUSED_MS + USE_STEP_MS);
         assert_eq!(names(&bench), (0, 0));
-        assert_ne!(ask(&mut bench, "a", 0), first);
+        assert_ne!(apply(&mut bench, "a", 0), first);
     }
 
     #[test]
     fn second_number_promotes_name_and_retains_first_response() {
         let mut bench = TestReplica::default();
-        let first = ask(&mut bench, "a", 0);
+        let first = apply(&mut bench, "a", 0);
         tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-        assert_ne!(ask(&mut bench, "a", 1), first);
+        assert_ne!(apply(&mut bench, "a", 1), first);
         tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-        assert_eq!((ask(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
+        assert_eq!((apply(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
     }
 
     #[test]
@@ -172,30 +172,30 @@ mod tests {
             .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
             .expect("there are fewer fingerprints than names");
         let mut bench = TestReplica::default();
-        let answers = [&one, &other].map(|name| ask(&mut bench, name, 0));
+        let answers = [&one, &other].map(|name| apply(&mut bench, name, 0));
         assert_ne!(answers[0], answers[1]);
-        ask(&mut bench, &other, 1);
+        apply(&mut bench, &other, 1);
         assert_eq!(names(&bench), (1, 2));
-        assert_eq!([&one, &other].map(|name| ask(&mut bench, name, 0)), answers);
+        assert_eq!([&one, &other].map(|name| apply(&mut bench, name, 0)), answers);
     }
 
     #[test]
     fn name_from_older_feature_level_is_found() {
         let mut bench = TestReplica::default();
         bench.state.set_level(FeatureLevel(8));
-        let first = ask(&mut bench, "a", 0);
+        let first = apply(&mut bench, "a", 0);
         bench.state.set_level(FeatureLevel(9));
-        assert_eq!((ask(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
+        assert_eq!((apply(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
     }
 
     #[test]
     fn tick_drops_one_chunk_and_schedules_the_next() {
         let mut bench = TestReplica::default();
-        let asked = |number: usize| {
+        let request_for = |number: usize| {
             let key = Some(IdempotencyKey { name: number.to_string().into(), number: 0, digest: 0 });
             CommandRequest { principal: "p".into(), key, command: Command::Drain { drained: false, reason: None } }
         };
-        bench.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(asked).collect());
+        bench.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(request_for).collect());
         tick_after(&mut bench, limits::KEY_UNUSED_MS);
         assert_eq!((names(&bench), bench.state.next_deadline().cluster), ((1, 1), Some(bench.clocks.cluster)));
         tick_after(&mut bench, 0);

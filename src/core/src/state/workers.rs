@@ -99,7 +99,7 @@ impl WorkerRegistry {
     }
 
     pub fn failure_streak(&self, worker: &str) -> Option<&StartFailureStreak> {
-        self.known.get(worker)?.more.trouble.as_deref()
+        self.known.get(worker)?.more.failure_streak.as_deref()
     }
 
     /// Returns up to `max` workers whose cooldown has expired.

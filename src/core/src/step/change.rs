@@ -42,9 +42,9 @@ impl ApplyContext<'_> {
         self.state.indexes.remove(job);
         self.state.dependencies.groups.uncount(job);
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
-        let had_room = job.reservation().is_some();
+        let had_reservation = job.reservation().is_some();
         let answer = edit(job, &mut writer);
-        self.state.pieces.record_job_change(job);
+        self.state.units.record_job_change(job);
         apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer);
         let (attempt, ran, given_up) = (writer.attempt, writer.ran, writer.given_up);
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
@@ -58,7 +58,7 @@ impl ApplyContext<'_> {
             self.state.clear_holder(id, ran);
         }
         let job = self.state.live.get_mut(&id).expect("the job was found above");
-        let leaves_room = had_room && job.reservation().is_none();
+        let releases_reservation = had_reservation && job.reservation().is_none();
         let failure_limit = job.policy.max_fails.filter(|_| given_up.is_some() && job.has_failed());
         let status = job.status();
         if status.is_final() {
@@ -73,7 +73,7 @@ impl ApplyContext<'_> {
             let queue = job.shape.queue.clone();
             self.announce(id, queue, was, status);
         }
-        if leaves_room {
+        if releases_reservation {
             self.wake_all();
         }
         if let Some(max_fails) = failure_limit {

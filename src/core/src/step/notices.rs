@@ -29,8 +29,8 @@ pub fn record_skipped_slot(step: &mut ApplyContext, schedule: &Arc<str>, notice:
 }
 
 fn has_failure_command(step: &ApplyContext, rule: &FailureRule) -> bool {
-    let is_told = || rule.command().map_or(step.state.failure_command.is_some(), |command| !command.trim().is_empty());
-    step.state.rules().failure_hooks && is_told()
+    let has_hook = || rule.command().map_or(step.state.failure_command.is_some(), |command| !command.trim().is_empty());
+    step.state.rules().failure_hooks && has_hook()
 }
 
 fn store(step: &mut ApplyContext, notice: FailureNotice) {

@@ -51,7 +51,7 @@ impl State {
 
     /// Describes the part of the entry that was being applied when a panic occurred.
     pub fn describe_current_unit(&self, entry: &QueueEntry) -> String {
-        let ApplyUnits { requests, job, .. } = &self.pieces;
+        let ApplyUnits { requests, job, .. } = &self.units;
         let Some(request) = requests.checked_sub(1).and_then(|at| entry.requests.get(at)) else {
             return "the beginning of the entry".to_owned();
         };
@@ -65,12 +65,12 @@ impl State {
 
     /// Adds the unit that caused the panic to the skipped units. Returns `false` if no new unit can be blamed.
     pub fn skip_panicked_unit(&self, left_out: &mut BTreeSet<u32>) -> bool {
-        let under_way = &self.pieces.under_way;
+        let under_way = &self.units.under_way;
         let (Some(outermost), Some(innermost)) = (under_way.first(), under_way.last()) else { return false };
         let within = left_out.range(outermost..).count();
         let blamed = if within < SKIPPED_UNITS_MAX { *innermost } else { *outermost };
         // Skipping this unit renumbers the units after it.
-        left_out.retain(|piece| *piece < blamed);
+        left_out.retain(|unit| *unit < blamed);
         left_out.insert(blamed)
     }
 }
@@ -78,17 +78,17 @@ impl State {
 impl ApplyContext<'_> {
     /// Runs one unit of the entry. Returns `None` if the unit is skipped.
     pub fn run_unit<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
-        let pieces = &mut self.state.pieces;
-        let number = pieces.begun;
-        pieces.begun += 1;
-        if pieces.left_out.contains(&number) {
+        let units = &mut self.state.units;
+        let number = units.begun;
+        units.begun += 1;
+        if units.left_out.contains(&number) {
             self.state.faults.last = self.index;
             store_faults(&self.state.faults, &mut self.state.changes);
             return None;
         }
-        pieces.under_way.push(number);
+        units.under_way.push(number);
         let done = run(self);
-        self.state.pieces.under_way.pop();
+        self.state.units.under_way.pop();
         Some(done)
     }
 
@@ -147,8 +147,8 @@ mod tests {
         let entry = QueueEntry { clocks: bench.clocks, leader_term: bench.leader_term, requests };
         let (mut left_out, mut times) = (BTreeSet::new(), 0);
         loop {
-            let pieces = ApplyUnits::skipping(left_out.clone(), true);
-            let apply = AssertUnwindSafe(|| bench.state.apply_pieces(&bench.rows, bench.index, &entry, pieces));
+            let units = ApplyUnits::skipping(left_out.clone(), true);
+            let apply = AssertUnwindSafe(|| bench.state.apply_units(&bench.rows, bench.index, &entry, units));
             if let Ok(applied) = catch_unwind(apply) {
                 bench.store();
                 return (applied, times);
@@ -161,7 +161,7 @@ mod tests {
         }
     }
 
-    fn ask(bench: &mut TestReplica, command: Command) -> CommandResponse {
+    fn apply_command(bench: &mut TestReplica, command: Command) -> CommandResponse {
         apply(bench, vec![request(command)]).0.answers.remove(0)
     }
 
@@ -173,7 +173,7 @@ mod tests {
         let mut spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Args(Json("{}".into())))]);
         (spec.queue, spec.when) = (queue.into(), when);
         let CommandResponse::Submitted(results) =
-            ask(bench, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
+            apply_command(bench, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
         else {
             panic!("a submission")
         };
@@ -221,12 +221,12 @@ mod tests {
         let edit =
             Command::Chunk { command: Box::new(cancel(vec![bad])), ids: vec![bad], versions: vec![], next: None };
         for number in [0, 1] {
-            let asked = CommandRequest {
+            let command_for = CommandRequest {
                 key: Some(IdempotencyKey { name: "n".into(), number, digest: 7 }),
                 ..request(edit.clone())
             };
-            let (first, times) = apply(&mut bench, vec![asked.clone()]);
-            let (again, none) = apply(&mut bench, vec![asked]);
+            let (first, times) = apply(&mut bench, vec![command_for.clone()]);
+            let (again, none) = apply(&mut bench, vec![command_for]);
             assert_eq!((first.answers, times, none), (again.answers, 1, 0));
         }
     }
@@ -279,7 +279,7 @@ mod tests {
         assert_eq!((claimed, times), (vec![good], 1));
         assert_eq!(apply(&mut bench, vec![request(claim(queues()))]).1, 0, "it is held");
         assert_eq!(
-            ask(&mut bench, claim(ClaimTarget::Ids(vec![bad]))),
+            apply_command(&mut bench, claim(ClaimTarget::Ids(vec![bad]))),
             CommandResponse::Claimed(vec![Err(panic_rejection())])
         );
     }
@@ -299,7 +299,8 @@ mod tests {
             action: LeaseAction::Release { delay_ms: 0, reason: None },
         });
         let items = items.collect();
-        let CommandResponse::Leases { results, .. } = ask(&mut bench, Command::Leases { items, claim: None }) else {
+        let CommandResponse::Leases { results, .. } = apply_command(&mut bench, Command::Leases { items, claim: None })
+        else {
             panic!("lease calls")
         };
         assert_eq!(results[0], Err(panic_rejection()));

@@ -50,8 +50,8 @@ pub fn request_recheck(step: &mut ApplyContext) {
     let matters = state.settings.bury_impossible
         || state.indexes.unschedulable().next().is_some()
         || (state.rules().lasting_exclusions && state.indexes.has_exclusions());
-    if matters && !step.state.looks.due {
-        step.state.looks.set_due(&mut step.state.changes, true);
+    if matters && !step.state.feasibility_scan.due {
+        step.state.feasibility_scan.set_due(&mut step.state.changes, true);
     }
 }
 
@@ -64,5 +64,5 @@ pub fn record_departed_offer(step: &mut ApplyContext, offer: WorkerOffer) {
         return;
     }
     let until = step.now().after(DEPARTED_GRACE_MS);
-    step.state.looks.record_departed(&mut step.state.changes, offer, until);
+    step.state.feasibility_scan.record_departed(&mut step.state.changes, offer, until);
 }

@@ -327,10 +327,10 @@ impl RowReader for FullKeyStore {
 fn new_key_name_at_limit_is_rejected_without_eviction() {
     let mut filled = BulkReplica { state: State::load(&FullKeyStore), ..BulkReplica::default() };
     let key = |number: usize| IdempotencyKey { name: format!("{number:06x}").into(), number: 1, digest: 0 };
-    let asked = |number| request(Some(key(number)), Command::Drain { drained: false, reason: None });
-    let refused = filled.apply(vec![asked(limits::KEY_NAMES_MAX)]).remove(0);
+    let undrain = |number| request(Some(key(number)), Command::Drain { drained: false, reason: None });
+    let refused = filled.apply(vec![undrain(limits::KEY_NAMES_MAX)]).remove(0);
     assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "busy"));
-    assert!(matches!(filled.apply(vec![asked(0)]).remove(0), CommandResponse::Drain(_)), "a known name has room");
+    assert!(matches!(filled.apply(vec![undrain(0)]).remove(0), CommandResponse::Drain(_)), "a known name has room");
     assert_eq!(filled.state.idempotency_name_count(), limits::KEY_NAMES_MAX);
     filled.state.set_level(FeatureLevel::NEWEST);
     let single = |number| {

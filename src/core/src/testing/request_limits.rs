@@ -263,7 +263,7 @@ fn job_at_two_mebibytes_cannot_grow() {
 fn reasons_beyond_hundred_evict_oldest() {
     let mut bench = TestReplica::default();
     bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
-    for number in 0..limits::REASONS_KEPT + 5 {
+    for number in 0..limits::REASONS_MAX + 5 {
         let reason = Some(number.to_string().into());
         bench.apply("t", None, Command::Bury { ids: vec![JobId(1)], reason });
         bench.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
@@ -275,7 +275,7 @@ fn reasons_beyond_hundred_evict_oldest() {
         true
     });
     texts.sort_unstable();
-    assert_eq!(texts, (5..limits::REASONS_KEPT + 5).collect::<Vec<_>>());
+    assert_eq!(texts, (5..limits::REASONS_MAX + 5).collect::<Vec<_>>());
     assert_eq!(inherited_reasons(&mut bench), texts, "children have them in the order in which they were given");
 }
 
@@ -292,11 +292,11 @@ fn inherited_reasons(bench: &mut TestReplica) -> Vec<u32> {
 
 #[test]
 fn environment_beyond_its_limit_is_rejected_by_name() {
-    let kept = |bytes: usize| {
+    let stored = |bytes: usize| {
         let environment = Command::Environment { digest: bytes as u128, value: Json(text(bytes)) };
         TestReplica::default().apply("t", None, environment).answers.remove(0)
     };
-    assert_eq!(kept(limits::ENVIRONMENT_BYTES_MAX), CommandResponse::Done);
-    let refused = kept(limits::ENVIRONMENT_BYTES_MAX + 1);
+    assert_eq!(stored(limits::ENVIRONMENT_BYTES_MAX), CommandResponse::Done);
+    let refused = stored(limits::ENVIRONMENT_BYTES_MAX + 1);
     assert!(matches!(refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "environment"));
 }

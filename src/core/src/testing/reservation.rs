@@ -135,11 +135,11 @@ fn higher_priority_jobs_bypass_reservation() {
     day.submit("ram=6000");
     day.work(|_| RUN_S);
     day.submit("ram=24000");
-    let keeps_room = |day: &mut WorkerSimulation| {
+    let has_reservation = |day: &mut WorkerSimulation| {
         day.submit("ram=6000");
         day.work(|_| RUN_S).is_empty() && day.held.len() == 3
     };
-    assert!((0..100).any(|_| keeps_room(&mut day)), "room is kept for the large job");
+    assert!((0..100).any(|_| has_reservation(&mut day)), "room is kept for the large job");
     let urgent = day.submit("ram=1000 priority=-1");
     assert_eq!(day.work(|_| RUN_S), [urgent]);
 }

@@ -87,13 +87,13 @@ fn jobs_with_state_beyond_spec_get_row_immediately() {
 /// A span with few jobs is loaded with point lookups, and a span with many jobs is loaded with one scan.
 #[test]
 fn load_succeeds_for_sparse_and_dense_spans() {
-    for kept in [1, 2, 20, 47, 48, 63] {
+    for retained in [1, 2, 20, 47, 48, 63] {
         let mut bench = TestReplica::default();
         submit(&mut bench, (0..200).map(|_| spec(|_| ())));
-        let gone = (64..128).filter(|id| id % 64 >= kept).map(JobId).collect();
+        let gone = (64..128).filter(|id| id % 64 >= retained).map(JobId).collect();
         // After each entry, the harness reloads the state from its rows and compares the two states.
         bench.apply("", None, Command::Delete { ids: gone });
-        assert_eq!(fresh_rows(&bench)[1].1.count_ones(), kept as u32);
+        assert_eq!(fresh_rows(&bench)[1].1.count_ones(), retained as u32);
     }
 }
 
@@ -193,13 +193,13 @@ fn attempt_gets_own_row_when_job_is_retried() {
     call(&mut bench, &first, &failure());
     assert!(matches!(bench.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Done(..))));
     bench.apply("", None, Command::Kick { ids: vec![JobId(1)] });
-    let kept = |bench: &TestReplica, slot| match bench.rows.get(&RowKey::Attempt(JobId(1), 0, slot)) {
+    let retained = |bench: &TestReplica, slot| match bench.rows.get(&RowKey::Attempt(JobId(1), 0, slot)) {
         Some(Row::Attempt(attempt)) => Some(attempt.lease),
         _ => None,
     };
-    assert_eq!((kept(&bench, 0), kept(&bench, 1)), (Some(first[0].lease), None));
+    assert_eq!((retained(&bench, 0), retained(&bench, 1)), (Some(first[0].lease), None));
     let second = claim(&mut bench, [1], true);
     call(&mut bench, &second, &failure());
     assert!(matches!(bench.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Job(_))));
-    assert_eq!((kept(&bench, 0), kept(&bench, 1)), (Some(first[0].lease), Some(second[0].lease)));
+    assert_eq!((retained(&bench, 0), retained(&bench, 1)), (Some(first[0].lease), Some(second[0].lease)));
 }

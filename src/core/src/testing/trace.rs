@@ -21,8 +21,8 @@ pub fn format_applied(applied: &ApplyResult) -> String {
     for one in &applied.answers {
         answer(&mut text, one);
     }
-    let is_told = |effect: &&Effect| !matches!(effect, Effect::Changed { .. } | Effect::GivenUp { .. });
-    for effect in applied.effects.iter().filter(is_told) {
+    let is_traced = |effect: &&Effect| !matches!(effect, Effect::Changed { .. } | Effect::GivenUp { .. });
+    for effect in applied.effects.iter().filter(is_traced) {
         let _ = writeln!(text, "  {}", effect_line(effect));
     }
     text

@@ -408,7 +408,7 @@ fn apply_queue_entry(
     units: ApplyUnits,
     done: &mut ApplyResults,
 ) -> EntryResponses {
-    let applied = with_rows(&current.store, |rows| current.state.apply_pieces(rows, Index(index), work, units));
+    let applied = with_rows(&current.store, |rows| current.state.apply_units(rows, Index(index), work, units));
     let applied = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
     assert_eq!(applied.answers.len(), work.requests.len(), "apply answers every request once");
     current.applied.clocks = work.clocks;

@@ -34,7 +34,7 @@ use super::*;
 const UNSET_FIELDS: [&str; 15] = [
     ".CapableWorker[].queues",
     ".CapableWorker[].resources",
-    ".CapableWorker[].trouble",
+    ".CapableWorker[].failure_streak",
     ".GroupTotals.by_queue.fair.canceled",
     ".GroupTotals.by_queue.fair.error",
     ".Job.wait.Facts[].awaits_peer",
@@ -46,7 +46,7 @@ const UNSET_FIELDS: [&str; 15] = [
     ".Upgrade.last_job",
     ".Upgrade.next",
     ".Upgrade.next_to_index",
-    ".WorkerAndMore[].trouble.rests_until",
+    ".WorkerAndMore[].failure_streak.rests_until",
 ];
 
 fn kind(key: &RowKey) -> String {
@@ -386,7 +386,7 @@ fn fields(node: &Node) -> BTreeMap<String, bool> {
 fn by_type(row: Row) -> Vec<Row> {
     match row {
         Row::Spec(spec) => vec![Row::Born(spec, SubmittedAt::default())],
-        Row::KeptJobs(jobs) => jobs.into_iter().map(|spec| Row::Born(spec, SubmittedAt::default())).collect(),
+        Row::DeferredChildren(jobs) => jobs.into_iter().map(|spec| Row::Born(spec, SubmittedAt::default())).collect(),
         Row::ScheduleSpans(schedule, _) => vec![Row::Schedule(schedule)],
         Row::Done(job, attempt) => vec![Row::Job(job), Row::Attempt(attempt)],
         Row::LearnedOf(learned, _) => vec![Row::Learned(learned)],

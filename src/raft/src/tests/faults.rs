@@ -112,7 +112,7 @@ impl RetryableApply for SingleEntry {
         assert!(!self.is_unwell.take(), "a bit has flipped");
         let (entry, store) = (self.on_panic(INDEX).expect("there is one"), Arc::clone(&current.store));
         let units = self.program.units_for_entry(left_out, INDEX);
-        let applied = with_rows(&store, |rows| current.state.apply_pieces(rows, Index(INDEX), &entry, units));
+        let applied = with_rows(&store, |rows| current.state.apply_units(rows, Index(INDEX), &entry, units));
         applied.expect("rows can be read").answers
     }
 

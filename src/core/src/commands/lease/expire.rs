@@ -54,7 +54,7 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
             autoarchive::apply_retention_policy(step, chunk);
         });
     }
-    step.run_background_task(BackgroundTask::SubmitKeptJobs, deferred_children::submit_next);
+    step.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);
     // Units are numbered for panic isolation, so older levels must not see additional units.
     if step.state.rules().rate_limits {
         step.run_background_task(BackgroundTask::ReopenLimits, |step| limit::expire(step, limits::TICK_CHUNK));

@@ -34,14 +34,14 @@ pub fn replacement_reason(step: &ApplyContext, job: &Job) -> Option<Box<str>> {
 /// running again.
 pub fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = kick::stored_deps(step, job);
-    let look = |dep: &Dependency| match dep.group_position() {
+    let check_dependency = |dep: &Dependency| match dep.group_position() {
         Some(position) if dep.is_pending() => {
             Some(Dependency { outcome: depend::group_outcome(step, &groups[&position], job.id, dep.accept), ..*dep })
         }
         Some(_) => Some(*dep),
         None => refreshed(step, *dep),
     };
-    deps.iter().filter_map(look).collect()
+    deps.iter().filter_map(check_dependency).collect()
 }
 
 fn refreshed(step: &ApplyContext, dep: Dependency) -> Option<Dependency> {

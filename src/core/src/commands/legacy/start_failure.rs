@@ -90,18 +90,18 @@ const MACHINE_FAULT_REASONS: [&str; 5] = [
 /// reports the result by marking the failure as retryable.
 fn available_on_peer(job: &Job, failed: &FailureDetails) -> bool {
     let is_pool = job.lease().is_some_and(|lease| lease.holder.leader_term.is_some());
-    let is_said = is_pool
+    let is_reported = is_pool
         && failed.retryable == Some(true)
         && ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason);
-    is_said && job.current_op().runs().start_failures < PEER_RETRIES_MAX
+    is_reported && job.current_op().runs().start_failures < PEER_RETRIES_MAX
 }
 
 /// Returns the lease holder and the workers whose immediately preceding attempts were also start failures.
 fn excluded_workers(step: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
     let (op, runs) = (job.current(), job.current_op().runs());
     let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
-    let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
-    let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
+    let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_RETAINED);
+    let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_RETAINED);
     let attempts = slots.filter_map(|slot| match step.read(&RowKey::Attempt(job.id, op as u32, slot)) {
         Some(Row::Attempt(attempt))
             if attempt
@@ -147,14 +147,14 @@ fn record_start_failure(step: &mut ApplyContext, id: JobId, failed: &FailureDeta
     }
     let (rests_until, wall) = (cooldown_deadline(step, &holder.worker), step.wall());
     step.state.workers.update_details(&holder.worker, &mut step.state.changes, |more| {
-        let before = more.trouble.take();
-        let jobs = before.as_ref().map_or(0, |trouble| trouble.jobs).saturating_add(1);
-        more.trouble = Some(Box::new(StartFailureStreak {
+        let before = more.failure_streak.take();
+        let jobs = before.as_ref().map_or(0, |failure_streak| failure_streak.jobs).saturating_add(1);
+        more.failure_streak = Some(Box::new(StartFailureStreak {
             jobs,
             job: id,
             reason: failed.reason.into(),
             error: failed.report.error.clone(),
-            since: before.map_or(wall, |trouble| trouble.since),
+            since: before.map_or(wall, |failure_streak| failure_streak.since),
             rests_until: if jobs < UNHEALTHY_STREAK_MIN { ClusterMs(0) } else { rests_until },
         }));
     });
@@ -165,13 +165,13 @@ pub fn reset_failure_streak(step: &mut ApplyContext, worker: &str) {
         if suspect_streak(step, worker).is_some() {
             step.wake_all();
         }
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| more.trouble = None);
+        step.state.workers.update_details(worker, &mut step.state.changes, |more| more.failure_streak = None);
     }
 }
 
 /// Returns how many jobs a worker can claim now.
 pub fn claim_allowance(step: &ApplyContext, worker: &str) -> u32 {
-    suspect_streak(step, worker).map_or(u32::MAX, |trouble| u32::from(trouble.rests_until <= step.now()))
+    suspect_streak(step, worker).map_or(u32::MAX, |failure_streak| u32::from(failure_streak.rests_until <= step.now()))
 }
 
 /// Starts the cooldown of a suspect worker that has just claimed a job.
@@ -179,7 +179,7 @@ pub fn start_cooldown(step: &mut ApplyContext, worker: &str) {
     if suspect_streak(step, worker).is_some() {
         let until = cooldown_deadline(step, worker);
         step.state.workers.update_details(worker, &mut step.state.changes, |more| {
-            more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = until);
+            more.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = until);
         });
         // The worker received fewer jobs than it requested, and no cooldown will expire to wake it for the rest.
         if until == ClusterMs(0) {
@@ -201,8 +201,12 @@ fn cooldown_deadline(step: &ApplyContext, worker: &str) -> ClusterMs {
 }
 
 fn suspect_streak<'a>(step: &'a ApplyContext, worker: &str) -> Option<&'a StartFailureStreak> {
-    let trouble = step.state.workers.failure_streak(worker).filter(|trouble| trouble.jobs >= UNHEALTHY_STREAK_MIN)?;
-    (!step.is_foreign_worker(worker)).then_some(trouble)
+    let failure_streak = step
+        .state
+        .workers
+        .failure_streak(worker)
+        .filter(|failure_streak| failure_streak.jobs >= UNHEALTHY_STREAK_MIN)?;
+    (!step.is_foreign_worker(worker)).then_some(failure_streak)
 }
 
 /// Clears expired cooldowns, so that the affected workers can claim jobs again.
@@ -210,7 +214,7 @@ pub fn expire_cooldowns(step: &mut ApplyContext, chunk: usize) {
     let over = step.state.workers.expired_cooldowns(step.now(), chunk);
     for worker in &over {
         step.state.workers.update_details(worker, &mut step.state.changes, |more| {
-            more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = ClusterMs(0));
+            more.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = ClusterMs(0));
         });
     }
     if !over.is_empty() {

@@ -47,19 +47,19 @@ pub fn claim(step: &mut ApplyContext, claim: &Claim) -> CommandResponse {
 
 pub fn claim_jobs(step: &mut ApplyContext, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
     claim.check()?;
-    let mut taker = ClaimContext::new(step, claim);
+    let mut context = ClaimContext::new(step, claim);
     let claimed: Vec<_> = match &claim.wanted {
         ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
-            ids.iter().map(|id| claim_by_id(step, &mut taker, *id)).collect()
+            ids.iter().map(|id| claim_by_id(step, &mut context, *id)).collect()
         }
         _ if step.state.is_worker_paused(&claim.worker) => Vec::new(),
         ClaimTarget::Queues(queues) => {
-            claim_for_slots(step, &mut taker, queues, claim.max).into_iter().map(Ok).collect()
+            claim_for_slots(step, &mut context, queues, claim.max).into_iter().map(Ok).collect()
         }
         ClaimTarget::Ahead { queues, slots } => {
-            let mut claimed = claim_for_slots(step, &mut taker, queues, claim.max.min(*slots));
+            let mut claimed = claim_for_slots(step, &mut context, queues, claim.max.min(*slots));
             if claimed.len() == *slots as usize {
-                claimed.extend(prefetch(step, &mut taker, queues, claim.max - slots));
+                claimed.extend(prefetch(step, &mut context, queues, claim.max - slots));
             }
             claimed.into_iter().map(Ok).collect()
         }
@@ -70,41 +70,48 @@ pub fn claim_jobs(step: &mut ApplyContext, claim: &Claim) -> Result<Vec<Result<C
 
 fn claim_for_slots(
     step: &mut ApplyContext,
-    taker: &mut ClaimContext,
+    context: &mut ClaimContext,
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
     if !step.state.rules().unified_placement {
-        return legacy::claim::claim_for_slots(step, taker, queues, max);
+        return legacy::claim::claim_for_slots(step, context, queues, max);
     }
     let (max, mut claimed) = (max as usize, Vec::new());
     if max == 0 {
         return claimed;
     }
     let mut starved = None;
-    match reservation::check_reservation(step, taker, queues) {
+    match reservation::check_reservation(step, context, queues) {
         ReservationStatus::None => {}
         ReservationStatus::Waiting(rank) => starved = Some(rank),
-        ReservationStatus::Fits(id) => claimed.extend(taker.try_grant(step, id)),
+        ReservationStatus::Fits(id) => claimed.extend(context.try_grant(step, id)),
     }
-    reservation::reserve_limit_slots(step, taker, queues);
-    let starved = starved.or_else(|| reservation::find_starved_job(step, taker, queues));
+    reservation::reserve_limit_slots(step, context, queues);
+    let starved = starved.or_else(|| reservation::find_starved_job(step, context, queues));
     while claimed.len() < max
-        && let Some(next) = next_job(step, taker, queues, starved)
+        && let Some(next) = next_job(step, context, queues, starved)
     {
-        claimed.extend(taker.try_grant(step, next.id));
+        claimed.extend(context.try_grant(step, next.id));
     }
     if let Some(starved) = starved.filter(|_| claimed.len() < max) {
-        reservation::reserve(step, starved.id, Some(&taker.claim.worker));
+        reservation::reserve(step, starved.id, Some(&context.claim.worker));
     }
     claimed
 }
 
 /// Finds the next job to grant. Only the jobs ahead of a starved job are eligible.
-fn next_job(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>], starved: Option<Rank>) -> Option<Rank> {
+fn next_job(
+    step: &mut ApplyContext,
+    context: &ClaimContext,
+    queues: &[Arc<str>],
+    starved: Option<Rank>,
+) -> Option<Rank> {
     let is_eligible = |next: &Rank| starved.is_none_or(|starved| *next < starved);
-    let large = LARGE_SHARES.into_iter().filter(|_| taker.claim.largest_first).map(Some);
-    large.chain([None]).find_map(|share| search(step, taker.claim, &taker.capacity, queues, share).filter(is_eligible))
+    let large = LARGE_SHARES.into_iter().filter(|_| context.claim.largest_first).map(Some);
+    large
+        .chain([None])
+        .find_map(|share| search(step, context.claim, &context.capacity, queues, share).filter(is_eligible))
 }
 
 /// Finds the first job that fits, and parks the classes that were found to be blocked.
@@ -122,19 +129,19 @@ fn search(
 }
 
 /// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
-fn prefetch(step: &mut ApplyContext, taker: &mut ClaimContext, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
+fn prefetch(step: &mut ApplyContext, context: &mut ClaimContext, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
     let prefetched = step.state.rules().worker_prefetch;
-    taker.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*taker.holder).clone() });
+    context.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*context.holder).clone() });
     if !step.state.rules().unified_placement {
-        return legacy::claim::prefetch(step, taker, queues, max);
+        return legacy::claim::prefetch(step, context, queues, max);
     }
     let mut claimed = Vec::new();
     while claimed.len() < max as usize
-        && let Some(next) = search(step, taker.claim, &Capacity::default(), queues, None)
+        && let Some(next) = search(step, context.claim, &Capacity::default(), queues, None)
         && can_prefetch(step, next.id)
         && !follows_constrained_job(step, queues, next)
     {
-        claimed.extend(taker.try_grant(step, next.id));
+        claimed.extend(context.try_grant(step, next.id));
     }
     claimed
 }
@@ -146,16 +153,16 @@ fn follows_constrained_job(step: &ApplyContext, queues: &[Arc<str>], next: Rank)
 }
 
 /// Claims a job that the request specifies by ID.
-fn claim_by_id(step: &mut ApplyContext, taker: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
+fn claim_by_id(step: &mut ApplyContext, context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
     let job = step.find_authorized(id)?.require_waiting()?;
-    match obstacle(step, taker, job) {
+    match obstacle(step, context, job) {
         Some(cause) => Err(Refusal::Claim { status: job.status(), cause }),
-        None => taker.try_grant(step, id).ok_or_else(panic_record::panic_rejection),
+        None => context.try_grant(step, id).ok_or_else(panic_record::panic_rejection),
     }
 }
 
-fn obstacle(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> Option<ClaimCause> {
-    let takes_any = matches!(taker.claim.wanted, ClaimTarget::AnyState(_));
+fn obstacle(step: &ApplyContext, context: &ClaimContext, job: &Job) -> Option<ClaimCause> {
+    let takes_any = matches!(context.claim.wanted, ClaimTarget::AnyState(_));
     let is_held_back = matches!(job.status(), Status::Delayed | Status::Buried);
     if job.status() != Status::Queued && !(takes_any && is_held_back) {
         return step.state.wait_reasons(job.id).first().map(|reason| match reason {
@@ -176,11 +183,11 @@ fn obstacle(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> Option<Clai
     if !takes_any && step.state.is_paused(&job.shape.queue) {
         return Some(ClaimCause::QueuePaused { name: (&*job.shape.queue).into() });
     }
-    if step.state.is_worker_paused(&taker.claim.worker) {
-        return Some(ClaimCause::WorkerPaused { name: (&*taker.claim.worker).into() });
+    if step.state.is_worker_paused(&context.claim.worker) {
+        return Some(ClaimCause::WorkerPaused { name: (&*context.claim.worker).into() });
     }
     // An excluded worker can still ask for the job explicitly.
-    if matches!(step.state.place_on_claim(job, taker.claim, &taker.capacity), None | Some(Fit::TooSmall)) {
+    if matches!(step.state.place_on_claim(job, context.claim, &context.capacity), None | Some(Fit::TooSmall)) {
         return Some(ClaimCause::Mismatch);
     }
     step.state.first_full_limit(&job.shape, job.id).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })

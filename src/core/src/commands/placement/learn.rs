@@ -26,7 +26,7 @@ pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
     if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
         return;
     }
-    let asked = job.shape.needs;
+    let requested = job.shape.needs;
     let state = &mut *step.state;
     // The group was removed while the job waited, and other groups have since filled the table.
     if state.learned.len() >= limits::RESOURCE_GROUPS_MAX && !state.learned.contains_key(&group) {
@@ -36,7 +36,7 @@ pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
     let learned = state.learned.entry(group.clone()).or_default();
     let before = (learned.ram_mb(), learned.time_s());
     if rules.learning_tracks_requests {
-        learned.record_request(&asked);
+        learned.record_request(&requested);
     }
     if rules.proportional_time_steps {
         learned.use_proportional_time();
@@ -116,22 +116,23 @@ pub fn raised_needs(step: &ApplyContext, id: JobId, failed: &FailureDetails) -> 
     let outlived_worker = failed.reason == fail_reason::INTERRUPTED
         && failed.report.facts.worker_expired
         && step.read(&RowKey::Checkpoint(id)).is_none();
-    let asked = state.needs(job);
+    let requested = state.needs(job);
     match failed.reason {
         _ if is_fixed => RaisedNeeds { is_hopeless: outlived_worker, ..RaisedNeeds::default() },
         _ if outlived_worker => after_outliving_worker(step, job, failed.report),
         fail_reason::RAM => {
-            let peak_mb = failed.report.peak_ram_mb.unwrap_or(asked.ram_mb);
-            let most_mb = state.resource_ceiling(job, |free| free.ram_mb).map_or(u64::MAX, |mb| mb.max(asked.ram_mb));
-            let ram_mb = needs::raised_ram_mb(asked.ram_mb, peak_mb).min(most_mb);
+            let peak_mb = failed.report.peak_ram_mb.unwrap_or(requested.ram_mb);
+            let most_mb =
+                state.resource_ceiling(job, |free| free.ram_mb).map_or(u64::MAX, |mb| mb.max(requested.ram_mb));
+            let ram_mb = needs::raised_ram_mb(requested.ram_mb, peak_mb).min(most_mb);
             RaisedNeeds { ram_mb: Some(ram_mb), ..RaisedNeeds::default() }
         }
         fail_reason::TIME => {
             // A worker's remaining time keeps shrinking, so a job that requests all of that time would wait for a new
             // worker.
-            let raised_s = needs::raised_time_s(asked.time_s);
+            let raised_s = needs::raised_time_s(requested.time_s);
             let fits = state.resource_ceiling(job, |free| free.time_s).is_none_or(|most_s| raised_s <= most_s);
-            RaisedNeeds { time_s: Some(if fits { raised_s } else { asked.time_s }), ..RaisedNeeds::default() }
+            RaisedNeeds { time_s: Some(if fits { raised_s } else { requested.time_s }), ..RaisedNeeds::default() }
         }
         _ => RaisedNeeds::default(),
     }

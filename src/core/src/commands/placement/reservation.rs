@@ -51,22 +51,22 @@ pub enum ReservationStatus {
 
 /// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
 /// needed.
-pub fn check_reservation(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> ReservationStatus {
-    let Some(id) = step.state.indexes.reservation_on(&taker.claim.worker) else { return ReservationStatus::None };
+pub fn check_reservation(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> ReservationStatus {
+    let Some(id) = step.state.indexes.reservation_on(&context.claim.worker) else { return ReservationStatus::None };
     let job = step.live_job(id).expect("a job in the index is live");
-    let is_asked = queues.contains(&job.shape.queue)
+    let is_requested = queues.contains(&job.shape.queue)
         && !step.state.is_paused(&job.shape.queue)
-        && claim_accepts(taker.claim, &job.current_op().kind, &job.shape);
-    if !is_asked || step.state.faults.is_job_suspended(id) {
+        && claim_accepts(context.claim, &job.current_op().kind, &job.shape);
+    if !is_requested || step.state.faults.is_job_suspended(id) {
         return ReservationStatus::None;
     }
     let is_free = step.state.first_full_limit(&job.shape, id).is_none();
-    if is_free && taker.capacity.fits(step.state, job) {
+    if is_free && context.capacity.fits(step.state, job) {
         return ReservationStatus::Fits(id);
     }
-    if is_starved_on_worker(step, taker, job) {
+    if is_starved_on_worker(step, context, job) {
         let rank = step.state.rank(job);
-        reserve(step, id, Some(&taker.claim.worker));
+        reserve(step, id, Some(&context.claim.worker));
         return ReservationStatus::Waiting(rank);
     }
     release(step, id);
@@ -74,24 +74,25 @@ pub fn check_reservation(step: &mut ApplyContext, taker: &ClaimContext, queues: 
 }
 
 /// Returns the first job that would fit this worker if lower-priority jobs were not using its capacity.
-pub fn find_starved_job(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
-    if taker.claim.free.is_none() && taker.claim.named_resources.is_empty() {
+pub fn find_starved_job(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
+    if context.claim.free.is_none() && context.claim.named_resources.is_empty() {
         return None;
     }
-    let (mut idle, mut last_held) = (taker.capacity.clone(), None);
-    for held in step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live_job(id)) {
+    let (mut idle, mut last_held) = (context.capacity.clone(), None);
+    for held in step.state.indexes.held_by(&context.claim.worker).filter_map(|id| step.live_job(id)) {
         idle.give(step.state, held);
         last_held = last_held.max(Some(step.state.rank(held)));
     }
-    let last_held = last_held.filter(|_| idle != taker.capacity)?;
+    let last_held = last_held.filter(|_| idle != context.capacity)?;
     let mut examined = Tentative::default();
     for _ in 0..CANDIDATES_MAX {
         step.state.refresh_ready();
-        let result = Search { tentative: &examined, ..Search::new(step.state, taker.claim, &idle) }.run(queues);
+        let result = Search { tentative: &examined, ..Search::new(step.state, context.claim, &idle) }.run(queues);
         step.state.repark(&result.misparked);
         let next = result.best.filter(|next| next.rank < last_held)?;
         let job = candidate(step, &JobClass::of(&step.state.live[&next.head]));
-        let is_starved = |job: &&Job| !taker.capacity.fits(step.state, job) && is_starved_on_worker(step, taker, job);
+        let is_starved =
+            |job: &&Job| !context.capacity.fits(step.state, job) && is_starved_on_worker(step, context, job);
         if let Some(job) = job.filter(is_starved) {
             return Some(step.state.rank(job));
         }
@@ -101,13 +102,13 @@ pub fn find_starved_job(step: &mut ApplyContext, taker: &ClaimContext, queues: &
 }
 
 /// Reserves limit group slots for a starved job that this claim could otherwise take.
-pub fn reserve_limit_slots(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) {
+pub fn reserve_limit_slots(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) {
     step.state.refresh_ready();
     let state = &*step.state;
     let open = queues.iter().filter(|queue| !state.is_paused(queue));
     let heads = open.flat_map(|queue| state.ready.constrained(queue).take(CANDIDATES_MAX));
     let waiting = heads.map(|(_, id)| &*state.live[&id]).filter(|job| waited_ms(step, job) >= STARVATION_THRESHOLD_MS);
-    let fitting = waiting.filter(|job| state.place_on_claim(job, taker.claim, &taker.capacity) == Some(Fit::Fits));
+    let fitting = waiting.filter(|job| state.place_on_claim(job, context.claim, &context.capacity) == Some(Fit::Fits));
     let classes: Vec<JobClass> = fitting.map(JobClass::of).collect();
     reserve_limit_slots_among(step, &classes);
 }
@@ -163,15 +164,15 @@ fn waited_ms(step: &ApplyContext, job: &Job) -> u64 {
 }
 
 /// Returns whether the job could run without the lower-priority jobs that this worker holds.
-pub fn is_starved_on_worker(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> bool {
+pub fn is_starved_on_worker(step: &ApplyContext, context: &ClaimContext, job: &Job) -> bool {
     // A restarted worker still holds the leases of its previous process, whose resources it will never get back.
     let is_too_small =
-        || step.state.worker_placement(job, &taker.claim.worker).is_some_and(|it| it.fit == Fit::TooSmall);
+        || step.state.worker_placement(job, &context.claim.worker).is_some_and(|it| it.fit == Fit::TooSmall);
     if step.state.rules().unified_placement && is_too_small() {
         return false;
     }
-    let mut capacity = taker.capacity.clone();
-    let held = step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live_job(id));
+    let mut capacity = context.capacity.clone();
+    let held = step.state.indexes.held_by(&context.claim.worker).filter_map(|id| step.live_job(id));
     held.filter(|held| is_starving(step, held, job)).for_each(|held| capacity.give(step.state, held));
     step.state.first_full_limit(&job.shape, job.id).is_none() && capacity.fits(step.state, job)
 }

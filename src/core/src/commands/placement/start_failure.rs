@@ -167,8 +167,8 @@ fn blame_suspects(step: &mut ApplyContext, id: JobId) {
 
 fn last_attempt_on(step: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {
     let recorded = job.current_op().runs().recorded;
-    (recorded.saturating_sub(limits::ATTEMPTS_KEPT)..recorded).rev().find_map(|number| {
-        match step.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT)) {
+    (recorded.saturating_sub(limits::ATTEMPTS_RETAINED)..recorded).rev().find_map(|number| {
+        match step.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_RETAINED)) {
             Some(Row::Attempt(attempt)) if *attempt.worker == *worker => Some(attempt),
             _ => None,
         }
@@ -178,8 +178,8 @@ fn last_attempt_on(step: &ApplyContext, job: &Job, worker: &str) -> Option<Box<A
 fn extend_streak(step: &mut ApplyContext, job: JobId, failure: Attempt) {
     let Attempt { worker, fail_reason, error, ended_at, .. } = failure;
     step.state.workers.update_details(&worker, &mut step.state.changes, |details| {
-        let before = details.trouble.take();
-        details.trouble = Some(Box::new(StartFailureStreak {
+        let before = details.failure_streak.take();
+        details.failure_streak = Some(Box::new(StartFailureStreak {
             jobs: before.as_ref().map_or(0, |streak| streak.jobs).saturating_add(1),
             job,
             reason: fail_reason.unwrap_or_default(),

@@ -23,7 +23,7 @@ use crate::{
 /// Removes the offers of departed workers whose grace period has expired.
 fn expire_departed_offers(step: &mut ApplyContext) {
     let now = step.now();
-    if step.state.looks.expire_departed(&mut step.state.changes, now) {
+    if step.state.feasibility_scan.expire_departed(&mut step.state.changes, now) {
         request_recheck(step);
         step.wake_for_workers();
     }
@@ -33,7 +33,7 @@ fn expire_departed_offers(step: &mut ApplyContext) {
 /// jobs, and returns their number.
 pub fn recheck_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
     expire_departed_offers(step);
-    if !step.state.looks.due || chunk == 0 {
+    if !step.state.feasibility_scan.due || chunk == 0 {
         return 0;
     }
     let back = schedulable_buried_jobs(step.state, chunk);
@@ -44,7 +44,7 @@ pub fn recheck_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
     let found = if step.state.settings.bury_impossible { unschedulable_jobs(step.state, left) } else { Vec::new() };
     found.iter().for_each(|id| bury_unschedulable(step, *id));
     if found.len() < left {
-        step.state.looks.set_due(&mut step.state.changes, false);
+        step.state.feasibility_scan.set_due(&mut step.state.changes, false);
     }
     chunk - left + found.len()
 }

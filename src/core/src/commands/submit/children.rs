@@ -123,7 +123,7 @@ pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<R
             reasons.push(reason);
         }
     }
-    let excess = reasons.len().saturating_sub(limits::REASONS_KEPT as usize);
+    let excess = reasons.len().saturating_sub(limits::REASONS_MAX as usize);
     reasons.drain(..excess);
     reasons
 }
@@ -137,8 +137,8 @@ pub fn truncate_reasons(reasons: &mut Vec<Reason>) {
         left = left.saturating_sub(reason.text.len());
         fits
     });
-    let kept = fitting.count().max(1);
-    reasons.drain(..reasons.len().saturating_sub(kept));
+    let fitting_count = fitting.count().max(1);
+    reasons.drain(..reasons.len().saturating_sub(fitting_count));
     for reason in reasons {
         reason.text = limits::truncate_text(&reason.text, REASONS_BYTES_MAX).into();
     }

@@ -37,16 +37,16 @@ use crate::{
 /// not been submitted yet.
 pub fn defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<ChildResult> {
     let op = step.live_job(parent).expect("a job under a lease is live").current() as u32;
-    let told = vec![ChildResult::deferred(closed, step.state.rules()); jobs.len()];
+    let children = vec![ChildResult::deferred(closed, step.state.rules()); jobs.len()];
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &step.principal)).collect();
-    step.state.kept_jobs.insert(parent, op, &jobs);
-    step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs));
-    told
+    step.state.deferred_children.insert(parent, op, &jobs);
+    step.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs));
+    children
 }
 
 /// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
 pub fn check_deletion(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    let is_awaited = !job.status().is_final() && step.state.kept_jobs.waiting_for(job.id).next().is_some();
+    let is_awaited = !job.status().is_final() && step.state.deferred_children.waiting_for(job.id).next().is_some();
     if !is_awaited || !step.state.rules().deferred_dependencies_are_protected {
         return Ok(());
     }
@@ -61,28 +61,31 @@ const UNMET_DEPENDENCY: JobId = JobId(0);
 /// dependency and run. Applies since feature level 10.
 pub fn record_deletion(step: &mut ApplyContext, job: &Job) {
     let is_unmet = |accept: FinalStatuses| !(job.status().is_final() && accept.allows(job.status()));
-    let waiting =
-        step.state.kept_jobs.waiting_for(job.id).filter(|_| step.state.rules().deferred_dependencies_are_protected);
+    let waiting = step
+        .state
+        .deferred_children
+        .waiting_for(job.id)
+        .filter(|_| step.state.rules().deferred_dependencies_are_protected);
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
     let is_meant = |depends: &Depends| depends.on == JobRef::Id(job.id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
-        let row = RowKey::KeptJobs(parent, op);
-        let Some(Row::KeptJobs(mut jobs)) = step.read(&row) else { panic!("what is kept has its row") };
+        let row = RowKey::DeferredChildren(parent, op);
+        let Some(Row::DeferredChildren(mut jobs)) = step.read(&row) else { panic!("what is kept has its row") };
         for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_meant)) {
             let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
             depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
         }
-        step.state.kept_jobs.replace_dependency((job.id, UNMET_DEPENDENCY), accept, (parent, op));
-        step.state.changes.put(row, Row::KeptJobs(jobs));
+        step.state.deferred_children.replace_dependency((job.id, UNMET_DEPENDENCY), accept, (parent, op));
+        step.state.changes.put(row, Row::DeferredChildren(jobs));
     }
 }
 
 /// Submits the deferred jobs of the oldest parent, if the queue accepts them. The next tick continues with the rest.
 pub fn submit_next(step: &mut ApplyContext) {
     let Some((parent, op)) = next_parent(step.state) else { return };
-    let row = RowKey::KeptJobs(parent, op);
-    let Some(Row::KeptJobs(jobs)) = step.read(&row) else { panic!("what is kept has its row") };
-    step.state.kept_jobs.remove(parent, op, &jobs);
+    let row = RowKey::DeferredChildren(parent, op);
+    let Some(Row::DeferredChildren(jobs)) = step.read(&row) else { panic!("what is kept has its row") };
+    step.state.deferred_children.remove(parent, op, &jobs);
     step.state.changes.delete(row);
     if step.state.rules().deferred_children_are_reauthorized {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
@@ -93,15 +96,15 @@ pub fn submit_next(step: &mut ApplyContext) {
     }
     let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
     let results = submit::submit_deferred(step, &jobs);
-    let told = applied::to_child_results(results, step.state.rules());
-    store_child_results(step, parent, op, told);
+    let children = applied::to_child_results(results, step.state.rules());
+    store_child_results(step, parent, op, children);
 }
 
 /// Submits as many of the jobs as fit, and defers the rest again.
 fn submit_part(step: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
-    let room = step.state.settings.live_jobs_max.saturating_sub(step.state.live.len() as u64);
+    let capacity = step.state.settings.live_jobs_max.saturating_sub(step.state.live.len() as u64);
     let awaited = list_dependencies(jobs);
-    let mut now = select_in_dependency_order(&awaited, room);
+    let mut now = select_in_dependency_order(&awaited, capacity);
     if now.is_empty() && step.state.rules().deferred_cycles_are_rejected {
         // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
         now = (0..jobs.len()).collect();
@@ -111,17 +114,18 @@ fn submit_part(step: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec
         .map(|at| drop_deleted_references(step, rewrite_references(&jobs[*at], *at, &awaited, &now, |_| None)));
     let part: Vec<BatchItem> = part.collect();
     let results = submit::submit_deferred(step, &part);
-    let mut told: BTreeMap<usize, ChildResult> =
+    let mut children: BTreeMap<usize, ChildResult> =
         now.iter().copied().zip(applied::to_child_results(results, step.state.rules())).collect();
-    reject_dependents(step, &awaited, &mut told);
-    let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !told.contains_key(at)).collect();
-    let submitted = |on: usize| told.get(&on).and_then(ChildResult::id);
-    let kept: Vec<_> = left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
-    if !kept.is_empty() {
-        step.state.kept_jobs.insert(parent, op, &kept);
-        step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(kept));
+    reject_dependents(step, &awaited, &mut children);
+    let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !children.contains_key(at)).collect();
+    let submitted = |on: usize| children.get(&on).and_then(ChildResult::id);
+    let deferred: Vec<_> =
+        left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
+    if !deferred.is_empty() {
+        step.state.deferred_children.insert(parent, op, &deferred);
+        step.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(deferred));
     }
-    update_deferred_results(step, parent, op, told);
+    update_deferred_results(step, parent, op, children);
 }
 
 /// Returns, for each dependency of each job, the position of its target if the target is in the same list.
@@ -138,9 +142,9 @@ fn list_dependencies(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
     jobs.iter().enumerate().map(of_job).collect()
 }
 
-/// Selects up to `room` jobs in dependency order, always choosing the earliest job whose dependencies are already
+/// Selects up to `capacity` jobs in dependency order, always choosing the earliest job whose dependencies are already
 /// selected.
-fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], room: u64) -> BTreeSet<usize> {
+fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], capacity: u64) -> BTreeSet<usize> {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut open: Vec<usize> = vec![0; awaited.len()];
     for (at, on) in awaited.iter().enumerate() {
@@ -151,7 +155,7 @@ fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], room: u64) -> BTre
     }
     let mut next: BinaryHeap<Reverse<usize>> = (0..open.len()).filter(|at| open[*at] == 0).map(Reverse).collect();
     let mut chosen = BTreeSet::new();
-    while (chosen.len() as u64) < room
+    while (chosen.len() as u64) < capacity
         && let Some(Reverse(at)) = next.pop()
     {
         chosen.insert(at);
@@ -209,30 +213,30 @@ fn drop_deleted_references(step: &ApplyContext, mut spec: Arc<Spec>) -> BatchIte
 }
 
 /// Rejects the remaining jobs that depend on a rejected job, as a regular request does.
-fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], told: &mut BTreeMap<usize, ChildResult>) {
-    let mut refused = told.values().filter(|child| child.id().is_none()).count();
+fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], children: &mut BTreeMap<usize, ChildResult>) {
+    let mut refused = children.values().filter(|child| child.id().is_none()).count();
     while refused > 0 {
         refused = 0;
         for (at, on) in awaited.iter().enumerate() {
-            let is_refused = |on: &&usize| told.get(on).is_some_and(|child| child.id().is_none());
-            if !told.contains_key(&at)
+            let is_refused = |on: &&usize| children.get(on).is_some_and(|child| child.id().is_none());
+            if !children.contains_key(&at)
                 && let Some(on) = on.iter().flatten().find(is_refused)
             {
-                told.insert(at, ChildResult::rejected(batch::rejected_dependency_error(*on), step.state.rules()));
+                children.insert(at, ChildResult::rejected(batch::rejected_dependency_error(*on), step.state.rules()));
                 refused += 1;
             }
         }
     }
 }
 
-/// Updates the parent's result for some of its deferred jobs. The keys of `told` are positions among the jobs that were
+/// Updates the parent's result for some of its deferred jobs. The keys of `children` are positions among the jobs that were
 /// still deferred.
-fn update_deferred_results(step: &mut ApplyContext, parent: JobId, op: u32, told: BTreeMap<usize, ChildResult>) {
+fn update_deferred_results(step: &mut ApplyContext, parent: JobId, op: u32, children: BTreeMap<usize, ChildResult>) {
     let Some(Row::Result(result)) = step.read(&RowKey::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
-    let kept = jobs.iter_mut().filter(|job| job.is_deferred());
-    for (at, job) in kept.enumerate() {
-        if let Some(child) = told.get(&at) {
+    let deferred = jobs.iter_mut().filter(|job| job.is_deferred());
+    for (at, job) in deferred.enumerate() {
+        if let Some(child) = children.get(&at) {
             job.clone_from(child);
         }
     }

@@ -404,11 +404,11 @@ fn merge_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
     }
     Arc::make_mut(&mut stored).groups.extend(added.iter().cloned());
     let (bytes, groups) = (stored.bytes(), stored.groups.len());
-    let has_room = match step.live_job(id) {
+    let has_capacity = match step.live_job(id) {
         Some(job) => attempt::spec_fits_size_limit(job, bytes),
         None => step.finished_job(id).is_some_and(|job| attempt::spec_fits_size_limit(&job, bytes)),
     };
-    if groups > limits::GROUPS_MAX || bytes > limits::JOB_BYTES_MAX || !has_room {
+    if groups > limits::GROUPS_MAX || bytes > limits::JOB_BYTES_MAX || !has_capacity {
         return;
     }
     step.restart_idle_groups(&added);

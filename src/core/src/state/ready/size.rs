@@ -34,8 +34,8 @@ impl Size {
         Self { cores_milli, ram_mb, disk_mb, time_s, named_milli }
     }
 
-    pub fn fits_in(&self, room: &Self) -> bool {
-        self.combine(room, u64::min) == *self
+    pub fn fits_in(&self, free: &Self) -> bool {
+        self.combine(free, u64::min) == *self
     }
 
     fn combine(&self, other: &Self, pick: fn(u64, u64) -> u64) -> Self {

@@ -40,16 +40,16 @@ fn token_edit_applies_in_place_without_hidden_escalation() {
     let edit = |edit: TokenEdit| Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) });
     assert!(submit(&mut bench, "aaaaaaaa", "prod").is_err());
     let both = TokenEdit { queues: Some(vec!["build".into(), "prod".into()]), ..TokenEdit::default() };
-    assert_eq!(ask(&mut bench, edit(both)), CommandResponse::Done);
+    assert_eq!(apply_command(&mut bench, edit(both)), CommandResponse::Done);
     submit(&mut bench, "aaaaaaaa", "prod").expect("in reach now");
     let admin = TokenEdit { roles: Some(Roles::from_roles([Role::Admin])), ..TokenEdit::default() };
-    let refused = ask(&mut bench, edit(admin));
+    let refused = apply_command(&mut bench, edit(admin));
     assert!(
         matches!(&refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &**field == "queues"),
         "{refused:?}"
     );
-    ask(&mut bench, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
-    let refused = ask(&mut bench, edit(TokenEdit::default()));
+    apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
+    let refused = apply_command(&mut bench, edit(TokenEdit::default()));
     assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "{refused:?}");
 }
 
@@ -61,7 +61,7 @@ fn observe_mode_records_lease_and_child_job_denials() {
     for worker in ["wwwwwwww", "vvvvvvvv"] {
         token(&mut bench, worker, &[Role::Work], &["build"]);
     }
-    ask(&mut bench, Command::AuthMode(AuthMode::Observe));
+    apply_command(&mut bench, Command::AuthMode(AuthMode::Observe));
     submit(&mut bench, "aaaaaaaa", "build").expect("submitted");
     let (job, lease) = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
     let jobs = vec![Ok(spec("prod").into())];
@@ -70,10 +70,10 @@ fn observe_mode_records_lease_and_child_job_denials() {
     let applied = bench.apply("vvvvvvvv", None, Command::As("vvvvvvvv".into(), Box::new(finish)));
     let CommandResponse::Leases { results, .. } = &applied.answers[0] else { panic!("{:?}", applied.answers) };
     assert!(results[0].is_ok(), "{results:?}");
-    let told = applied.effects.iter().filter_map(|effect| match effect {
+    let notices = applied.effects.iter().filter_map(|effect| match effect {
         Effect::Observed(observed) => Some((&*observed.token, observed.verb, observed.reason)),
         _ => None,
     });
-    let told: Vec<_> = told.collect();
-    assert_eq!(told, [("aaaaaaaa", "submit", "queue"), ("vvvvvvvv", "leases", "holder")]);
+    let notices: Vec<_> = notices.collect();
+    assert_eq!(notices, [("aaaaaaaa", "submit", "queue"), ("vvvvvvvv", "leases", "holder")]);
 }

@@ -10,11 +10,15 @@ fn anonymous_submission() -> Command {
 fn anonymous_request_is_rejected_only_while_tokens_are_required() {
     let mut bench = bench();
     let rejected = CommandResponse::Refused(Refusal::Denied(Denial::Anonymous));
-    assert_eq!(ask(&mut bench, anonymous_submission()), rejected);
-    assert_eq!(submitted(ask(&mut bench, submission("q"))), JobId(1), "the node's own commands need no token");
+    assert_eq!(apply_command(&mut bench, anonymous_submission()), rejected);
+    assert_eq!(
+        submitted(apply_command(&mut bench, submission("q"))),
+        JobId(1),
+        "the node's own commands need no token"
+    );
     for (mode, job) in [(AuthMode::Observe, 2), (AuthMode::Off, 3)] {
-        assert_eq!(ask(&mut bench, Command::AuthMode(mode)), CommandResponse::Done);
-        assert_eq!(submitted(ask(&mut bench, anonymous_submission())), JobId(job));
+        assert_eq!(apply_command(&mut bench, Command::AuthMode(mode)), CommandResponse::Done);
+        assert_eq!(submitted(apply_command(&mut bench, anonymous_submission())), JobId(job));
     }
 }
 

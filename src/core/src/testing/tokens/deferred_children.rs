@@ -31,11 +31,11 @@ fn submit_later(
     assert!(results[0].is_ok(), "{results:?}");
     assert_eq!(bench.state.counters().last_job, before, "they are kept");
     open(bench);
-    ask(bench, Command::Tick { hold_wall: false });
+    apply_command(bench, Command::Tick { hold_wall: false });
 }
 
 /// Returns the children's outcomes from the parent's result, with the error code for each rejected child.
-fn told(bench: &TestReplica, parent: JobId) -> Vec<&str> {
+fn child_codes(bench: &TestReplica, parent: JobId) -> Vec<&str> {
     let Some(Row::Result(result)) = bench.rows.rows.get(&RowKey::Result(parent, 0)) else { panic!("it has a result") };
     result.jobs.iter().map(|job| job.code().unwrap_or("submitted")).collect()
 }
@@ -44,28 +44,28 @@ fn told(bench: &TestReplica, parent: JobId) -> Vec<&str> {
 #[test]
 fn deferred_child_cannot_depend_on_out_of_scope_job() {
     let mut bench = bench();
-    let hidden = submitted(ask(&mut bench, submission("prod")));
+    let hidden = submitted(apply_command(&mut bench, submission("prod")));
     let held = held(&mut bench);
-    let set_room = |bench: &mut TestReplica, live_jobs_max| {
+    let set_capacity = |bench: &mut TestReplica, live_jobs_max| {
         let change = PolicyChange { live_jobs_max: Some(live_jobs_max), ..PolicyChange::default() };
-        ask(bench, Command::Policy(change));
+        apply_command(bench, Command::Policy(change));
     };
-    set_room(&mut bench, 2);
+    set_capacity(&mut bench, 2);
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Id(hidden), accept: FinalStatuses::default() }];
-    submit_later(&mut bench, held, vec![spec("build"), waiting], |bench| set_room(bench, 100));
-    assert_eq!(told(&bench, held.0), ["submitted", "invalid"]);
+    submit_later(&mut bench, held, vec![spec("build"), waiting], |bench| set_capacity(bench, 100));
+    assert_eq!(child_codes(&bench, held.0), ["submitted", "invalid"]);
 }
 
 #[test]
 fn deferred_child_requires_current_queue_access() {
     let mut bench = bench();
     let held = held(&mut bench);
-    ask(&mut bench, Command::Drain { drained: true, reason: None });
+    apply_command(&mut bench, Command::Drain { drained: true, reason: None });
     submit_later(&mut bench, held, vec![spec("build")], |bench| {
         let edit = TokenEdit { queues: Some(vec!["test".into()]), ..TokenEdit::default() };
-        ask(bench, Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) }));
-        ask(bench, Command::Drain { drained: false, reason: None });
+        apply_command(bench, Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) }));
+        apply_command(bench, Command::Drain { drained: false, reason: None });
     });
-    assert_eq!(told(&bench, held.0), ["forbidden"]);
+    assert_eq!(child_codes(&bench, held.0), ["forbidden"]);
 }

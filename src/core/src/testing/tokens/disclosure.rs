@@ -24,15 +24,15 @@ fn stage(bench: &mut TestReplica) -> [JobId; 3] {
     let ended = submitted(by(bench, "aaaaaaaa", submission_of(keyed("build"))));
     assert_eq!(cancel(bench, "aaaaaaaa", ended), Ok(()));
     let queued = submit(bench, "aaaaaaaa", "build").expect("in reach");
-    ask(bench, submission_of(keyed("build")));
-    let far = submitted(ask(bench, submission("prod")));
+    apply_command(bench, submission_of(keyed("build")));
+    let far = submitted(apply_command(bench, submission("prod")));
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Id(far), accept: FinalStatuses::default() }];
-    [ended, queued, submitted(ask(bench, submission_of(waiting)))]
+    [ended, queued, submitted(apply_command(bench, submission_of(waiting)))]
 }
 
 /// Returns the errors for a caller who can see the other job and for a caller who cannot.
-fn asked(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
+fn refusals(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
     let [ended, queued, waiting] = stage(bench);
     let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![waiting])) };
@@ -48,7 +48,7 @@ fn asked(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
 fn rejection_does_not_reveal_hidden_job() {
     let mut bench = bench();
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
-    let [kick, edit, claim] = asked(&mut bench);
+    let [kick, edit, claim] = refusals(&mut bench);
     assert!(kick[0].to_string().contains("that of job 3") && kick[1] == taken, "{kick:?}");
     assert!(edit[0].to_string().contains("job 3 has this key") && edit[1] == taken, "{edit:?}");
     assert!(claim[0].to_string().contains("waits for job 4"), "{claim:?}");
@@ -59,8 +59,8 @@ fn rejection_does_not_reveal_hidden_job() {
 fn older_levels_reveal_job_as_before() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     let mut bench = TestReplica::at_level(FeatureLevel(6), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
-    for [seen, hidden] in asked(&mut bench) {
+    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    for [seen, hidden] in refusals(&mut bench) {
         assert_eq!(seen, hidden);
     }
 }

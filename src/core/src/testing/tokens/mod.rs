@@ -30,11 +30,11 @@ const END: WallMs = WallMs(2_000_000);
 /// A cluster that requires tokens.
 fn bench() -> TestReplica {
     let mut bench = TestReplica::default();
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     bench
 }
 
-fn ask(bench: &mut TestReplica, command: Command) -> CommandResponse {
+fn apply_command(bench: &mut TestReplica, command: Command) -> CommandResponse {
     bench.apply("root", None, command).answers.remove(0)
 }
 
@@ -51,7 +51,7 @@ fn token(bench: &mut TestReplica, name: &str, roles: &[Role], queues: &[&str]) {
         expires_at: Some(END),
     };
     let create = TokenChange::Create { id: name.into(), token: Box::new(token) };
-    assert_eq!(ask(bench, Command::Token(create)), CommandResponse::Done);
+    assert_eq!(apply_command(bench, Command::Token(create)), CommandResponse::Done);
 }
 
 fn by(bench: &mut TestReplica, name: &str, command: Command) -> CommandResponse {
@@ -166,9 +166,15 @@ fn expired_token_finishes_work_but_starts_none() {
     let ended = Refusal::Denied(Denial::Expired { at: END });
     assert_eq!(claim(&mut bench, "wwwwwwww", "q"), Err(ended.clone()));
     assert_eq!(submit(&mut bench, "wwwwwwww", "q"), Err(ended));
-    assert_eq!(ask(&mut bench, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })), CommandResponse::Done);
+    assert_eq!(
+        apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })),
+        CommandResponse::Done
+    );
     assert_eq!(touch(&mut bench, "wwwwwwww", held), Err(Refusal::Denied(Denial::Revoked { at: END })));
-    assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })), CommandResponse::Done);
+    assert_eq!(
+        apply_command(&mut bench, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })),
+        CommandResponse::Done
+    );
     assert_eq!(touch(&mut bench, "wwwwwwww", held), Err(Refusal::Denied(Denial::Unknown)));
 }
 
@@ -176,7 +182,7 @@ fn expired_token_finishes_work_but_starts_none() {
 fn unique_key_reveals_nothing_about_out_of_scope_jobs() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    assert!(matches!(ask(&mut bench, submission_of(keyed("prod"))), CommandResponse::Submitted(_)));
+    assert!(matches!(apply_command(&mut bench, submission_of(keyed("prod"))), CommandResponse::Submitted(_)));
     let CommandResponse::Submitted(results) = by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))) else {
         panic!("it is judged")
     };
@@ -196,7 +202,7 @@ fn only_admins_create_tokens_and_retry_is_idempotent() {
         assert_eq!(bench.apply("root", key(), revoke.clone()).answers, [CommandResponse::Done]);
     }
     // No request is denied while tokens are not required.
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
+    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
     assert_eq!(by(&mut bench, "aaaaaaaa", off), CommandResponse::Done);
 }
 
@@ -222,14 +228,15 @@ fn invalid_tokens_are_rejected_by_field() {
         ("bbbbbbbb", NewToken { roles: Roles::default(), ..good() }, "roles"),
         ("bbbbbbbb", NewToken { queues: vec!["a b".into()], ..good() }, "queues"),
     ] {
-        let answer = ask(&mut bench, Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) }));
+        let answer =
+            apply_command(&mut bench, Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) }));
         assert!(
             matches!(&answer, CommandResponse::Refused(Refusal::Field { field: of, .. }) if &**of == field),
             "{answer:?}"
         );
     }
     let taken = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(good()) };
-    assert!(matches!(ask(&mut bench, Command::Token(taken)), CommandResponse::Refused(Refusal::State(_))));
+    assert!(matches!(apply_command(&mut bench, Command::Token(taken)), CommandResponse::Refused(Refusal::State(_))));
 }
 
 #[test]
@@ -238,7 +245,7 @@ fn key_of_out_of_scope_job_conflicts_for_every_command() {
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
     // An edit.
-    let far = submitted(ask(&mut bench, submission_of(keyed("prod"))));
+    let far = submitted(apply_command(&mut bench, submission_of(keyed("prod"))));
     let own = submit(&mut bench, "aaaaaaaa", "build").expect("in reach");
     let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     assert_eq!(
@@ -246,10 +253,10 @@ fn key_of_out_of_scope_job_conflicts_for_every_command() {
         CommandResponse::Jobs(vec![Err(taken.clone())])
     );
     // A job that finished while it held the key, and is now kicked.
-    ask(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
+    apply_command(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     let ended = submitted(by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))));
     assert_eq!(cancel(&mut bench, "aaaaaaaa", ended), Ok(()));
-    ask(&mut bench, submission_of(keyed("prod")));
+    apply_command(&mut bench, submission_of(keyed("prod")));
     let kick = Command::Kick { ids: vec![ended] };
     assert_eq!(by(&mut bench, "aaaaaaaa", kick), CommandResponse::Jobs(vec![Err(taken)]));
 }
@@ -259,11 +266,11 @@ fn resubmission_kicks_only_jobs_that_token_can_modify() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "cccccccc", &[Role::Operate], &[]);
-    let job = submitted(ask(&mut bench, submission_of(keyed("build"))));
-    ask(&mut bench, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
+    let job = submitted(apply_command(&mut bench, submission_of(keyed("build"))));
+    apply_command(&mut bench, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
     let lease = bench.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
     let fails = LeaseItem { job, lease, action: LeaseAction::Bury { reason: None } };
-    ask(&mut bench, Command::Leases { items: vec![fails], claim: None });
+    apply_command(&mut bench, Command::Leases { items: vec![fails], claim: None });
     for (name, status) in [("aaaaaaaa", Status::Buried), ("cccccccc", Status::Queued)] {
         let again = Command::SubmitOnce { jobs: vec![Ok(keyed("build").into())], atomic: false };
         assert_eq!(submitted(by(&mut bench, name, again)), job);
@@ -291,8 +298,8 @@ fn resubmitted_list_changes_only_jobs_that_token_can_modify() {
     ] {
         let mut bench = bench();
         token(&mut bench, "aaaaaaaa", &[role], &[]);
-        ask(&mut bench, list("wrong", "old"));
-        mode.map(|mode| ask(&mut bench, Command::AuthMode(mode)));
+        apply_command(&mut bench, list("wrong", "old"));
+        mode.map(|mode| apply_command(&mut bench, Command::AuthMode(mode)));
         let version = |bench: &TestReplica| bench.state.job(JobId(3)).map(|job| job.version);
         let before = version(&bench);
         let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(list("mended", "new"))));
@@ -311,7 +318,7 @@ fn queue_operator_cannot_access_other_schedules_or_history() {
             Definition { timing, missed: Missed::default(), overlap: Overlap::default(), paused: None, spec };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: definition.into(), if_absent: false })
     };
-    assert_eq!(ask(&mut bench, put("nightly", "prod")), CommandResponse::Done);
+    assert_eq!(apply_command(&mut bench, put("nightly", "prod")), CommandResponse::Done);
     assert_eq!(by(&mut bench, "cccccccc", put("hourly", "build")), CommandResponse::Done);
     let replaced = by(&mut bench, "cccccccc", put("nightly", "build"));
     assert!(matches!(replaced, CommandResponse::Refused(Refusal::State(_))), "{replaced:?}");
@@ -334,7 +341,7 @@ fn worker_cannot_defer_child_to_out_of_scope_queue() {
     token(&mut bench, "wwwwwwww", &[Role::Work, Role::Submit], &["build"]);
     submit(&mut bench, "wwwwwwww", "build").expect("in reach");
     let (job, lease) = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
-    ask(&mut bench, Command::Drain { drained: true, reason: None });
+    apply_command(&mut bench, Command::Drain { drained: true, reason: None });
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
@@ -374,7 +381,7 @@ fn child_jobs_are_authorized_as_parent_submitter() {
             Some(worker) => claim(&mut bench, worker, "build").expect("in reach").expect("a job"),
             None => {
                 let claim = Claim { start: true, ..Claim::of("pool", ClaimTarget::Queues(vec!["build".into()])) };
-                let CommandResponse::Claimed(claimed) = ask(&mut bench, Command::Claim(claim)) else {
+                let CommandResponse::Claimed(claimed) = apply_command(&mut bench, Command::Claim(claim)) else {
                     panic!("it is a claim")
                 };
                 claimed.into_iter().flatten().next().map(|one| (one.job, one.lease)).expect("a job")
@@ -397,7 +404,7 @@ fn child_jobs_are_authorized_as_parent_submitter() {
 fn jobs_predating_tokens_submit_as_before() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
-    ask(&mut bench, submission("build"));
+    apply_command(&mut bench, submission("build"));
     let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
     let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
         panic!("judged")
@@ -412,7 +419,7 @@ fn other_users_cannot_inspect_leases_or_modify_workers() {
         token(&mut bench, worker, &[Role::Work], &[]);
     }
     token(&mut bench, "aaaaaaaa", &[Role::Admin], &[]);
-    ask(&mut bench, submission("build"));
+    apply_command(&mut bench, submission("build"));
     let (job, lease) = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
     let wrong = (job, LeaseId(lease.0 + 1));
     assert_eq!(touch(&mut bench, "vvvvvvvv", wrong), Err(Refusal::Denied(Denial::OtherHolder)));
@@ -438,7 +445,7 @@ fn other_users_cannot_inspect_leases_or_modify_workers() {
 fn older_levels_authorize_as_before() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     let mut bench = TestReplica::at_level(FeatureLevel(4), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     for worker in ["wwwwwwww", "vvvvvvvv"] {
         token(&mut bench, worker, &[Role::Work, Role::Submit], &["build"]);
     }
@@ -463,10 +470,10 @@ fn older_levels_authorize_as_before() {
 fn observe_mode_allows_requests_and_records_denials() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    let far = submitted(ask(&mut bench, submission("prod")));
-    ask(&mut bench, Command::AuthMode(AuthMode::Observe));
+    let far = submitted(apply_command(&mut bench, submission("prod")));
+    apply_command(&mut bench, Command::AuthMode(AuthMode::Observe));
     let cancel = |id| Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None };
-    for (command, told) in [
+    for (command, message) in [
         (submission("build"), None),
         (submission("prod"), Some(("submit", "queue"))),
         (cancel(far), Some(("cancel", "queue"))),
@@ -478,7 +485,7 @@ fn observe_mode_allows_requests_and_records_denials() {
             Effect::Observed(observed) => Some((observed.verb, observed.reason)),
             _ => None,
         });
-        assert_eq!(observed, told);
+        assert_eq!(observed, message);
     }
 }
 
@@ -486,7 +493,7 @@ fn observe_mode_allows_requests_and_records_denials() {
 fn selected_job_of_other_user_is_denied_not_changed() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit, Role::Read], &[]);
-    let job = submitted(ask(&mut bench, submission("build")));
+    let job = submitted(apply_command(&mut bench, submission("build")));
     let cancel = Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None };
     let versions = vec![bench.state.job(job).map_or(Index(0), |job| job.version)];
     let chunk = Command::Chunk { command: Box::new(cancel), ids: vec![job], versions, next: None };

@@ -4,7 +4,7 @@ use raftq_types::{
     access::matches_queue_pattern,
     command::{Notification, TokenEdit},
     job::{FailureRule, RunPolicy},
-    limits::ATTEMPTS_KEPT,
+    limits::ATTEMPTS_RETAINED,
 };
 
 use super::*;
@@ -31,7 +31,7 @@ fn token_of(bench: &mut TestReplica, user: &str, id: &str, roles: &[Role], queue
         expires_at: None,
     };
     let create = TokenChange::Create { id: id.into(), token: Box::new(token) };
-    assert_eq!(ask(bench, Command::Token(create)), CommandResponse::Done);
+    assert_eq!(apply_command(bench, Command::Token(create)), CommandResponse::Done);
 }
 
 /// Sends a command as `ann` with the given token, and returns the response.
@@ -40,7 +40,7 @@ fn by_ann(bench: &mut TestReplica, id: &str, key: Option<IdempotencyKey>, comman
 }
 
 fn revoke(bench: &mut TestReplica, id: &str) {
-    assert_eq!(ask(bench, Command::Token(TokenChange::Revoke { id: id.into() })), CommandResponse::Done);
+    assert_eq!(apply_command(bench, Command::Token(TokenChange::Revoke { id: id.into() })), CommandResponse::Done);
 }
 
 #[test]
@@ -69,12 +69,12 @@ fn tokens_of_one_user_share_jobs_leases_and_keys() {
 fn worker_loses_jobs_when_queue_leaves_token_scope() {
     let mut bench = bench();
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
-    ask(&mut bench, submission("build"));
+    apply_command(&mut bench, submission("build"));
     let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
     for (queue, answer) in [("test", Err(Refusal::NotFound { id: held.0 })), ("build", Ok(()))] {
         let edit = TokenEdit { queues: Some(vec![queue.into()]), ..TokenEdit::default() };
         let edit = TokenChange::Edit { id: "wwwwwwww".into(), edit: Box::new(edit) };
-        assert_eq!(ask(&mut bench, Command::Token(edit)), CommandResponse::Done);
+        assert_eq!(apply_command(&mut bench, Command::Token(edit)), CommandResponse::Done);
         assert_eq!(touch(&mut bench, "wwwwwwww", held), answer, "{queue}");
     }
 }
@@ -104,7 +104,10 @@ fn child_jobs_use_scope_of_valid_user_token() {
     revoke(&mut bench, "bbbbbbbb");
     assert!(matches!(child(&mut bench, "test"), Err(Refusal::Field { .. })), "none of her tokens is valid");
     for id in ["aaaaaaaa", "bbbbbbbb"] {
-        assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: id.into() })), CommandResponse::Done);
+        assert_eq!(
+            apply_command(&mut bench, Command::Token(TokenChange::Forget { id: id.into() })),
+            CommandResponse::Done
+        );
     }
     assert_eq!(child(&mut bench, "prod"), Ok(()), "nothing is known of her any more");
 }
@@ -124,11 +127,13 @@ fn child_jobs_of_tokenless_users_use_gateway_scope() {
 /// Makes a job fail permanently.
 fn fail(bench: &mut TestReplica, job: JobId) {
     let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) };
-    let CommandResponse::Claimed(claimed) = ask(bench, Command::Claim(claim)) else { panic!("it is claimed") };
+    let CommandResponse::Claimed(claimed) = apply_command(bench, Command::Claim(claim)) else {
+        panic!("it is claimed")
+    };
     let lease = claimed[0].as_ref().expect("nobody holds it").lease;
     let (fail_reason, report) = ("odd".into(), Box::default());
     let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
-    ask(bench, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
+    apply_command(bench, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
 }
 
 #[test]
@@ -141,7 +146,7 @@ fn failure_hook_is_limited_to_submitter_scope() {
         fail(&mut bench, failed);
         let notice = *bench.state.notices().keys().next().expect("it is to be told");
         let job = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec(queue) };
-        ask(&mut bench, Command::Tell(vec![Notification { notice, job: Some(job.into()) }]));
+        apply_command(&mut bench, Command::Tell(vec![Notification { notice, job: Some(job.into()) }]));
         assert!(bench.state.notices().is_empty());
         assert_eq!(bench.state.counters().last_job > failed, is_run, "{queue}");
     }
@@ -166,7 +171,7 @@ fn pattern_matches_prefix_and_name_matches_exactly() {
     for queue in ["b*d", "**", "*-build"] {
         let edit = TokenEdit { queues: Some(vec![queue.into()]), ..TokenEdit::default() };
         let edit = TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) };
-        let refused = ask(&mut bench, Command::Token(edit));
+        let refused = apply_command(&mut bench, Command::Token(edit));
         assert!(
             matches!(&refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &**field == "queues"),
             "{queue}"
@@ -186,7 +191,7 @@ fn release_often(bench: &mut TestReplica, job: JobId, count: usize) -> Vec<(RowK
     held
 }
 
-fn kept_holders(bench: &TestReplica) -> Vec<(RowKey, Row)> {
+fn stored_holders(bench: &TestReplica) -> Vec<(RowKey, Row)> {
     let rows = bench.rows.rows.iter().filter(|(key, _)| matches!(key, RowKey::WasHeldBy(..)));
     rows.map(|(key, row)| (key.clone(), row.clone())).collect()
 }
@@ -198,17 +203,17 @@ fn finished_lease_retains_user_as_long_as_its_attempt() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     for level in [FeatureLevel(7), FeatureLevel(8)] {
         let mut bench = TestReplica::at_level(level, clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-        assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+        assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
         for worker in ["wwwwwwww", "vvvvvvvv"] {
             token(&mut bench, worker, &[Role::Work], &[]);
         }
-        let job = submitted(ask(&mut bench, submission("build")));
-        let mut held = release_often(&mut bench, job, ATTEMPTS_KEPT as usize + FORGOTTEN);
+        let job = submitted(apply_command(&mut bench, submission("build")));
+        let mut held = release_often(&mut bench, job, ATTEMPTS_RETAINED as usize + FORGOTTEN);
         held.drain(..FORGOTTEN);
         assert!(held.iter().all(|(key, _)| !State::loads(key)), "there are as many as attempts");
-        assert_eq!(kept_holders(&bench), if level < FeatureLevel(8) { Vec::new() } else { held });
-        ask(&mut bench, Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None });
-        ask(&mut bench, Command::Delete { ids: vec![job] });
-        assert!(bench.state.job(job).is_none() && kept_holders(&bench).is_empty());
+        assert_eq!(stored_holders(&bench), if level < FeatureLevel(8) { Vec::new() } else { held });
+        apply_command(&mut bench, Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None });
+        apply_command(&mut bench, Command::Delete { ids: vec![job] });
+        assert!(bench.state.job(job).is_none() && stored_holders(&bench).is_empty());
     }
 }

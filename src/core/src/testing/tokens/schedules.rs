@@ -30,7 +30,7 @@ fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
         [(NextSlot::Unplanned, NextSlot::Slot(now), None), (NextSlot::Slot(now), NextSlot::Slot(later), Some(slot))]
     {
         let advance = ScheduleChange::Advance(ScheduleAdvance { name: "hourly".into(), version, from, to, slot });
-        assert_eq!(ask(bench, Command::Schedule(advance)), CommandResponse::Done);
+        assert_eq!(apply_command(bench, Command::Schedule(advance)), CommandResponse::Done);
     }
     bench.state.schedules().all()["hourly"].last.clone().map(|taken| taken.outcome)
 }
@@ -38,7 +38,7 @@ fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
 #[test]
 fn scheduled_run_matches_unique_key_in_any_queue() {
     let mut bench = bench();
-    let far = submitted(ask(&mut bench, submission_of(keyed("prod"))));
+    let far = submitted(apply_command(&mut bench, submission_of(keyed("prod"))));
     define(&mut bench, keyed("build"));
     let run = Command::Schedule(ScheduleChange::Run { name: "hourly".into() });
     let refused = by(&mut bench, "cccccccc", run);
@@ -55,7 +55,7 @@ fn schedule_outlives_defining_token() {
     ] {
         let mut bench = bench();
         define(&mut bench, spec("build"));
-        assert_eq!(ask(&mut bench, Command::Token(change)), CommandResponse::Done);
+        assert_eq!(apply_command(&mut bench, Command::Token(change)), CommandResponse::Done);
         assert!(matches!(take_slot(&mut bench), Some(SlotOutcome::Submitted(_))));
     }
 }

@@ -25,7 +25,7 @@ fn jobs_of_each_kind(bench: &mut TestReplica, name: &str, queue: &str) -> Vec<Jo
     let bury = Command::Bury { ids: vec![ids[1]], reason: None };
     let cancel = Command::Cancel { ids: ids[2..].to_vec(), how: CancelHow::Waiting, reason: None };
     for command in [bury, cancel, Command::Archive { ids: ids[3..].to_vec() }] {
-        assert!(results(ask(bench, command)).iter().all(Result::is_ok));
+        assert!(results(apply_command(bench, command)).iter().all(Result::is_ok));
     }
     ids
 }
@@ -82,7 +82,7 @@ fn worker_sees_job_statuses_only_in_its_queues() {
 fn out_of_scope_archive_is_unchanged_at_older_levels() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     let mut bench = TestReplica::at_level(FeatureLevel(5), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "bbbbbbbb", &[Role::Submit], &[]);
     let ids = jobs_of_each_kind(&mut bench, "aaaaaaaa", "prod");

@@ -16,7 +16,7 @@ fn submission_creates_global_limit_but_changes_none() {
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(&mut bench, "wwwwwwww", &[Role::Work], &[]);
     // This job refers to the group first, without a limit.
-    ask(&mut bench, submission_of(Spec { limits: vec![("db".into(), None)], ..spec("prod") }));
+    apply_command(&mut bench, submission_of(Spec { limits: vec![("db".into(), None)], ..spec("prod") }));
     for max in [1, 5] {
         let limits = vec![("db".into(), Some(max))];
         submitted(by(&mut bench, "aaaaaaaa", submission_of(Spec { limits, ..spec("build") })));
@@ -30,13 +30,14 @@ fn submission_creates_global_limit_but_changes_none() {
 fn job_waits_for_group_with_out_of_scope_jobs() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    let far = submitted(ask(&mut bench, submission_of(Spec { groups: ["night".into()].into(), ..spec("prod") })));
+    let far =
+        submitted(apply_command(&mut bench, submission_of(Spec { groups: ["night".into()].into(), ..spec("prod") })));
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];
     let waiting = submitted(by(&mut bench, "aaaaaaaa", submission_of(waiting)));
     let status = |bench: &TestReplica| bench.state.job(waiting).map(|job| job.status());
     assert_eq!(status(&bench), Some(Status::Blocked));
-    ask(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
+    apply_command(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     assert_eq!(status(&bench), Some(Status::Queued));
 }
 
@@ -44,7 +45,7 @@ fn job_waits_for_group_with_out_of_scope_jobs() {
 fn key_of_other_users_job_returns_it_and_adds_groups() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    let job = submitted(ask(&mut bench, submission_of(keyed("build"))));
+    let job = submitted(apply_command(&mut bench, submission_of(keyed("build"))));
     let again = submission_of(Spec { groups: ["mine".into()].into(), ..keyed("build") });
     assert_eq!(submitted(by(&mut bench, "aaaaaaaa", again)), job);
     let (stored, _) = bench.rows.get(&RowKey::Spec(job)).and_then(Row::into_spec).expect("a live job has a spec");
@@ -81,7 +82,7 @@ fn worker_is_not_suspected_for_impersonated_claims() {
         for _ in 0..3 {
             let mut command = spec("build");
             command.ops[0].kind = KIND_EXEC.into();
-            ask(&mut bench, submission_of(command));
+            apply_command(&mut bench, submission_of(command));
             fail_as_known(&mut bench, name);
         }
         let suspected = bench.state.jobs_after(JobId(0)).filter(|job| job.wait.placement().suspects.contains("known"));
