@@ -101,7 +101,7 @@ fn mark_empty_job_lists(items: &mut [LeaseItem], body: &[u8]) {
     }
     let Ok(JobListsProbe { items: probes }) = serde_json::from_slice(body) else { return };
     for (item, probe) in items.iter_mut().zip(probes) {
-        if item.outcome.as_deref() == Some("success") && probe.jobs.is_some_and(|jobs| jobs.is_empty()) {
+        if item.is_success() && probe.jobs.is_some_and(|jobs| jobs.is_empty()) {
             item.result = Some(with_empty_job_list(item.result.take()));
         }
     }

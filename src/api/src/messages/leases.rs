@@ -86,7 +86,7 @@ pub struct LeaseItem {
     pub output: Option<OutputTail>,
     /// For finish: `success` or `failure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(extend("enum" = ["success", "failure"])))]
+    #[cfg_attr(test, schemars(extend("enum" = [LeaseItem::SUCCESS, "failure"])))]
     pub outcome: Option<Box<str>>,
     /// For a success: any JSON value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -217,7 +217,7 @@ impl From<LeaseAction> for LeaseItem {
                 LeaseAction::Success { result, jobs, atomic_children: false, report }.into()
             }
             LeaseAction::Success { result, atomic_children, report, jobs: _ } => Self {
-                outcome: Some("success".into()),
+                outcome: Some(Self::SUCCESS.into()),
                 result: result.as_ref().and_then(raw_value),
                 atomic_children,
                 ..Self::finish_with(*report)
@@ -245,6 +245,14 @@ impl From<LeaseAction> for LeaseItem {
 }
 
 impl LeaseItem {
+    /// The `outcome` of a successful `finish`.
+    #[doc(hidden)]
+    pub const SUCCESS: &str = "success";
+
+    pub(super) fn is_success(&self) -> bool {
+        self.outcome.as_deref() == Some(Self::SUCCESS)
+    }
+
     fn finish_with(report: FinishReport) -> Self {
         Self {
             verb: "finish".into(),
@@ -358,7 +366,7 @@ impl LeaseItem {
     fn finish(mut self) -> Result<LeaseAction, Refusal> {
         let mut report = Box::new(self.take_report());
         match self.outcome.as_deref() {
-            Some("success") => {
+            Some(Self::SUCCESS) => {
                 let mut jobs: Vec<_> = self.jobs.iter().map(|raw| decode_spec(raw.get().as_bytes())).collect();
                 reject_cycles(&mut jobs);
                 let (result, atomic_children) = (json("result", self.result)?, self.atomic_children);
@@ -406,7 +414,7 @@ impl LeaseItem {
     fn check_fields(&self) -> Result<(), Refusal> {
         let verb = &*self.verb;
         let (start, touch, finish) = (verb == "start", verb == "touch", verb == "finish");
-        let success = finish && self.outcome.as_deref() == Some("success");
+        let success = finish && self.is_success();
         let failure = finish && !success;
         // For each field: its name, whether it is present, and whether the verb allows it.
         let fields = [

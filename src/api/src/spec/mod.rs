@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use raftq_types::limits;
 use raftq_types::{
     ids::JobId,
-    job::{FinalStatuses, JobRef, OnConflict, OnFailure},
+    job::{FinalStatuses, JobRef, OnConflict, OnFailure, Status},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq};
 use serde_json::{Number, value::RawValue};
@@ -33,6 +33,7 @@ use super::json::{
     number::{Cores, Priority, float_to_integer},
     object,
 };
+use crate::JobStatus;
 #[cfg(test)]
 use crate::openapi::schema;
 
@@ -443,9 +444,9 @@ impl Serialize for Depends {
 }
 
 fn status_names(accept: FinalStatuses) -> Vec<&'static str> {
-    [("success", accept.success), ("error", accept.error), ("canceled", accept.canceled)]
+    [(Status::Success, accept.success), (Status::Error, accept.error), (Status::Canceled, accept.canceled)]
         .into_iter()
-        .filter_map(|(name, listed)| listed.then_some(name))
+        .filter_map(|(status, listed)| listed.then_some(status.name()))
         .collect()
 }
 
@@ -479,11 +480,11 @@ impl<'de> de::Visitor<'de> for DependsVisitor {
 fn parse_accepted_statuses(names: &[Box<str>]) -> Result<FinalStatuses, String> {
     let mut accept = FinalStatuses::default();
     for name in names {
-        match &**name {
-            "success" => accept.success = true,
-            "error" => accept.error = true,
-            "canceled" => accept.canceled = true,
-            other => return Err(format!("invalid final status '{other}': expected success, error or canceled")),
+        match JobStatus::from(&**name) {
+            JobStatus::Success => accept.success = true,
+            JobStatus::Error => accept.error = true,
+            JobStatus::Canceled => accept.canceled = true,
+            _ => return Err(format!("invalid final status '{name}': expected success, error or canceled")),
         }
     }
     Ok(accept)

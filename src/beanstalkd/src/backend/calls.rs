@@ -22,7 +22,7 @@ pub fn lease_item(reservation: &Reservation, verb: &str) -> LeaseItem {
 
 /// Finishes a job successfully, and removes the job unless `keep` is set.
 pub fn finish(reservation: &Reservation, keep: bool) -> LeaseItem {
-    LeaseItem { outcome: Some("success".into()), remove: !keep, ..lease_item(reservation, "finish") }
+    LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), remove: !keep, ..lease_item(reservation, "finish") }
 }
 
 pub fn release(reservation: &Reservation, priority: u32, delay: Duration) -> LeaseItem {

@@ -40,7 +40,9 @@ impl Next {
     pub(super) async fn run_job(self, task: Task) -> LeaseItem {
         let span = tracing::info_span!("job", id = task.id().0, kind = task.kind(), attempt = task.attempt());
         match task.trace_context().scope(self.run(task.clone())).instrument(span.clone()).await {
-            Ok(result) => LeaseItem { outcome: Some("success".into()), result: Some(result), ..lease::call("finish") },
+            Ok(result) => {
+                LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), result: Some(result), ..lease::call("finish") }
+            }
             Err(failure) => {
                 let call = failure.into_lease_call(task.interrupt());
                 if let Some(error) = call.error.as_deref() {

@@ -138,10 +138,10 @@ fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name
     let mut scan_from = |number: u64| {
         let slots = number % limits::KEY_ANSWERS..number % limits::KEY_ANSWERS + LAG_MAX;
         rows.scan(&response_row_key(principal, name, number), &mut |key, row| match (key, row) {
-            (RowKey::KeySlot(whose, of, slot), Row::KeySlot(kept))
+            (RowKey::KeySlot(whose, of, slot), Row::KeySlot(response))
                 if (&whose, &of) == (principal, name) && slots.contains(&u64::from(slot)) =>
             {
-                highest = highest.max(Some(kept.number).filter(|number| beyond.contains(number)));
+                highest = highest.max(Some(response.number).filter(|number| beyond.contains(number)));
                 true
             }
             _ => false,

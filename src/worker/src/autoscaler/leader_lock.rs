@@ -113,7 +113,7 @@ impl LeaderLock {
         let Some(held) = self.held.take() else { return };
         match self.is_drained().await {
             true => self.call(held, "release", None).await,
-            false => self.call(held, "finish", Some("success")).await,
+            false => self.call(held, "finish", Some(LeaseItem::SUCCESS)).await,
         };
     }
 
