@@ -5,7 +5,7 @@ use std::{rc::Rc, time::Duration};
 use futures::{StreamExt, stream::FuturesUnordered};
 use nix::sys::resource::{UsageWho, getrusage};
 use raftq_api::{
-    ClaimedJob, SubmitAnswer,
+    ClaimedJob, LeaseItem, SubmitAnswer,
     endpoints::{Claim, Endpoint, SubmitJobs, UpdateLeases},
 };
 use raftq_checker::{FinishKind, JobId, Operation};
@@ -269,7 +269,9 @@ impl<'a> LoadLoop<'a> {
         let items: Vec<_> = held
             .iter()
             .filter_map(|held| Some((held.job.id, held.lease?)))
-            .map(|(job, lease)| json!({ "job": job, "lease": lease, "do": "finish", "outcome": "success", "exit_code": 0 }))
+            .map(|(job, lease)| {
+                json!({ "job": job, "lease": lease, "do": "finish", "outcome": LeaseItem::SUCCESS, "exit_code": 0 })
+            })
             .collect();
         if items.is_empty() && !take_next {
             return Ok(Vec::new());
