@@ -120,7 +120,7 @@ fn with_many_reasons() -> Replica {
     let mut core = Replica::new();
     let text = || "r".repeat(limits::TEXT_BYTES_MAX).into();
     let reason = |_| Reason { source: "submit".into(), text: text(), at: WallMs(0) };
-    submit(&mut core, vec![Spec { reasons: (0..limits::REASONS_MAX).map(reason).collect(), ..spec() }]);
+    submit(&mut core, vec![Spec { reasons: (0..limits::REASONS_KEPT).map(reason).collect(), ..spec() }]);
     core.send(request(Command::Claim(Claim {
         start: true,
         ..Claim::of("w", ClaimTarget::Queues(vec!["default".into()]))

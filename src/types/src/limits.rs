@@ -48,9 +48,9 @@ pub const CHECKPOINT_JSON_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX.div_ceil(3) * 
 /// Output is the first and last 4096 bytes plus a separator line, or eight times as much with `keep_output`.
 pub const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// The number of recent reasons retained per job.
-pub const REASONS_MAX: u32 = 100;
+pub const REASONS_KEPT: u32 = 100;
 /// The number of recent attempts retained per op.
-pub const ATTEMPTS_RETAINED: u32 = 10;
+pub const ATTEMPTS_KEPT: u32 = 10;
 /// The largest magnitude that every JSON parser represents exactly.
 pub const PRIORITY_MAX: i64 = NUMBER_LIMIT as i64 - 1;
 /// Ten years. A longer delay indicates a wrong unit.
@@ -109,7 +109,7 @@ pub const GROUP_SEARCHES_CHUNK: usize = 4;
 
 /// The number of job-deleting finishes that are retained to detect retries. At 18,000 leases per second, this covers
 /// one minute, the typical lease duration.
-pub const REMOVALS_RETAINED: u64 = 1 << 20;
+pub const REMOVALS_KEPT: u64 = 1 << 20;
 
 /// The number of responses retained per idempotency name.
 pub const KEY_ANSWERS: u64 = 1024;

@@ -1,7 +1,6 @@
 //! JSON examples: what is accepted, what it becomes, and how each mistake is reported.
 
 #[cfg(test)]
-#[cfg(test)]
 mod job_record;
 #[cfg(test)]
 mod lenient;

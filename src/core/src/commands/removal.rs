@@ -33,5 +33,5 @@ pub fn is_retry(step: &ApplyContext, item: &LeaseItem) -> bool {
 }
 
 fn slot(lease: LeaseId) -> RowKey {
-    RowKey::Removal(lease.0 % limits::REMOVALS_RETAINED)
+    RowKey::Removal(lease.0 % limits::REMOVALS_KEPT)
 }

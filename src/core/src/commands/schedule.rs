@@ -306,7 +306,7 @@ fn submit(
     job.comment.get_or_insert_with(|| format!("submitted by schedule {name}").into());
     job.submitted_by = Some(schedule.created_by.clone());
     job.slot = slot.filter(|_| step.state.rules().jobs_store_slot);
-    job.reasons.truncate(limits::REASONS_MAX as usize - 1);
+    job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
     job.reasons.push(Reason { source: REASON_SOURCE.into(), text: why.into(), at: step.wall() });
     submit::submit_scheduled(step, spec)
 }

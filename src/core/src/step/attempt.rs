@@ -58,8 +58,8 @@ pub fn record_without_lease(job: &mut Job, writer: &mut JobRowWriter, op: usize,
 
 fn put(job: &mut Job, writer: &mut JobRowWriter, op: usize, mut attempt: Attempt) {
     let recorded = job.ops[op].runs().recorded;
-    let key = RowKey::Attempt(job.id, op as u32, recorded % limits::ATTEMPTS_RETAINED);
-    if recorded >= limits::ATTEMPTS_RETAINED {
+    let key = RowKey::Attempt(job.id, op as u32, recorded % limits::ATTEMPTS_KEPT);
+    if recorded >= limits::ATTEMPTS_KEPT {
         evict_attempt(job, writer, &key);
     }
     fit_outputs(job, &mut attempt);
@@ -160,11 +160,11 @@ fn drop_lines(job: &mut Job, writer: &mut JobRowWriter) {
     }
 }
 
-/// Appends a reason. Only the latest [`limits::REASONS_MAX`] reasons are retained.
+/// Appends a reason. Only the latest [`limits::REASONS_KEPT`] reasons are retained.
 pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, text: &str) {
     let (id, more) = (job.id, job.extras_mut());
     let reason = Reason { source: source.into(), text: text.into(), at: writer.clocks.wall };
-    writer.changes.put(RowKey::Reason(id, more.reasons % limits::REASONS_MAX), Row::Reason(reason));
+    writer.changes.put(RowKey::Reason(id, more.reasons % limits::REASONS_KEPT), Row::Reason(reason));
     more.reasons = more.reasons.wrapping_add(1);
 }
 

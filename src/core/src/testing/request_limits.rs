@@ -263,7 +263,7 @@ fn job_at_two_mebibytes_cannot_grow() {
 fn reasons_beyond_hundred_evict_oldest() {
     let mut bench = TestReplica::default();
     bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
-    for number in 0..limits::REASONS_MAX + 5 {
+    for number in 0..limits::REASONS_KEPT + 5 {
         let reason = Some(number.to_string().into());
         bench.apply("t", None, Command::Bury { ids: vec![JobId(1)], reason });
         bench.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
@@ -275,7 +275,7 @@ fn reasons_beyond_hundred_evict_oldest() {
         true
     });
     texts.sort_unstable();
-    assert_eq!(texts, (5..limits::REASONS_MAX + 5).collect::<Vec<_>>());
+    assert_eq!(texts, (5..limits::REASONS_KEPT + 5).collect::<Vec<_>>());
     assert_eq!(inherited_reasons(&mut bench), texts, "children have them in the order in which they were given");
 }
 

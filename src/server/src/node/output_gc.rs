@@ -7,7 +7,7 @@ use raftq_output::{AttemptId, IoClass, OutputStore};
 use raftq_raft::Node;
 use raftq_types::{
     ids::{JobId, LeaseId},
-    limits::ATTEMPTS_RETAINED,
+    limits::ATTEMPTS_KEPT,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -175,7 +175,7 @@ fn recorded_leases(rows: &dyn RowReader, job: JobId) -> Vec<LeaseId> {
 
 /// Whether newer attempts have replaced the record of this one. A lease above all recorded ones may still be running.
 fn is_superseded(lease: LeaseId, recorded: &[LeaseId]) -> bool {
-    recorded.len() >= ATTEMPTS_RETAINED as usize
+    recorded.len() >= ATTEMPTS_KEPT as usize
         && !recorded.contains(&lease)
         && recorded.iter().any(|newer| *newer > lease)
 }

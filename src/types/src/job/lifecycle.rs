@@ -174,7 +174,7 @@ impl Job {
     /// Returns the slots of the retained reasons that were added after submission, oldest first.
     pub fn reason_slots(&self) -> impl Iterator<Item = u32> + use<> {
         let given = self.extras().reasons;
-        (given.saturating_sub(limits::REASONS_MAX)..given).map(|number| number % limits::REASONS_MAX)
+        (given.saturating_sub(limits::REASONS_KEPT)..given).map(|number| number % limits::REASONS_KEPT)
     }
 
     /// Returns the workers that failed to start the job.
@@ -359,8 +359,8 @@ impl RunStats {
     /// Reorders records from slot order to write order. Once the ring is full, the next slot to be written holds the
     /// oldest record.
     pub fn sort_oldest_first<T>(&self, slots: &mut [T]) {
-        if slots.len() == limits::ATTEMPTS_RETAINED as usize {
-            slots.rotate_left((self.recorded % limits::ATTEMPTS_RETAINED) as usize);
+        if slots.len() == limits::ATTEMPTS_KEPT as usize {
+            slots.rotate_left((self.recorded % limits::ATTEMPTS_KEPT) as usize);
         }
     }
 }

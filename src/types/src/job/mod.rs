@@ -120,7 +120,7 @@ pub struct RunStats {
     /// The number of consecutive start failures (reason `start_failed`).
     pub start_failures: u32,
     /// The number of recorded attempts. The next attempt uses the slot at this number modulo
-    /// [`crate::limits::ATTEMPTS_RETAINED`].
+    /// [`crate::limits::ATTEMPTS_KEPT`].
     pub recorded: u32,
     /// When the current or last attempt was reserved, started and finished.
     pub reserved_at: OptionalWallMs,
@@ -285,7 +285,7 @@ impl Status {
     }
 }
 
-/// The record of one attempt. Each op retains its last [`crate::limits::ATTEMPTS_RETAINED`] attempts as rows.
+/// The record of one attempt. Each op retains its last [`crate::limits::ATTEMPTS_KEPT`] attempts as rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
     /// The attempt number, starting at 1, or 0 if the op never started under this lease.

@@ -118,7 +118,7 @@ impl Spec {
     fn check_texts(&self) -> Result<(), Refusal> {
         check_text("meta", self.meta.as_ref().map(|meta| &*meta.0), limits::META_BYTES_MAX)?;
         check_text("comment", self.comment.as_deref(), limits::TEXT_BYTES_MAX)?;
-        check_count("reasons", self.reasons.len(), limits::REASONS_MAX as usize)?;
+        check_count("reasons", self.reasons.len(), limits::REASONS_KEPT as usize)?;
         for reason in &self.reasons {
             check_text("reason", Some(&reason.text), limits::TEXT_BYTES_MAX)?;
             check_text("reason", Some(&reason.source), limits::NAME_BYTES_MAX)?;

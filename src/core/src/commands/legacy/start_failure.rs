@@ -100,8 +100,8 @@ fn available_on_peer(job: &Job, failed: &FailureDetails) -> bool {
 fn excluded_workers(step: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
     let (op, runs) = (job.current(), job.current_op().runs());
     let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
-    let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_RETAINED);
-    let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_RETAINED);
+    let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
+    let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
     let attempts = slots.filter_map(|slot| match step.read(&RowKey::Attempt(job.id, op as u32, slot)) {
         Some(Row::Attempt(attempt))
             if attempt

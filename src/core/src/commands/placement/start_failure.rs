@@ -167,8 +167,8 @@ fn blame_suspects(step: &mut ApplyContext, id: JobId) {
 
 fn last_attempt_on(step: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {
     let recorded = job.current_op().runs().recorded;
-    (recorded.saturating_sub(limits::ATTEMPTS_RETAINED)..recorded).rev().find_map(|number| {
-        match step.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_RETAINED)) {
+    (recorded.saturating_sub(limits::ATTEMPTS_KEPT)..recorded).rev().find_map(|number| {
+        match step.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT)) {
             Some(Row::Attempt(attempt)) if *attempt.worker == *worker => Some(attempt),
             _ => None,
         }

@@ -123,7 +123,7 @@ pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<R
             reasons.push(reason);
         }
     }
-    let excess = reasons.len().saturating_sub(limits::REASONS_MAX as usize);
+    let excess = reasons.len().saturating_sub(limits::REASONS_KEPT as usize);
     reasons.drain(..excess);
     reasons
 }

@@ -4,7 +4,7 @@ use raftq_types::{
     access::matches_queue_pattern,
     command::{Notification, TokenEdit},
     job::{FailureRule, RunPolicy},
-    limits::ATTEMPTS_RETAINED,
+    limits::ATTEMPTS_KEPT,
 };
 
 use super::*;
@@ -208,7 +208,7 @@ fn finished_lease_retains_user_as_long_as_its_attempt() {
             token(&mut bench, worker, &[Role::Work], &[]);
         }
         let job = submitted(apply_command(&mut bench, submission("build")));
-        let mut held = release_often(&mut bench, job, ATTEMPTS_RETAINED as usize + FORGOTTEN);
+        let mut held = release_often(&mut bench, job, ATTEMPTS_KEPT as usize + FORGOTTEN);
         held.drain(..FORGOTTEN);
         assert!(held.iter().all(|(key, _)| !State::loads(key)), "there are as many as attempts");
         assert_eq!(stored_holders(&bench), if level < FeatureLevel(8) { Vec::new() } else { held });

@@ -131,7 +131,7 @@ mod tests {
                 since: WallMs(0),
                 rests_until: ClusterMs(0),
             };
-            let more = WorkerDetails { trouble: Some(Box::new(streak)), ..WorkerDetails::default() };
+            let more = WorkerDetails { failure_streak: Some(Box::new(streak)), ..WorkerDetails::default() };
             WorkerRecord {
                 info: Json("{}".into()),
                 expires,
