@@ -127,8 +127,8 @@ pub mod load {
     pub use raftq_cli::loadgen::{
         ConnectionOptions as Manners, DowntimeMeter as SilenceMeter, HistoryRecorder as Witness, KeyMode as Keys,
         LoadConfig as Load, LoadError, LoadRun as Run, LongPolls as WaitingRequests, MeasurementWindow as Window,
-        PAGE_SIZE as PAGE, Page, RESPONSE_TIMEOUT as ANSWER_TIMEOUT, RequestFactory as Requests, Row, Samples,
-        StopSignal, TargetCluster as Target, Workload as Mode, check_open_files, percentile, submission, submitted_id,
+        PAGE_SIZE as PAGE, RESPONSE_TIMEOUT as ANSWER_TIMEOUT, RequestFactory as Requests, Samples, StopSignal,
+        TargetCluster as Target, Workload as Mode, check_open_files, percentile, submission, submitted_id,
     };
 }
 

@@ -103,7 +103,7 @@ fn cycle_in_request_is_rejected_and_lists_ten_jobs() {
     let error_of = |at: usize| submission.jobs[at].as_ref().expect_err("it can't run").to_string();
     assert!(error_of(7).starts_with("depends: dependency cycle: job 1 of the batch waits for @last waits for"));
     assert!(error_of(7).ends_with("waits for job 1993 of the batch, and so on with 1991 more"), "{}", error_of(7));
-    assert_eq!(error_of(2_001), "depends: job 2001 of the batch, for which it waits, is refused");
+    assert_eq!(error_of(2_001), "depends: it depends on job 2001 of the batch, which was rejected");
     assert!(encoded(&body(&jobs)) < 2 << 20);
     jobs[0] = r#"{"sleep":0}"#;
     let submission = decode_submission(body(&jobs).as_bytes(), "me").expect("a batch");
