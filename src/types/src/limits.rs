@@ -66,6 +66,8 @@ pub const TIME_S_MAX: u64 = 10 * 366 * 86_400;
 pub const START_FAILURES_MAX: u32 = 5;
 /// The number of jobs per claim. The response contains their payloads.
 pub const CLAIM_MAX: u32 = 1_000;
+/// A claim from queues grants no further job once the specs and results of its jobs have reached this size.
+pub const CLAIM_BYTES_MAX: u64 = 16 << 20;
 /// Each of these objects takes memory, and lists include all of them.
 pub const QUEUES_MAX: usize = 10_000;
 pub const RESOURCE_GROUPS_MAX: usize = 10_000;

@@ -26,6 +26,7 @@ pub struct Claimant {
     /// The resources that remain after the grants so far.
     pub capacity: Capacity,
     is_prefetching: bool,
+    granted_bytes: usize,
 }
 
 /// An unspecified amount in `free` is unlimited, whereas an unspecified named resource is absent.
@@ -36,6 +37,10 @@ pub struct Capacity {
 }
 
 impl Claimant {
+    fn is_full(&self) -> bool {
+        self.granted_bytes >= 16 << 20
+    }
+
     pub(super) fn accepts(&self, job: &Job) -> bool {
         let (claim, group) = (&self.claim, job.spec.policy.resource_group.as_ref());
         claim.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(|kind| &**kind == job.kind()))
@@ -67,7 +72,7 @@ impl Model {
     pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
         allow(wrong_claim(claim))?;
         let capacity = Capacity { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone() };
-        let claimant = &mut Claimant { claim: claim.clone(), capacity, is_prefetching: false };
+        let claimant = &mut Claimant { claim: claim.clone(), capacity, is_prefetching: false, granted_bytes: 0 };
         let grants = match &claim.wanted {
             ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
                 return Ok(ids.iter().map(|id| self.claim_by_id(claimant, *id)).collect());
@@ -78,6 +83,7 @@ impl Model {
                 let mut grants = self.fill_slots(claimant, queues, claim.max.min(*slots) as usize);
                 claimant.is_prefetching = grants.len() == *slots as usize;
                 while claimant.is_prefetching
+                    && !claimant.is_full()
                     && grants.len() < claim.max as usize
                     && let Some(id) = self.next_to_prefetch(claimant, queues)
                 {
@@ -102,11 +108,12 @@ impl Model {
         self.reserve_limit_slots(claimant, queues);
         let starved = starved.or_else(|| self.find_starved(claimant, queues));
         while grants.len() < slots
+            && !claimant.is_full()
             && let Some(id) = self.next_job(claimant, queues, starved)
         {
             grants.push(self.grant(claimant, id));
         }
-        if let Some((.., id)) = starved.filter(|_| grants.len() < slots) {
+        if let Some((.., id)) = starved.filter(|_| grants.len() < slots && !claimant.is_full()) {
             self.reserve(id, Some(&claimant.claim.worker));
         }
         grants
@@ -193,6 +200,7 @@ impl Model {
     fn grant(&mut self, claimant: &mut Claimant, id: JobId) -> ClaimGrant {
         let (job, claim) = (&self.jobs[&id], &claimant.claim);
         claimant.capacity.take(&self.needs(job), &job.spec.resources);
+        claimant.granted_bytes += job.spec.bytes() + job.output_bytes();
         self.last_lease = LeaseId(self.last_lease.0 + 1);
         let length_ms = claim.lease_ms.unwrap_or(job.spec.policy.lease_ms);
         let lease = Lease {

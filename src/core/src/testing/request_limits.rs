@@ -146,6 +146,27 @@ fn claim_beyond_a_limit_is_rejected_by_name() {
 }
 
 #[test]
+fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
+    let mut large = spec("");
+    large.ops[0].payload = Payload::Text(text(1_000_000));
+    let mut bench = TestReplica::default();
+    bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 40], atomic: false });
+    let queues = vec![spec("").queue];
+    let all = Claim { max: 1000, wanted: ClaimTarget::Queues(queues.clone()), ..claim("") };
+    let prefetching = Claim { wanted: ClaimTarget::Ahead { queues, slots: 2 }, ..all.clone() };
+    let commands = [
+        Command::Claim(all.clone()),
+        Command::Leases { items: Vec::new(), claim: Some(prefetching) },
+        Command::Claim(all),
+    ];
+    let granted = commands.map(|command| match bench.apply("t", None, command).answers.remove(0) {
+        CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. } => claimed.len(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(granted, [17, 17, 6]);
+}
+
+#[test]
 fn lease_call_beyond_a_limit_is_rejected_by_name() {
     let touch = |kind: usize, line: usize, progress: usize, checkpoint: usize| LeaseAction::Touch {
         log: vec![(text(kind), text(line))],

@@ -90,11 +90,12 @@ fn claim_for_slots(
     reservation::reserve_limit_slots(step, context, queues);
     let starved = starved.or_else(|| reservation::find_starved_job(step, context, queues));
     while claimed.len() < max
+        && !context.is_full(step)
         && let Some(next) = next_job(step, context, queues, starved)
     {
         claimed.extend(context.try_grant(step, next.id));
     }
-    if let Some(starved) = starved.filter(|_| claimed.len() < max) {
+    if let Some(starved) = starved.filter(|_| claimed.len() < max && !context.is_full(step)) {
         reservation::reserve(step, starved.id, Some(&context.claim.worker));
     }
     claimed
@@ -137,6 +138,7 @@ fn prefetch(step: &mut ApplyContext, context: &mut ClaimContext, queues: &[Arc<s
     }
     let mut claimed = Vec::new();
     while claimed.len() < max as usize
+        && !context.is_full(step)
         && let Some(next) = search(step, context.claim, &Capacity::default(), queues, None)
         && can_prefetch(step, next.id)
         && !follows_constrained_job(step, queues, next)

@@ -7,6 +7,7 @@ use raftq_types::{
     command::{Claim, panic_record::BackgroundTask},
     ids::JobId,
     job::{Lease, LeaseOwner, Needs, WaitState},
+    limits,
 };
 
 use crate::{
@@ -20,6 +21,7 @@ pub struct ClaimContext<'a> {
     pub claim: &'a Claim,
     pub holder: Arc<LeaseOwner>,
     pub capacity: Capacity,
+    granted_bytes: u64,
 }
 
 impl<'a> ClaimContext<'a> {
@@ -27,7 +29,12 @@ impl<'a> ClaimContext<'a> {
         let leader_term = claim.pool.then_some(step.leader_term);
         let (worker, host) = (claim.worker.clone(), claim.host.clone());
         let holder = LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false };
-        Self { claim, holder: Arc::new(holder), capacity: Capacity::of_claim(claim) }
+        Self { claim, holder: Arc::new(holder), capacity: Capacity::of_claim(claim), granted_bytes: 0 }
+    }
+
+    /// Whether the response is so large that the remaining jobs are left for the next claim.
+    pub fn is_full(&self, step: &ApplyContext) -> bool {
+        step.state.rules().claims_are_bounded_in_bytes && self.granted_bytes >= limits::CLAIM_BYTES_MAX
     }
 
     /// Grants a job, unless doing so has caused a panic.
@@ -40,6 +47,7 @@ impl<'a> ClaimContext<'a> {
         let (claim, holder) = (self.claim, self.holder.clone());
         let job = step.live_job(id).expect("a granted job is live");
         self.capacity.take(step.state, job);
+        self.granted_bytes += u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
         let shape = job.shape.clone();
         limit::record_claim(step, &shape);
         fair::end_turn(step, &shape, lease_id);
