@@ -17,7 +17,7 @@ use raftq_core::{is_large_batch, rewrite_large_batch};
 use raftq_types::{applied::CommandResponse, command::CommandRequest, refusal::Refusal};
 use tokio::{
     runtime::Handle,
-    sync::{RwLock, Semaphore, watch},
+    sync::{RwLock, watch},
     time::Instant,
 };
 
@@ -37,6 +37,7 @@ use crate::{
     proposal::{
         admission::{DiskState, FreeSpace, accepts},
         handle::{self, CommittedResponse, ProposalSender, ProposalStats, ProposeError},
+        window::EntryWindow,
     },
     rpc::{
         message::{
@@ -49,6 +50,7 @@ use crate::{
     state::{apply::Applier, replica::Replica},
     status::{ExpectedMember, KnownLeader, Leadership, RangeHashStatus},
     storage::{ClusterId, DataDir, DiskId, DiskIdentity, Journal},
+    transport::follower_links::FollowerLinks,
     types::{LeaderId, Member, StoredMembership, TypeConfig},
 };
 
@@ -91,8 +93,8 @@ pub struct NodeCore {
     // Leader state. Information about members comes from their latest responses.
     /// The proposer's queue. Set when the proposer is created.
     pub proposals: OnceLock<ProposalSender>,
-    /// Limits the number of proposed entries in flight.
-    pub in_flight: Arc<Semaphore>,
+    pub in_flight: EntryWindow,
+    pub followers: Arc<FollowerLinks>,
     pub proposed: ProposalStats,
     pub lease: LeaderLeaseClock,
     /// Read-locked while the pool relies on an extended [`crate::CommandPermit`].

@@ -166,13 +166,13 @@ impl RaftOptions {
         Self::with_timers(Timers::TEST)
     }
 
-    /// How long an append request waits for the follower's disk before it is retried.
-    pub fn append_timeout(&self) -> Duration {
+    /// How long replication to a follower may make no progress. This includes waiting for the follower's disk.
+    pub fn replication_stall_timeout(&self) -> Duration {
         Duration::from_millis(self.timers.election_max_ms.max(1_000))
     }
 
-    /// The longest round trip to a member that the timeouts allow. A heartbeat that has to connect first takes two
-    /// round trips, and must arrive before the next heartbeat is due.
+    /// The longest round trip to a member that the timeouts allow. The response to a heartbeat must arrive before the
+    /// next heartbeat is due, and half of that time is left for jitter.
     pub fn round_trip_max(&self) -> Duration {
         Duration::from_millis(self.timers.heartbeat_ms) / 2
     }

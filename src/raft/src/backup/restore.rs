@@ -280,7 +280,8 @@ impl NodeCore {
         let snapshot = self.bootstrap_snapshot_from_backup(backup, &founding).await?;
         let leases_ended = snapshot.leases_ended;
         // Hold back proposals, so that no job is acknowledged between the last check and the installation.
-        let _proposals = timeout(BUSY_TIMEOUT, self.in_flight.acquire()).await.map_err(|_| MembershipError::Busy)?;
+        let _proposals =
+            timeout(BUSY_TIMEOUT, self.in_flight.reserve_all()).await.map_err(|_| MembershipError::Busy)?;
         self.ensure_unused().await?;
         self.replace_own_cluster(&founding, snapshot).await?;
         Ok((founding.cluster, leases_ended))

@@ -4,7 +4,7 @@
 //! election. If the transfer fails, the leader resumes and proposes the waiting requests. openraft's built-in transfer
 //! is not used, because it makes the leader reject writes until another leader is elected, which may never happen.
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{cmp::Reverse, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
@@ -90,7 +90,7 @@ impl NodeCore {
     pub(crate) async fn trigger_election_on(&self, next: u64, vote: Vote) -> MembershipResult<Option<u64>> {
         let lease = Duration::from_millis(self.options.raft.timers.election_max_ms);
         // A timeout is harmless, because a stuck entry in flight also blocks further proposals.
-        let _paused = timeout(lease, Arc::clone(&self.in_flight).acquire_owned()).await;
+        let _paused = timeout(lease, self.in_flight.reserve_all()).await;
         let Some(leader_id) = self.own_leadership() else { return Ok(None) };
         let member = self.require_member(next)?;
         // A leader starts its term by appending an entry, so the last entry always belongs to this leader.

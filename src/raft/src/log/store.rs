@@ -48,6 +48,7 @@ pub struct LogStore {
     orders: mpsc::Sender<WriterCommand>,
     pace: Arc<SyncLatency>,
     newest: watch::Sender<u64>,
+    durable: watch::Sender<u64>,
 }
 
 /// Owns the writer thread.
@@ -78,13 +79,15 @@ impl LogStore {
         journal.sync_recovered()?;
         let pace = Arc::new(SyncLatency::default());
         let (orders, waiting) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
-        let writer = writer::WriterTask::new(Arc::clone(&journal), Arc::clone(&tail), Arc::clone(&pace), stop);
+        let durable = watch::Sender::new(0);
+        let writer =
+            writer::WriterTask::new(Arc::clone(&journal), Arc::clone(&tail), Arc::clone(&pace), durable.clone(), stop);
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || writer.run(waiting))
             .map_err(|e| StorageError::Io { path: journal.path().to_path_buf(), reason: e.to_string() })?;
         let writer = LogWriter { thread, orders: orders.clone() };
-        Ok((Self { journal, tail, orders, pace, newest: watch::Sender::new(0) }, writer))
+        Ok((Self { journal, tail, orders, pace, newest: watch::Sender::new(0), durable }, writer))
     }
 
     /// The disk's sync latency statistics.
@@ -95,6 +98,11 @@ impl LogStore {
     /// Subscribes to the index of the last entry appended since startup, whether or not it is durable.
     pub fn watch_last_index(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
+    }
+
+    /// Subscribes to the index of the last entry that was synced since startup.
+    pub fn watch_durable_index(&self) -> watch::Receiver<u64> {
+        self.durable.subscribe()
     }
 
     pub fn last_id(&self) -> Option<LogId> {

@@ -10,7 +10,7 @@ use std::{
 
 use openraft::storage::IOFlushed;
 use raftq_types::codec::{self, Format};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     fatal::{FatalError, FatalErrorSlot},
@@ -67,6 +67,7 @@ pub struct WriterTask {
     journal: Arc<Journal>,
     tail: Arc<Mutex<LogCache>>,
     pace: Arc<SyncLatency>,
+    durable: watch::Sender<u64>,
     stop: FatalErrorSlot,
 }
 
@@ -75,9 +76,10 @@ impl WriterTask {
         journal: Arc<Journal>,
         tail: Arc<Mutex<LogCache>>,
         pace: Arc<SyncLatency>,
+        durable: watch::Sender<u64>,
         stop: FatalErrorSlot,
     ) -> Self {
-        Self { journal, tail, pace, stop }
+        Self { journal, tail, pace, durable, stop }
     }
 
     pub fn run(self, mut orders: mpsc::Receiver<WriterCommand>) {
@@ -133,6 +135,7 @@ impl WriterTask {
                 WriterCommand::Append { entries, done } => {
                     if let (Ok(()), Some(last)) = (result, entries.last()) {
                         self.tail.lock().expect("no holder of this lock panics").mark_durable(last.log_id.index + 1);
+                        self.durable.send_replace(last.log_id.index);
                     }
                     done.io_completed(outcome());
                 }

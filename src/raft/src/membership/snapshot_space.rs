@@ -75,7 +75,7 @@ impl SnapshotTransfers {
     /// Asks a member whether it could receive a snapshot of this node's state now.
     pub async fn find_obstacle(
         &self,
-        link: &PeerLink,
+        link: &Arc<PeerLink>,
         envelope: Envelope,
     ) -> Result<Option<SnapshotObstacle>, CallError> {
         match link.call(RpcKind::SnapshotSpace, envelope.clone(), &(), RESPONSE_TIMEOUT).await {

@@ -18,7 +18,7 @@ use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThrea
 use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
 use tokio::{
     runtime::Handle,
-    sync::{Semaphore, broadcast, watch},
+    sync::{broadcast, watch},
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -43,8 +43,9 @@ use crate::{
     outputs::locate::ClusterOutputs,
     proposal::{
         admission::DiskState,
-        batcher::{IN_FLIGHT_MAX, Proposer},
+        batcher::Proposer,
         handle::{self, CommittedResponse, ProposeError},
+        window::EntryWindow,
     },
     rpc::pool::PeerPool,
     snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
@@ -58,6 +59,7 @@ use crate::{
     status::{Leadership, RaftRole, RaftStatus},
     storage::{ClusterId, DataDir, StorageError, StoreUsage},
     transport::{
+        follower_links::FollowerLinks,
         network::{Metrics, RaftClientFactory},
         server,
     },
@@ -168,6 +170,7 @@ impl Node {
         let metrics = Metrics::default();
         let snapshot_transfers = Arc::new(SnapshotTransfers::new(Arc::clone(&snapshots)));
         let snapshot_receiver = SnapshotReceiver::new(Arc::clone(&snapshots), Arc::clone(&options.outputs));
+        let followers = Arc::<FollowerLinks>::default();
         let network = RaftClientFactory {
             peers: peers.clone(),
             node: options.id,
@@ -175,7 +178,8 @@ impl Node {
                 let identity = Arc::clone(&identity);
                 Arc::new(move || identity.lock().expect("no holder of this lock panics").cluster)
             },
-            append_timeout: options.raft.append_timeout(),
+            stall_timeout: options.raft.replication_stall_timeout(),
+            followers: Arc::clone(&followers),
             newest: opened.log.watch_last_index(),
             stop: stop.clone(),
             timers: options.raft.timers,
@@ -191,10 +195,8 @@ impl Node {
         // openraft's metrics reflect the state on disk only after it has responded to a first call.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(metrics.set(raft.metrics()));
-        let leadership = Leadership { role: RaftRole::Pristine, term: 0, leader: None };
-        let last_backup = LastBackup::open(&options.data_dir);
         let core = Arc::new(NodeCore {
-            last_backup,
+            last_backup: LastBackup::open(&options.data_dir),
             options,
             raft,
             consensus,
@@ -211,7 +213,7 @@ impl Node {
             stop,
             changing: tokio::sync::Mutex::new(()),
             restoring: AtomicBool::new(false),
-            leadership: watch::Sender::new(leadership),
+            leadership: watch::Sender::new(Leadership { role: RaftRole::Pristine, term: 0, leader: None }),
             space: watch::Sender::new(DiskState::Sufficient),
             disks: watch::Sender::default(),
             levels: watch::Sender::default(),
@@ -228,7 +230,8 @@ impl Node {
             deposed_term: AtomicU64::new(0),
             proposals: OnceLock::new(),
             proposed: handle::ProposalStats::default(),
-            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
+            in_flight: EntryWindow::default(),
+            followers,
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
             opened: Instant::now(),
@@ -241,8 +244,8 @@ impl Node {
     }
 
     fn start(core: Arc<NodeCore>, threads: NodeThreads) -> Self {
-        let (proposals, waiting) = handle::channel();
-        let proposer = Proposer::new(Arc::clone(&core), waiting);
+        let proposals = handle::ProposalSender::default();
+        let proposer = Proposer::new(Arc::clone(&core), Arc::clone(&proposals.queue));
         let (read_indexes, asker) = read_index::channel(Arc::clone(&core));
         let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
         drop(core.proposals.set(proposals));
@@ -435,6 +438,11 @@ impl Node {
     /// Whether this node is the leader but has lost contact with the majority. Another leader may have been elected.
     pub fn has_lost_quorum(&self) -> bool {
         self.core.has_lost_quorum()
+    }
+
+    /// Whether the backlog of submissions is so long that another one would get [`ProposeError::Busy`].
+    pub fn is_overloaded(&self) -> bool {
+        self.core.proposals.get().is_some_and(|proposals| proposals.queue.is_overloaded())
     }
 
     /// Whether actions triggered by wall time must wait. They wait if this node is not the leader, if its clock differs

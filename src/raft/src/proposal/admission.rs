@@ -1,5 +1,5 @@
-//! Decides which commands are accepted when a majority of the disks is nearly full. New jobs are rejected first.
-//! Commands that free space are always accepted.
+//! Decides which commands are accepted when the leader is overloaded, or when a majority of the disks is nearly full.
+//! New jobs are rejected first. Commands that free space are always accepted.
 
 use raftq_types::command::{Command, ScheduleChange};
 
@@ -53,19 +53,41 @@ impl FreeSpace {
     }
 }
 
+/// The lane of the [queue](super::queue) in which a command waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    Control,
+    Submission,
+}
+
+impl Lane {
+    pub fn of(command: &Command) -> Self {
+        match unwrap(command) {
+            // A schedule would miss its run.
+            Command::Schedule(_) => Self::Control,
+            command if adds_job_data(command) => Self::Submission,
+            _ => Self::Control,
+        }
+    }
+}
+
 /// Whether a command is accepted in the given disk state.
 pub fn accepts(space: DiskState, command: &Command) -> bool {
-    match (space, command) {
-        (
-            _,
-            Command::Chunk { command, .. }
-            | Command::IfVersion { command, .. }
-            | Command::As(_, command)
-            | Command::Anonymous(command),
-        ) => accepts(space, command),
-        (DiskState::Sufficient, _) => true,
-        (DiskState::Low, _) => !adds_job_data(command),
-        (DiskState::Full, _) => frees_space_or_holds_work(command),
+    match space {
+        DiskState::Sufficient => true,
+        DiskState::Low => !adds_job_data(unwrap(command)),
+        DiskState::Full => frees_space_or_holds_work(unwrap(command)),
+    }
+}
+
+/// Returns the command without its token and conditions.
+fn unwrap(command: &Command) -> &Command {
+    match command {
+        Command::Chunk { command, .. }
+        | Command::IfVersion { command, .. }
+        | Command::As(_, command)
+        | Command::Anonymous(command) => unwrap(command),
+        command => command,
     }
 }
 
@@ -125,6 +147,20 @@ mod tests {
                 space,
                 "{free_mb} of {total_mb} MB"
             );
+        }
+    }
+
+    #[test]
+    fn only_new_job_data_waits_in_the_submission_lane() {
+        let submit = Command::Submit { jobs: Vec::new(), atomic: false };
+        for (command, lane) in [
+            (submit.clone(), Lane::Submission),
+            (Command::Anonymous(Box::new(submit)), Lane::Submission),
+            (Command::Leases { items: Vec::new(), claim: None }, Lane::Control),
+            (Command::Tick { hold_wall: false }, Lane::Control),
+            (Command::Schedule(ScheduleChange::Run { name: "s".into() }), Lane::Control),
+        ] {
+            assert_eq!(Lane::of(&command), lane, "{command:?}");
         }
     }
 

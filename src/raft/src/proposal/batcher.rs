@@ -1,7 +1,9 @@
-//! Gathers the waiting requests into one log entry, and proposes it.
+//! Gathers the waiting requests into log entries, and proposes them.
+//!
+//! If the followers are close, one entry is in flight at a time. Otherwise entries overlap, and the leader's disk sets
+//! the pace: the requests that arrive during one sync form the next entry.
 
 use std::{
-    collections::VecDeque,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -12,36 +14,35 @@ use raftq_types::{
     ids::{ClusterMs, WallMs},
     job::LeaderTerm,
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, mpsc},
-    time::timeout,
-};
+use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     leadership::wall_clock::ClockConsensus,
     node_core::NodeCore,
-    proposal::handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
+    proposal::{
+        handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
+        queue::ProposalQueue,
+        window::WindowSlots,
+    },
     status::KnownLeader,
     types::{LeaderId, Payload, ProposalCallback, TypeConfig},
 };
 
-/// The maximum number of entries in flight. With a single entry, requests that arrive during its commit form the next
-/// entry, and larger entries cost less per request.
-pub const IN_FLIGHT_MAX: usize = 1;
-const REQUESTS_MAX: usize = 2048;
-/// An entry is closed once its requests are larger than this. A single request may be larger.
-const BYTES_MAX: usize = 1 << 20;
 /// How long a new leader waits for the clock comparison before it falls back to its own clock. The leader has just
 /// heard from a majority, so the comparison normally completes quickly.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The task that proposes entries. It exits when every [`ProposalSender`](crate::proposal::handle::ProposalSender) is
-/// dropped.
+/// The task that proposes entries. Dropping it closes the queue.
 pub struct Proposer {
     core: Arc<NodeCore>,
-    waiting: mpsc::Receiver<Proposal>,
-    gathered: VecDeque<Proposal>,
+    queue: Arc<ProposalQueue>,
     term_clock: Option<TermClock>,
+}
+
+impl Drop for Proposer {
+    fn drop(&mut self) {
+        self.queue.close();
+    }
 }
 
 /// This node's leader term, and the clock readings from which the cluster clock advances in that term.
@@ -56,73 +57,54 @@ struct TermClock {
 }
 
 impl Proposer {
-    pub fn new(core: Arc<NodeCore>, waiting: mpsc::Receiver<Proposal>) -> Self {
-        Self { core, waiting, gathered: VecDeque::new(), term_clock: None }
+    pub fn new(core: Arc<NodeCore>, queue: Arc<ProposalQueue>) -> Self {
+        Self { core, queue, term_clock: None }
     }
 
-    /// Runs until every [`ProposalSender`](crate::proposal::handle::ProposalSender) is dropped.
+    /// Runs until it is canceled.
     pub async fn run(mut self) {
-        while self.collect_batch().await {
-            let Ok(permit) = Arc::clone(&self.core.in_flight).acquire_owned().await else { return };
-            self.collect_queued();
+        let (newest, mut durable) = (self.core.log.watch_last_index(), self.core.log.watch_durable_index());
+        loop {
+            self.queue.wait_for_request().await;
+            let overlaps = self.core.followers.favor_pipelining(self.core.membership().membership().voter_ids());
+            let window = &self.core.in_flight;
+            let slots = if overlaps { window.reserve_one().await } else { window.reserve_all().await };
             let Some(term_clock) = self.term_clock().await else {
                 self.reject_all();
                 continue;
             };
-            let group = self.take_batch();
-            if !group.is_empty() {
-                let clocks = self.next_clocks(term_clock);
-                self.propose(group, (term_clock.leader, clocks), permit).await;
+            let group = self.queue.take_entry();
+            if group.is_empty() {
+                continue;
+            }
+            let (clocks, previous) = (self.next_clocks(term_clock), *newest.borrow());
+            let decided = self.propose(group, (term_clock.leader, clocks), slots).await;
+            if overlaps {
+                // The followers can commit an entry without the leader's disk, and a rejected entry is never written.
+                tokio::select! {
+                    _ = durable.wait_for(|&durable| durable > previous) => {}
+                    _ = decided => {}
+                }
             }
         }
     }
 
-    async fn collect_batch(&mut self) -> bool {
-        if !self.gathered.is_empty() {
-            return true;
-        }
-        let Some(first) = self.waiting.recv().await else { return false };
-        self.gathered.push_back(first);
-        true
-    }
-
-    fn collect_queued(&mut self) {
-        while self.gathered.len() < REQUESTS_MAX
-            && let Ok(proposal) = self.waiting.try_recv()
-        {
-            self.gathered.push_back(proposal);
-        }
-    }
-
-    fn reject_all(&mut self) {
+    fn reject_all(&self) {
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
-        for proposal in self.gathered.drain(..) {
+        for proposal in self.queue.take_all() {
             // Sending fails only if the caller is no longer waiting.
             drop(proposal.reply.send(Err(ProposeError::NotLeader { leader: leader.clone() })));
         }
     }
 
-    /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
-    fn take_batch(&mut self) -> Vec<Proposal> {
-        let (mut group, mut bytes) = (Vec::new(), 0);
-        while bytes < BYTES_MAX
-            && let Some(proposal) = self.gathered.pop_front()
-        {
-            if proposal.reply.is_closed() || !proposal.try_mark_proposed() {
-                continue;
-            }
-            bytes += proposal.encoded.len();
-            group.push(proposal);
-        }
-        group
-    }
-
+    /// Passes an entry to Raft. The returned channel closes when the entry's callers have their responses.
     async fn propose(
         &self,
         group: Vec<Proposal>,
         (leader, clocks): (LeaderId, EntryClocks),
-        permit: OwnedSemaphorePermit,
-    ) {
+        mut slots: WindowSlots,
+    ) -> oneshot::Receiver<()> {
+        slots.grow_for(group.iter().map(|proposal| proposal.encoded.len()).sum());
         self.core.proposed.entries.fetch_add(1, Ordering::Relaxed);
         self.core.proposed.requests.fetch_add(group.len() as u64, Ordering::Relaxed);
         let (mut requests, mut encoded, mut replies) = (Vec::new(), Vec::new(), Vec::new());
@@ -133,15 +115,16 @@ impl Proposer {
         }
         let entry = QueueEntry { clocks, leader_term: self.leader_term(leader), requests };
         let payload = Payload::from_requests(entry, &encoded);
-        let core = Arc::clone(&self.core);
+        let (core, (undecided, decided)) = (Arc::clone(&self.core), oneshot::channel());
         let callback = ProposalCallback::new(move |result| {
             send_responses(replies, result, &core);
-            drop(permit);
+            drop((slots, undecided));
         });
         if let Err(error) = self.core.raft.write(payload).responder(callback).with_leader(leader).await {
             // The callback is dropped with the entry, so its callers learn that the outcome is unknown.
             tracing::warn!(%error, "proposal lost");
         }
+        decided
     }
 
     /// The clocks of the next entry.

@@ -2,12 +2,12 @@
 //! [`crate::proposal::batcher`] consumes the queue.
 //!
 //! ```text
-//!  callers ──► bounded queue ──► batcher:  takes a permit, then all that waits, stamps both clocks ──► Raft
-//!     ▲                                                                                                 │
-//!     └───────────── one answer each, or why there is none ◄────────── apply ◄── committed ◄────────────┘
+//!  callers ──► two lanes ──► batcher: waits for the window, takes an entry, stamps both clocks ──► Raft
+//!     ▲                                                                                              │
+//!     └──────────── one answer each, or why there is none ◄───────── apply ◄── committed ◄───────────┘
 //! ```
 //!
-//! Batching needs no timer, because requests accumulate while the previous entry is being committed. An entry is
+//! Batching needs no timer, because requests accumulate while the previous entry is being written. An entry is
 //! written only in the leader term that it was stamped in, so a deposed leader's entry is never written. A request is
 //! passed to Raft at most once. A request without a response either was never proposed or has an unknown outcome. An
 //! unknown outcome is never reported as a failure.
@@ -24,15 +24,17 @@ use futures::{
 use raftq_types::{applied::CommandResponse, codec, command::CommandRequest};
 use serde::{Deserialize, Serialize};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
     time::{Instant, timeout_at},
 };
 
-use crate::status::KnownLeader;
+use crate::{
+    proposal::{admission::Lane, queue::ProposalQueue},
+    status::KnownLeader,
+};
 
-/// Limits on the number and memory of waiting requests. Further requests are rejected as busy.
-const WAITING_MAX: usize = 16_384;
-const WAITING_KIB_MAX: usize = 256 << 10;
+/// The limit on the encoded size of each lane's unanswered requests. Further requests are rejected as busy.
+const WAITING_KIB_MAX: usize = 128 << 10;
 /// The maximum size of an encoded request. A 16 MiB body fits, including the environments that are copied into its
 /// jobs. Every member has to read the entry, and released versions reject entries larger than 64 MiB.
 pub const REQUEST_BYTES_MAX: usize = 48 << 20;
@@ -91,10 +93,15 @@ pub struct Proposal {
 
 pub type ProposalResponder = oneshot::Sender<Result<CommittedResponse, ProposeError>>;
 
-/// The caller's handle to a pending request.
-pub struct PendingProposal {
+/// The caller's side of a [`Proposal`].
+pub struct PendingResponse {
     answer: oneshot::Receiver<Result<CommittedResponse, ProposeError>>,
     fate: Arc<AtomicU8>,
+}
+
+/// A request in the queue or in flight.
+struct PendingProposal {
+    response: PendingResponse,
     /// Held until the outcome is known, so that requests in flight count towards the limit as well.
     memory: OwnedSemaphorePermit,
 }
@@ -102,14 +109,16 @@ pub struct PendingProposal {
 /// The callers' handle on the queue of requests.
 #[derive(Clone)]
 pub struct ProposalSender {
-    waiting: mpsc::Sender<Proposal>,
-    memory: Arc<Semaphore>,
+    pub queue: Arc<ProposalQueue>,
+    control_memory: Arc<Semaphore>,
+    submission_memory: Arc<Semaphore>,
 }
 
-/// Creates the callers' handle and the proposer's receiver.
-pub fn channel() -> (ProposalSender, mpsc::Receiver<Proposal>) {
-    let (sender, waiting) = mpsc::channel(WAITING_MAX);
-    (ProposalSender { waiting: sender, memory: Arc::new(Semaphore::new(WAITING_KIB_MAX)) }, waiting)
+impl Default for ProposalSender {
+    fn default() -> Self {
+        let memory = || Arc::new(Semaphore::new(WAITING_KIB_MAX));
+        Self { queue: Arc::default(), control_memory: memory(), submission_memory: memory() }
+    }
 }
 
 impl ProposalSender {
@@ -141,15 +150,15 @@ impl ProposalSender {
 
     fn enqueue(&self, request: CommandRequest, encoded: Vec<u8>) -> Result<PendingProposal, ProposeError> {
         let kib = u32::try_from(encoded.len() / 1024).unwrap_or(u32::MAX) + 1;
-        let memory = Arc::clone(&self.memory).try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)?;
-        let fate = Arc::new(AtomicU8::new(WAITING));
-        let (reply, answer) = oneshot::channel();
-        let proposal = Proposal { request, encoded, fate: Arc::clone(&fate), reply };
-        self.waiting.try_send(proposal).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
-            mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { leader: None },
-        })?;
-        Ok(PendingProposal { answer, fate, memory })
+        let lane = Lane::of(&request.command);
+        let memory = match lane {
+            Lane::Control => &self.control_memory,
+            Lane::Submission => &self.submission_memory,
+        };
+        let memory = Arc::clone(memory).try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)?;
+        let (proposal, response) = Proposal::new(request, encoded);
+        self.queue.push(lane, proposal)?;
+        Ok(PendingProposal { response, memory })
     }
 }
 
@@ -171,8 +180,8 @@ pub async fn encode(request: CommandRequest) -> Result<(CommandRequest, Vec<u8>)
 
 impl PendingProposal {
     /// Waits until the request is applied, or until `deadline`.
-    pub fn wait_until(self, deadline: Instant) -> impl Future<Output = Result<CommittedResponse, ProposeError>> {
-        let Self { answer, fate, memory } = self;
+    fn wait_until(self, deadline: Instant) -> impl Future<Output = Result<CommittedResponse, ProposeError>> {
+        let Self { response: PendingResponse { answer, fate }, memory } = self;
         timeout_at(deadline, answer).map(move |answered| {
             drop(memory);
             answered.ok().and_then(Result::ok).unwrap_or_else(|| Err(missing_response_error(&fate)))
@@ -190,6 +199,12 @@ fn missing_response_error(fate: &AtomicU8) -> ProposeError {
 }
 
 impl Proposal {
+    pub fn new(request: CommandRequest, encoded: Vec<u8>) -> (Self, PendingResponse) {
+        let fate = Arc::new(AtomicU8::new(WAITING));
+        let (reply, answer) = oneshot::channel();
+        (Self { request, encoded, fate: Arc::clone(&fate), reply }, PendingResponse { answer, fate })
+    }
+
     /// Marks the request as proposed. Returns false if the caller's deadline has already passed.
     pub fn try_mark_proposed(&self) -> bool {
         self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok()

@@ -3,3 +3,5 @@
 pub mod admission;
 pub mod batcher;
 pub mod handle;
+pub mod queue;
+pub mod window;

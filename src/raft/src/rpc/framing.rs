@@ -4,8 +4,8 @@
 //! request: head · chunks of the body · an empty frame          response: one frame
 //! ```
 //!
-//! A connection carries one request at a time. The sending and responding tasks use the socket directly, because every
-//! entry passes through here four times and an intermediate task would have to be woken each time.
+//! A connection carries one request at a time, unless both sides have agreed to [pipeline](super::pipeline) it. The
+//! sending and responding tasks use the socket directly, because an intermediate task would cost a wakeup per message.
 
 use std::{io, time::Duration};
 
@@ -18,6 +18,10 @@ use nix::sys::socket::{
 use raftq_common::tls::{MaybeTlsStream, PeerIdentity, PeerStream};
 use tokio::{io::AsyncWriteExt, time::timeout};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
+
+use crate::rpc::pipeline::PipelinedConnection;
+
+pub(super) type FrameStream = Framed<MaybeTlsStream, LengthDelimitedCodec>;
 
 /// The maximum frame size. A longer body is split into several frames (see [`frames`]).
 const FRAME_BYTES_MAX: usize = 64 << 20;
@@ -52,7 +56,7 @@ pub fn frames(mut body: Bytes) -> impl Iterator<Item = Bytes> {
 /// A peer connection. A canceled call can leave a message partially sent or read, so the connection must then be
 /// dropped.
 pub struct FramedConnection {
-    frames: Framed<MaybeTlsStream, LengthDelimitedCodec>,
+    frames: FrameStream,
     /// The identity of the remote side.
     pub peer: PeerIdentity,
     /// The largest frame since the buffers were last released.
@@ -157,6 +161,11 @@ impl FramedConnection {
             *self.frames.write_buffer_mut() = BytesMut::new();
             self.largest = 0;
         }
+    }
+
+    /// Must be called between requests.
+    pub fn into_pipelined(self) -> PipelinedConnection {
+        PipelinedConnection::new(self.frames, self.peer)
     }
 
     /// Tells an HTTP client that this port is for nodes.

@@ -65,6 +65,9 @@ pub enum RpcKind {
     OutputSpace,
     /// Requests a [`SnapshotSpaceReply`]. Releases up to 0.11.0 reject this topic.
     SnapshotSpace,
+    /// Asks the receiver to read further requests on this connection before it has responded to the earlier ones.
+    /// Releases up to 0.11.0 reject this topic, and are then sent one request at a time.
+    Pipeline,
 }
 
 /// Addresses a request. A node serves only requests for its own cluster, ID and disk.

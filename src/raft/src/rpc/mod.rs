@@ -3,5 +3,6 @@
 pub mod framing;
 pub mod idle_timeout;
 pub mod message;
+pub mod pipeline;
 pub mod pool;
 pub mod raft_message;

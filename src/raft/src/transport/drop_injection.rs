@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::{
     node_core::NodeCore,
-    rpc::{framing::FramedConnection, message::RpcHeader},
+    rpc::{framing::FramedConnection, message::RpcHeader, pipeline::PipelinedConnection},
     storage::DiskId,
 };
 
@@ -48,4 +48,15 @@ pub fn should_drop(head: &[u8], core: &NodeCore, what: DropKind) -> bool {
 /// close the connection. It would never leave a sender waiting for the minutes that a snapshot response can take.
 pub async fn stay_silent(wire: &FramedConnection, head: &[u8], core: &NodeCore, what: DropKind) {
     while should_drop(head, core, what) && timeout(POLL_INTERVAL, wire.wait_for_hangup()).await.is_err() {}
+}
+
+/// Like [`stay_silent`], for a pipelined connection. Returns whether a message was dropped, which ends the connection.
+pub async fn drop_stream(head: &[u8], core: &NodeCore, what: DropKind, connection: &mut PipelinedConnection) -> bool {
+    let is_dropped = should_drop(head, core, what);
+    while is_dropped && should_drop(head, core, what) {
+        if let Ok(Ok(None) | Err(_)) = timeout(POLL_INTERVAL, connection.next_frame()).await {
+            break;
+        }
+    }
+    is_dropped
 }

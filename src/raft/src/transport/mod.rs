@@ -1,11 +1,13 @@
 //! Requests between nodes. `network` sends openraft's requests. `server` receives all requests, and passes them to
 //! `raft_requests` or `service`.
 
-mod commit_bypass;
+mod append_stream;
 pub mod commit_delay;
 #[cfg(test)]
 pub mod drop_injection;
+pub mod follower_links;
 pub mod network;
+mod pipelined_server;
 pub mod raft_requests;
 mod reply;
 pub mod server;

@@ -14,7 +14,7 @@ use futures::{
 use openraft::{
     Instant as _, RaftMetrics, RaftNetworkFactory, RaftNetworkV2,
     async_runtime::WatchReceiver,
-    errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes, stream_append_sequential},
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
@@ -38,7 +38,12 @@ use crate::{
     },
     snapshot::{Snapshot, SnapshotSource},
     storage::ClusterId,
-    transport::{commit_bypass::bypass_commits, commit_delay::delay_commits, snapshot_backoff::SnapshotBackoff},
+    transport::{
+        append_stream::{AppendStream, SentAppend},
+        commit_delay::delay_commits,
+        follower_links::FollowerLinks,
+        snapshot_backoff::SnapshotBackoff,
+    },
     types::{Member, TypeConfig, Vote},
 };
 
@@ -50,14 +55,15 @@ pub struct RaftClientFactory {
     pub peers: PeerPool,
     pub node: u64,
     pub cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
-    /// An append waits for the follower's disk, so openraft's heartbeat interval would be too short as a timeout.
-    pub append_timeout: Duration,
+    /// How long replication may make no progress before its connection is replaced.
+    pub stall_timeout: Duration,
     /// The index of the last entry in this node's log.
     pub newest: watch::Receiver<u64>,
     pub stop: FatalErrorSlot,
     pub timers: Timers,
     pub metrics: Metrics,
     pub transfers: Arc<SnapshotTransfers>,
+    pub followers: Arc<FollowerLinks>,
 }
 
 /// openraft's metrics. Empty until openraft has started.
@@ -72,8 +78,9 @@ pub struct RaftClient {
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     line: Arc<PeerLink>,
     votes: Arc<PeerLink>,
-    commits: Arc<PeerLink>,
-    append_timeout: Duration,
+    appends: AppendStream,
+    followers: Arc<FollowerLinks>,
+    fastest_heartbeat: Duration,
     newest: watch::Receiver<u64>,
     stop: FatalErrorSlot,
     timers: Timers,
@@ -92,6 +99,7 @@ pub struct RaftClient {
 impl RaftClientFactory {
     fn client(&self, target: u64, member: &Member, purpose: ConnectionKind) -> RaftClient {
         let cluster = (self.cluster)();
+        let line = self.peers.link(&member.peer, purpose);
         RaftClient {
             envelope: Envelope {
                 protocol: PROTOCOL_VERSION,
@@ -101,10 +109,11 @@ impl RaftClientFactory {
                 disk: Some(member.disk),
             },
             cluster: Arc::clone(&self.cluster),
-            line: self.peers.link(&member.peer, purpose),
+            line: Arc::clone(&line),
             votes: self.peers.link(&member.peer, ConnectionKind::Vote),
-            commits: self.peers.link(&member.peer, ConnectionKind::Commit),
-            append_timeout: self.append_timeout,
+            appends: AppendStream::new(line, self.newest.clone(), self.stall_timeout, Arc::clone(&self.followers)),
+            followers: Arc::clone(&self.followers),
+            fastest_heartbeat: Duration::MAX,
             newest: self.newest.clone(),
             stop: self.stop.clone(),
             timers: self.timers,
@@ -138,7 +147,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
 impl RaftClient {
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
-        line: &PeerLink,
+        line: &Arc<PeerLink>,
         topic: RpcKind,
         question: &Q,
         within: Duration,
@@ -151,15 +160,30 @@ impl RaftClient {
         Envelope { cluster: (self.cluster)(), ..self.envelope.clone() }
     }
 
-    /// Returns a function that sends a commit notification in the background.
-    fn commit_notifier(&self) -> impl Fn(AppendEntriesRequest<TypeConfig>) + use<> {
-        let (link, envelope, within) = (Arc::clone(&self.commits), self.envelope(), self.append_timeout);
-        move |request| {
-            let (link, envelope, request) = (Arc::clone(&link), envelope.clone(), wire::AppendRequest::from(request));
-            tokio::spawn(async move {
-                // Heartbeats detect everything that the response could reveal.
-                drop(link.call::<_, wire::AppendResponse>(RpcKind::Append, envelope, &request, within).await);
-            });
+    /// Returns the next outcome of a replication session, and whether the session can continue.
+    async fn next_append_outcome(
+        &mut self,
+        requests: &mut Option<impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin>,
+    ) -> Option<(AppendOutcome, bool)> {
+        let envelope = || Envelope { cluster: (self.cluster)(), ..self.envelope.clone() };
+        match self.appends.next_response(requests, envelope).await.transpose()? {
+            Ok((sent, response)) => {
+                self.check_for_lost_entries(sent, &response);
+                let continues = response == wire::AppendResponse::Success;
+                Some((
+                    Ok(AppendEntriesResponse::from(response).into_stream_result(sent.previous, sent.last)),
+                    continues,
+                ))
+            }
+            Err(error) => {
+                let error = self.rpc_error(error, RpcKind::Append);
+                if let (RPCError::Timeout(_) | RPCError::Network(_), Some(silence)) = (&error, self.remaining_silence())
+                {
+                    // The requests may have arrived, and kept this member from electing another leader.
+                    tokio::time::sleep(silence).await;
+                }
+                Some((Err(error), false))
+            }
         }
     }
 
@@ -167,6 +191,8 @@ impl RaftClient {
         tracing::debug!(to = self.envelope.to, ?topic, %error, "peer call failed");
         match &error {
             CallError::Timeout { within, .. } => RPCError::Timeout(self.timed_out(topic, *within)),
+            // The node was there a moment ago, so openraft should reconnect without backing off.
+            CallError::Disconnected { .. } => RPCError::Network(NetworkError::new(&error)),
             CallError::Rejected { refusal, .. } => {
                 self.stop_if_removed(refusal);
                 RPCError::Unreachable(Unreachable::new(&error))
@@ -209,10 +235,10 @@ impl RaftClient {
     }
 
     /// Logs an error if the peer has lost an entry that it acknowledged to the same leader.
-    fn check_for_lost_entries(&mut self, rpc: &wire::AppendRequest, answer: &wire::AppendResponse) {
-        let term = rpc.vote.leader_id.term;
-        let before = rpc.prev_log_id.map_or(0, |id| id.index);
-        let last = rpc.last_log_id().map_or(0, |id| id.index);
+    fn check_for_lost_entries(&mut self, sent: SentAppend, answer: &wire::AppendResponse) {
+        let term = sent.term;
+        let before = sent.previous.map_or(0, |id| id.index);
+        let last = sent.last.map_or(0, |id| id.index);
         match answer {
             wire::AppendResponse::Success => self.acknowledged = self.acknowledged.max(Some((term, last))),
             wire::AppendResponse::Conflict if self.acknowledged >= Some((term, before)) => {
@@ -277,27 +303,23 @@ impl RaftClient {
 impl RaftNetworkV2<TypeConfig> for RaftClient {
     type SnapshotData = SnapshotSource;
 
+    /// Sends a heartbeat. Entries are sent by [`Self::stream_append`].
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let is_heartbeat = self.purpose == ConnectionKind::Heartbeat;
-        let within = if is_heartbeat { option.hard_ttl() } else { self.append_timeout };
-        if is_heartbeat && self.remaining_silence().is_some() {
-            return Err(RPCError::Timeout(self.timed_out(RpcKind::Append, within)));
+        if self.remaining_silence().is_some() {
+            return Err(RPCError::Timeout(self.timed_out(RpcKind::Append, option.hard_ttl())));
         }
-        let rpc = wire::AppendRequest::from(rpc);
-        let answer = self.call(&self.line, RpcKind::Append, &rpc, within).await;
-        if matches!(answer, Err(RPCError::Timeout(_)))
-            && let Some(silence) = self.remaining_silence()
-        {
-            // The request may have arrived, and kept this member from electing another leader.
-            tokio::time::sleep(silence).await;
+        let (request, sent_at) = (wire::AppendRequest::from(rpc), Instant::now());
+        let response = self.call(&self.line, RpcKind::Append, &request, option.hard_ttl()).await?;
+        if sent_at.elapsed() < self.fastest_heartbeat {
+            self.fastest_heartbeat = sent_at.elapsed();
+            self.followers.set_round_trip(self.envelope.to, self.fastest_heartbeat);
         }
-        let answer = answer?;
-        self.check_for_lost_entries(&rpc, &answer);
-        Ok(answer.into())
+        self.check_for_lost_entries((&request).into(), &response);
+        Ok(response.into())
     }
 
     fn stream_append<S>(
@@ -308,8 +330,17 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let requests = bypass_commits(delay_commits(requests, self.newest.clone()), self.commit_notifier());
-        stream_append_sequential(self, requests, option)
+        if self.purpose == ConnectionKind::Heartbeat {
+            return stream_append_sequential(self, requests, option);
+        }
+        self.appends.start_session();
+        let requests = Some(delay_commits(requests, self.newest.clone()));
+        let outcomes = stream::unfold(Some((self, requests)), |session| async move {
+            let (client, mut requests) = session?;
+            let (outcome, continues) = client.next_append_outcome(&mut requests).await?;
+            Some((outcome, continues.then_some((client, requests))))
+        });
+        Box::pin(std::future::ready(Ok(outcomes.boxed())))
     }
 
     async fn vote(

@@ -37,6 +37,7 @@ use crate::{
     },
     snapshot::Snapshot,
     transport::{
+        pipelined_server,
         reply::{decode_rejection, encode_response, failure_rejection, respond},
         service,
     },
@@ -45,7 +46,7 @@ use crate::{
 /// A request is aborted if its sender sends nothing for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum request size. Released versions could write entries of up to 256 MiB.
-const REQUEST_BYTES_MAX: usize = 512 << 20;
+pub(super) const REQUEST_BYTES_MAX: usize = 512 << 20;
 /// How long a connection with outdated TLS settings can stay idle. Peers use their connections every few seconds.
 const STALE_TLS_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 const PRIVATE_MESSAGE: &str =
@@ -135,7 +136,12 @@ async fn serve_requests(
         };
         // Keep a member's connection open, even though it is idle most of the time.
         place.set_idle(false);
-        let mut body = RequestBody { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_last: false };
+        let mut body = RequestBody {
+            wire: &mut wire,
+            from: from.ip().to_canonical(),
+            is_over: false,
+            sequel: Sequel::NextRequest,
+        };
         #[cfg(test)]
         if super::drop_injection::should_drop(&head, core, super::drop_injection::DropKind::Request) {
             body.discard().await?;
@@ -149,10 +155,13 @@ async fn serve_requests(
             super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::DropKind::Response).await;
             return Ok(());
         }
-        let is_last = body.is_last;
+        let sequel = body.sequel;
         wire.send_response(answer).await?;
-        if is_last || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
+        if sequel == Sequel::Close || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
             return wire.close().await;
+        }
+        if sequel == Sequel::Pipeline {
+            return pipelined_server::serve(wire.into_pipelined(), from.ip().to_canonical(), core, changes).await;
         }
     }
 }
@@ -178,8 +187,15 @@ struct RequestBody<'a> {
     wire: &'a mut FramedConnection,
     from: IpAddr,
     is_over: bool,
-    /// Whether the connection is closed after the response.
-    is_last: bool,
+    sequel: Sequel,
+}
+
+/// What happens to the connection after the response.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sequel {
+    NextRequest,
+    Pipeline,
+    Close,
 }
 
 impl RequestBody<'_> {
@@ -211,7 +227,9 @@ impl RequestBody<'_> {
 
     /// Leaves the rest of the request unread, if there is any. Only closing the connection can stop its sender.
     fn abandon(&mut self) {
-        self.is_last |= !std::mem::replace(&mut self.is_over, true);
+        if !std::mem::replace(&mut self.is_over, true) {
+            self.sequel = Sequel::Close;
+        }
     }
 
     /// Discards the rest of the request, because the sender reads the response only after it has sent everything.
@@ -223,17 +241,20 @@ impl RequestBody<'_> {
 
 async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerServer) -> Bytes {
     let core = &server.core;
-    let Ok(RpcHeader { envelope, topic }) = codec::decode(Format::PEER, head) else {
-        return encode_response::<()>(&Err(failure_rejection("cannot decode the request")));
+    let RpcHeader { envelope, topic } = match core.check_head(head, &body.wire.peer) {
+        Ok(head) => head,
+        Err(refusal) => {
+            if refusal.is_from_wrong_node() {
+                // An older sender would reuse this connection forever, even if the intended node's hostname now
+                // resolves elsewhere.
+                body.sequel = Sequel::Close;
+            }
+            return encode_response::<()>(&Err(refusal));
+        }
     };
-    if let Some(refusal) = certificate_rejection(&body.wire.peer, &envelope) {
-        return encode_response::<()>(&Err(refusal));
-    }
-    if let Err(refusal) = core.check_envelope(&envelope, topic) {
-        // An older sender would reuse this connection forever, even if the intended node's hostname now resolves
-        // elsewhere.
-        body.is_last = refusal.is_from_wrong_node();
-        return encode_response::<()>(&Err(refusal));
+    if topic == RpcKind::Pipeline {
+        body.sequel = Sequel::Pipeline;
+        return encode_response(&Ok(()));
     }
     if topic == RpcKind::Snapshot {
         let response = receive_snapshot(body, core).await;
@@ -304,6 +325,17 @@ fn truncated_error() -> io::Error {
 }
 
 impl NodeCore {
+    /// Decodes the head of a request, and checks its sender and its receiver.
+    pub(super) fn check_head(&self, head: &[u8], peer: &PeerIdentity) -> Result<RpcHeader, PeerRejection> {
+        let head: RpcHeader =
+            codec::decode(Format::PEER, head).map_err(|_| failure_rejection("cannot decode the request"))?;
+        if let Some(refusal) = certificate_rejection(peer, &head.envelope) {
+            return Err(refusal);
+        }
+        self.check_envelope(&head.envelope, head.topic)?;
+        Ok(head)
+    }
+
     /// Whether a request with this envelope is meant for this node.
     fn check_envelope(&self, envelope: &Envelope, topic: RpcKind) -> Result<(), PeerRejection> {
         if envelope.protocol != PROTOCOL_VERSION {

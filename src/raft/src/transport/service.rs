@@ -50,6 +50,7 @@ pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeade
         | RpcKind::PreVote
         | RpcKind::Transfer
         | RpcKind::ReadIndex
+        | RpcKind::Pipeline
         | RpcKind::Snapshot => {
             encode_response::<()>(&Err(failure_rejection("Raft requests are handled on the consensus thread")))
         }

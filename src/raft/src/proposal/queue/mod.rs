@@ -1,0 +1,199 @@
+//! The requests that wait for a log entry, in two lanes.
+//!
+//! Submissions can arrive faster than the cluster commits them, so they have a lane of their own. All other requests,
+//! such as renewals, results, cancellations and ticks, never wait behind that backlog. Each lane keeps the order of
+//! arrival, so a tick never overtakes a renewal.
+
+use std::{
+    collections::VecDeque,
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use tokio::{sync::Notify, time::Instant};
+
+use crate::proposal::{
+    admission::Lane,
+    handle::{Proposal, ProposeError},
+};
+
+/// The maximum number of waiting requests in each lane.
+const WAITING_MAX: usize = 16_384;
+/// A lane adds no request to an entry that has reached this size. A single request may be larger.
+const ENTRY_MAX: Size = Size { requests: 2048, bytes: 1 << 20 };
+/// The part of an entry that submissions can always use.
+const SUBMISSION_SHARE: Size = Size { requests: ENTRY_MAX.requests / 4, bytes: ENTRY_MAX.bytes / 4 };
+/// The size that an entry never exceeds. Released versions reject entries larger than 64 MiB.
+const ENTRY_BYTES_LIMIT: usize = 56 << 20;
+/// Submissions are rejected while the backlog would take longer than this to commit.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+/// How long a backlog must last before its rate means anything.
+const MEASUREMENT_MIN: Duration = Duration::from_millis(250);
+/// The rate of a backlog that lasts longer than this forgets its older half.
+const MEASUREMENT_MAX: Duration = Duration::from_secs(4);
+
+#[derive(Default)]
+pub struct ProposalQueue {
+    lanes: Mutex<Lanes>,
+    arrival: Notify,
+}
+
+#[derive(Default)]
+struct Lanes {
+    control: LaneQueue,
+    submissions: LaneQueue,
+    /// Present while submissions are waiting.
+    drain: Option<DrainRate>,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+struct LaneQueue {
+    proposals: VecDeque<Proposal>,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Size {
+    requests: usize,
+    bytes: usize,
+}
+
+/// How many bytes of submissions were proposed since a point in time.
+#[derive(Clone, Copy)]
+struct DrainRate {
+    since: Instant,
+    bytes: usize,
+}
+
+impl ProposalQueue {
+    /// # Errors
+    /// [`ProposeError::Busy`] if the lane is overloaded, and [`ProposeError::NotLeader`] if the node is stopping.
+    pub fn push(&self, lane: Lane, proposal: Proposal) -> Result<(), ProposeError> {
+        let mut lanes = self.lock();
+        match lane {
+            _ if lanes.is_closed => return Err(ProposeError::NotLeader { leader: None }),
+            Lane::Control => lanes.control.push(proposal)?,
+            Lane::Submission if lanes.is_overloaded() => return Err(ProposeError::Busy),
+            Lane::Submission => {
+                lanes.submissions.push(proposal)?;
+                lanes.drain.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
+            }
+        }
+        drop(lanes);
+        self.arrival.notify_one();
+        Ok(())
+    }
+
+    /// Whether a submission would be rejected now.
+    pub fn is_overloaded(&self) -> bool {
+        self.lock().is_overloaded()
+    }
+
+    /// Returns once a request is waiting. Only the proposer may call this.
+    pub async fn wait_for_request(&self) {
+        while self.is_empty() {
+            self.arrival.notified().await;
+        }
+    }
+
+    /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
+    pub fn take_entry(&self) -> Vec<Proposal> {
+        let (mut lanes, mut entry) = (self.lock(), Vec::new());
+        let control = lanes.control.take(ENTRY_MAX, &mut entry);
+        let share = Size {
+            requests: ENTRY_MAX.requests.saturating_sub(control.requests).max(SUBMISSION_SHARE.requests),
+            bytes: ENTRY_MAX.bytes.saturating_sub(control.bytes).max(SUBMISSION_SHARE.bytes),
+        };
+        let is_too_large = |next: &Proposal| control.bytes + share.bytes + next.encoded.len() > ENTRY_BYTES_LIMIT;
+        let taken = lanes.submissions.take_unless(share, is_too_large, &mut entry);
+        let has_backlog = !lanes.submissions.proposals.is_empty();
+        lanes.drain = lanes.drain.filter(|_| has_backlog).map(|drain| drain.add(taken.bytes));
+        entry
+    }
+
+    /// Takes all requests.
+    pub fn take_all(&self) -> impl Iterator<Item = Proposal> + use<> {
+        let mut lanes = self.lock();
+        lanes.drain = None;
+        let (control, submissions) = (std::mem::take(&mut lanes.control), std::mem::take(&mut lanes.submissions));
+        control.proposals.into_iter().chain(submissions.proposals)
+    }
+
+    /// Drops the waiting requests and rejects further ones.
+    pub fn close(&self) {
+        self.lock().is_closed = true;
+        drop(self.take_all());
+    }
+
+    fn is_empty(&self) -> bool {
+        let lanes = self.lock();
+        lanes.control.proposals.is_empty() && lanes.submissions.proposals.is_empty()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Lanes> {
+        self.lanes.lock().expect("no holder of this lock panics")
+    }
+}
+
+impl Lanes {
+    /// A backlog that fits into one entry is never an overload, however slow the cluster is.
+    fn is_overloaded(&self) -> bool {
+        let LaneQueue { proposals, bytes } = &self.submissions;
+        let fits_one_entry =
+            proposals.len() <= 1 || (proposals.len() <= ENTRY_MAX.requests && *bytes <= ENTRY_MAX.bytes);
+        !fits_one_entry && self.drain.is_some_and(|drain| drain.is_too_slow_for(*bytes))
+    }
+}
+
+impl LaneQueue {
+    fn push(&mut self, proposal: Proposal) -> Result<(), ProposeError> {
+        if self.proposals.len() >= WAITING_MAX {
+            return Err(ProposeError::Busy);
+        }
+        self.bytes += proposal.encoded.len();
+        self.proposals.push_back(proposal);
+        Ok(())
+    }
+
+    /// Moves requests to `entry` until they have reached `share`, and returns their size.
+    fn take(&mut self, share: Size, entry: &mut Vec<Proposal>) -> Size {
+        self.take_unless(share, |_| false, entry)
+    }
+
+    fn take_unless(&mut self, share: Size, must_wait: impl Fn(&Proposal) -> bool, entry: &mut Vec<Proposal>) -> Size {
+        let mut taken = Size::default();
+        while taken.requests < share.requests
+            && taken.bytes < share.bytes
+            && self.proposals.front().is_some_and(|next| entry.is_empty() || !must_wait(next))
+            && let Some(proposal) = self.proposals.pop_front()
+        {
+            self.bytes -= proposal.encoded.len();
+            if !proposal.reply.is_closed() && proposal.try_mark_proposed() {
+                taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.encoded.len() };
+                entry.push(proposal);
+            }
+        }
+        taken
+    }
+}
+
+impl DrainRate {
+    fn add(self, bytes: usize) -> Self {
+        match self.since.elapsed() {
+            elapsed if elapsed > MEASUREMENT_MAX => {
+                Self { since: self.since + elapsed / 2, bytes: self.bytes / 2 + bytes }
+            }
+            _ => Self { bytes: self.bytes + bytes, ..self },
+        }
+    }
+
+    fn is_too_slow_for(self, backlog_bytes: usize) -> bool {
+        let elapsed = self.since.elapsed();
+        elapsed >= MEASUREMENT_MIN
+            && backlog_bytes as u128 * elapsed.as_millis() > self.bytes as u128 * DELAY_MAX.as_millis()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+use raftq_types::command::{Command, CommandRequest};
+use tokio::time::advance;
+
+use super::*;
+use crate::proposal::handle::{PendingResponse, REQUEST_BYTES_MAX};
+
+/// A queue and the callers that wait for it.
+#[derive(Default)]
+struct Callers {
+    queue: ProposalQueue,
+    waiting: Vec<PendingResponse>,
+}
+
+impl Callers {
+    /// Queues a request whose principal is `name`.
+    fn push(&mut self, lane: Lane, name: &str, bytes: usize) -> Result<(), ProposeError> {
+        let request = CommandRequest { principal: name.into(), key: None, command: Command::Tick { hold_wall: false } };
+        let (proposal, response) = Proposal::new(request, vec![0; bytes]);
+        self.waiting.push(response);
+        self.queue.push(lane, proposal)
+    }
+
+    fn next_entry(&self) -> Vec<String> {
+        self.queue.take_entry().iter().map(|proposal| proposal.request.principal.to_string()).collect()
+    }
+}
+
+#[test]
+fn control_requests_pass_submissions_in_their_own_order() {
+    let mut callers = Callers::default();
+    for name in ["first", "second", "third"] {
+        callers.push(Lane::Submission, name, ENTRY_MAX.bytes).unwrap();
+    }
+    callers.push(Lane::Control, "renewal", 100).unwrap();
+    callers.push(Lane::Control, "tick", 10).unwrap();
+    assert_eq!(callers.next_entry(), ["renewal", "tick", "first"]);
+    assert_eq!(callers.next_entry(), ["second"]);
+}
+
+#[test]
+fn submissions_keep_their_share_behind_a_backlog_of_results() {
+    let mut callers = Callers::default();
+    for _ in 0..5 {
+        callers.push(Lane::Control, "result", ENTRY_MAX.bytes).unwrap();
+        callers.push(Lane::Submission, "submission", SUBMISSION_SHARE.bytes / 2).unwrap();
+    }
+    assert_eq!(callers.next_entry(), ["result", "submission", "submission"]);
+}
+
+#[test]
+fn two_requests_of_the_maximum_size_take_two_entries() {
+    let mut callers = Callers::default();
+    callers.push(Lane::Submission, "submission", REQUEST_BYTES_MAX).unwrap();
+    callers.push(Lane::Control, "result", REQUEST_BYTES_MAX).unwrap();
+    assert_eq!([callers.next_entry(), callers.next_entry()], [["result"], ["submission"]]);
+}
+
+#[test]
+fn request_whose_caller_left_is_not_proposed() {
+    let mut callers = Callers::default();
+    callers.push(Lane::Submission, "abandoned", 100).unwrap();
+    callers.waiting.clear();
+    callers.push(Lane::Submission, "awaited", 100).unwrap();
+    assert_eq!(callers.next_entry(), ["awaited"]);
+}
+
+/// The cluster commits one submission per 100 ms, and `load` times as many arrive.
+#[tokio::test(start_paused = true)]
+async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
+    for load in [2, 10] {
+        let (mut callers, mut longest_backlog) = (Callers::default(), 0);
+        for _ in 0..300 {
+            for _ in 0..load {
+                let result = callers.push(Lane::Submission, "submission", ENTRY_MAX.bytes);
+                assert!(matches!(result, Ok(()) | Err(ProposeError::Busy)));
+            }
+            callers.push(Lane::Control, "renewal", 100).unwrap();
+            longest_backlog = longest_backlog.max(callers.queue.lock().submissions.proposals.len());
+            assert_eq!(callers.next_entry(), ["renewal", "submission"]);
+            advance(Duration::from_millis(100)).await;
+        }
+        assert!(
+            (10..=30).contains(&longest_backlog),
+            "{longest_backlog} submissions waited at {load} times the capacity"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_backlog_is_accepted_while_the_cluster_stalls() {
+    let mut callers = Callers::default();
+    for _ in 0..100 {
+        callers.push(Lane::Submission, "submission", 1000).unwrap();
+        advance(Duration::from_secs(1)).await;
+    }
+    assert_eq!(callers.next_entry().len(), 100);
+}

@@ -1,0 +1,424 @@
+//! The client side of the peer transport: frames over TCP, with a connection pool for each peer and purpose.
+//!
+//! Each purpose has separate connections, so that a large append or a snapshot never delays a heartbeat or a vote. A
+//! new connection is opened when all pooled connections are busy or broken. Errors distinguish an unreachable peer from
+//! a slow peer, because openraft backs off from the former and retries the latter.
+//!
+//! Connections belong to the link, not to a call. With TLS, connecting takes three round trips, which can be longer
+//! than a heartbeat may wait. If a caller gives up, the link therefore finishes connecting or awaits the late response
+//! in the background, and keeps the connection for the next call.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt::Display,
+    io,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+use raftq_common::tls::{PeerStream, TlsPort};
+use raftq_types::codec::{self, Format};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{runtime::Handle, time::timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    rpc::{
+        framing::{self, FramedConnection},
+        message::{Envelope, PeerRejection, RpcHeader, RpcKind},
+        pipeline::PipelinedConnection,
+    },
+    storage::DiskId,
+};
+
+/// How long the link continues a step that its caller has abandoned, before it considers the peer's connections dead.
+const ABANDONED_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of such steps per peer and purpose. Beyond it, the oldest loses its connection.
+const ABANDONED_MAX: usize = 8;
+/// The maximum number of idle connections per peer and purpose.
+const IDLE_MAX: usize = 4;
+/// The receiver ID of a probe, which matches any node at the address.
+const ANY_NODE: u64 = 0;
+
+/// What a connection is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConnectionKind {
+    Replication,
+    Heartbeat,
+    Snapshot,
+    Vote,
+    /// Reads, probes, membership, status.
+    Service,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    #[error("cannot reach {address}: {reason}")]
+    Unreachable { address: String, reason: String },
+    #[error("{address} did not respond within {within:?}")]
+    Timeout { address: String, within: Duration },
+    #[error("lost the connection to {address}: {reason}")]
+    Disconnected { address: String, reason: String },
+    #[error("{address} stopped reading the request")]
+    Stalled { address: String },
+    #[error("{address} refused: {refusal}")]
+    Rejected { address: String, refusal: PeerRejection },
+    #[error("{address} sent an invalid response: {reason}")]
+    Malformed { address: String, reason: String },
+}
+
+/// All connections of this node. Callers with the same peer and purpose share them.
+#[derive(Clone, Default)]
+pub struct PeerPool {
+    lines: Arc<Mutex<LinkMap>>,
+    /// The longest round trip that the timeouts allow. A slower peer is logged. `None` disables the warning.
+    round_trip_max: Option<Duration>,
+    /// This node's peer port. Outgoing connections use the same TLS settings.
+    port: Arc<TlsPort>,
+    moved: AddressOverrides,
+}
+
+/// The new addresses of members that have moved. Peers can learn an address before the log records it.
+type AddressOverrides = Arc<Mutex<BTreeMap<DiskId, String>>>;
+
+/// By address and purpose.
+type LinkMap = BTreeMap<(String, ConnectionKind), Arc<PeerLink>>;
+
+/// The connections to one peer for one purpose.
+pub struct PeerLink {
+    /// Changes when the peer moves to another address.
+    address: Mutex<String>,
+    purpose: ConnectionKind,
+    round_trip_max: Option<Duration>,
+    port: Arc<TlsPort>,
+    moved: AddressOverrides,
+    /// Whether the warning about this peer's round-trip time has been logged.
+    is_far: AtomicBool,
+    /// Open connections without a request in progress.
+    idle: Mutex<Vec<FramedConnection>>,
+    /// The tasks that finish abandoned steps, oldest first.
+    abandoned: Mutex<VecDeque<AbortOnDropHandle<()>>>,
+    /// The peer's service link, whose connections are in regular use. Taking one of them saves a candidate or a new
+    /// leader from connecting at the moment when time matters most.
+    spare: Option<Arc<PeerLink>>,
+}
+
+/// Connecting, or one request with its response.
+type StepFuture<T> = BoxFuture<'static, io::Result<(FramedConnection, T)>>;
+
+/// A step in progress. If it is dropped, the link finishes it.
+struct Step<'a, T: Send + 'static> {
+    link: &'a Arc<PeerLink>,
+    future: Option<StepFuture<T>>,
+}
+
+impl<T: Send + 'static> Drop for Step<'_, T> {
+    fn drop(&mut self) {
+        if let Some(future) = self.future.take() {
+            self.link.finish_in_background(future);
+        }
+    }
+}
+
+impl PeerPool {
+    /// Peers with a longer round trip than this are reported in the log.
+    pub fn new(round_trip_max: Duration, port: Arc<TlsPort>) -> Self {
+        Self { lines: Arc::default(), round_trip_max: Some(round_trip_max), port, moved: Arc::default() }
+    }
+
+    pub fn link(&self, address: &str, purpose: ConnectionKind) -> Arc<PeerLink> {
+        let borrows = !matches!(purpose, ConnectionKind::Service | ConnectionKind::Snapshot);
+        let spare = borrows.then(|| self.link(address, ConnectionKind::Service));
+        let mut lines = self.lines.lock().expect("no holder of this lock panics");
+        let new = || PeerLink {
+            address: Mutex::new(address.to_owned()),
+            purpose,
+            round_trip_max: self.round_trip_max,
+            port: Arc::clone(&self.port),
+            moved: Arc::clone(&self.moved),
+            is_far: AtomicBool::new(false),
+            idle: Mutex::default(),
+            abandoned: Mutex::default(),
+            spare,
+        };
+        Arc::clone(lines.entry((address.to_owned(), purpose)).or_insert_with(|| Arc::new(new())))
+    }
+
+    /// Changes the address of a peer, including in all existing [`PeerLink`]s.
+    pub fn update_address(&self, from: &str, to: &str) {
+        let mut lines = self.lines.lock().expect("no holder of this lock panics");
+        let of_peer: Vec<_> = lines.keys().filter(|(address, _)| address == from).cloned().collect();
+        for key in of_peer.into_iter().filter(|_| from != to) {
+            let Some(line) = lines.remove(&key) else { continue };
+            line.set_address(to);
+            lines.insert((to.to_owned(), key.1), line);
+        }
+    }
+
+    /// Sends requests for this disk to another address, until connecting to that address fails.
+    pub fn override_address(&self, disk: DiskId, to: &str) {
+        self.moved.lock().expect("no holder of this lock panics").insert(disk, to.to_owned());
+    }
+
+    /// The member's new address, if it has moved from the address in the membership.
+    pub fn address_override(&self, disk: DiskId) -> Option<String> {
+        self.moved.lock().expect("no holder of this lock panics").get(&disk).cloned()
+    }
+
+    /// Drops all connections that no caller is using.
+    pub fn close(&self) {
+        let lines = std::mem::take(&mut *self.lines.lock().expect("no holder of this lock panics"));
+        for line in lines.values() {
+            line.close_unused();
+        }
+    }
+}
+
+impl PeerLink {
+    /// Sends a request and waits for the response, with a total timeout of `within`.
+    pub async fn call<Q: Serialize, A: DeserializeOwned>(
+        self: &Arc<Self>,
+        topic: RpcKind,
+        envelope: Envelope,
+        request: &Q,
+        within: Duration,
+    ) -> Result<A, CallError> {
+        let body = Bytes::from(codec::encode(Format::PEER, request));
+        let (wire, response) = self.round_trip(RpcHeader { envelope, topic }, body, within).await?;
+        self.finish_call(wire, &response)
+    }
+
+    /// Returns a connection for a stream of requests, and whether the peer accepts several of them at a time.
+    pub async fn open_pipeline(
+        self: &Arc<Self>,
+        envelope: Envelope,
+        within: Duration,
+    ) -> Result<(PipelinedConnection, bool), CallError> {
+        // A request needs a body, although this one has nothing to say.
+        let body = Bytes::from_static(&[0]);
+        let (wire, response) = self.round_trip(RpcHeader { envelope, topic: RpcKind::Pipeline }, body, within).await?;
+        match self.decode_response::<()>(&response) {
+            Ok(()) => Ok((wire.into_pipelined(), true)),
+            // If the peer has another reason than its version, it gives that reason again for the first request.
+            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => Ok((wire.into_pipelined(), false)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends a request with a streamed body. The caller is responsible for the timeout, and canceling the transfer
+    /// closes its connection.
+    pub async fn send<A: DeserializeOwned>(
+        self: &Arc<Self>,
+        topic: RpcKind,
+        envelope: Envelope,
+        body: impl Stream<Item = io::Result<Bytes>>,
+    ) -> Result<A, CallError> {
+        let head = RpcHeader { envelope, topic };
+        let mut wire = self.acquire_connection(&head).await?;
+        let response = exchange(&mut wire, &head, body).await.map_err(|error| self.handle_io_error(&error))?;
+        self.finish_call(wire, &response)
+    }
+
+    pub fn decode_response<A: DeserializeOwned>(&self, response: &[u8]) -> Result<A, CallError> {
+        let outcome: Result<A, PeerRejection> = codec::decode(Format::PEER, response)
+            .map_err(|e| CallError::Malformed { address: self.address(), reason: e.to_string() })?;
+        if outcome.as_ref().is_err_and(PeerRejection::is_from_wrong_node) {
+            // The intended node's hostname may now resolve to another address.
+            self.close_unused();
+        }
+        outcome.map_err(|refusal| CallError::Rejected { address: self.address(), refusal })
+    }
+
+    /// Whether a connection still uses this node's current TLS settings.
+    pub fn is_current(&self, connection: &PipelinedConnection) -> bool {
+        self.port.is_current(&connection.peer)
+    }
+
+    async fn round_trip(
+        self: &Arc<Self>,
+        head: RpcHeader,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<(FramedConnection, Bytes), CallError> {
+        let steps = async {
+            let mut wire = self.acquire_connection(&head).await?;
+            let exchanging = async move {
+                let response = exchange(&mut wire, &head, stream::iter(framing::frames(body).map(Ok))).await?;
+                Ok((wire, response))
+            };
+            self.run_step(exchanging.boxed()).await.map_err(|error| self.handle_io_error(&error))
+        };
+        timeout(within, steps).await.unwrap_or_else(|_| Err(CallError::Timeout { address: self.address(), within }))
+    }
+
+    fn finish_call<A: DeserializeOwned>(&self, wire: FramedConnection, response: &[u8]) -> Result<A, CallError> {
+        let outcome = self.decode_response(response);
+        match &outcome {
+            Err(CallError::Rejected { refusal, .. }) if refusal.is_from_wrong_node() => {}
+            Err(CallError::Malformed { .. }) => {}
+            _ => self.release_connection(wire),
+        }
+        outcome
+    }
+
+    async fn run_step<T: Send + 'static>(self: &Arc<Self>, future: StepFuture<T>) -> io::Result<(FramedConnection, T)> {
+        let mut step = Step { link: self, future: None };
+        let outcome = step.future.insert(future).await;
+        step.future = None;
+        outcome
+    }
+
+    fn finish_in_background<T: Send + 'static>(self: &Arc<Self>, future: StepFuture<T>) {
+        // There is no runtime if the caller is dropped because its runtime shuts down.
+        let Ok(runtime) = Handle::try_current() else { return };
+        let link = Arc::downgrade(self);
+        let task = runtime.spawn(async move {
+            let outcome = timeout(ABANDONED_TIMEOUT, future).await;
+            match (link.upgrade(), outcome) {
+                (Some(link), Ok(Ok((wire, _)))) => link.release_connection(wire),
+                (Some(link), Err(_)) => link.clear_idle(),
+                _ => {}
+            }
+        });
+        let mut abandoned = self.abandoned.lock().expect("no holder of this lock panics");
+        abandoned.retain(|task| !task.is_finished());
+        if abandoned.len() == ABANDONED_MAX {
+            abandoned.pop_front();
+        }
+        abandoned.push_back(AbortOnDropHandle::new(task));
+    }
+
+    fn close_unused(&self) {
+        self.abandoned.lock().expect("no holder of this lock panics").clear();
+        self.clear_idle();
+    }
+
+    fn set_address(&self, address: &str) {
+        *self.address.lock().expect("no holder of this lock panics") = address.to_owned();
+        self.close_unused();
+    }
+
+    pub fn address(&self) -> String {
+        self.address.lock().expect("no holder of this lock panics").clone()
+    }
+
+    /// Returns the error for a transfer that the caller aborted because it stalled.
+    pub fn stalled_error(&self) -> CallError {
+        self.clear_idle();
+        CallError::Stalled { address: self.address() }
+    }
+
+    /// Returns a connection to the node that `head` names.
+    async fn acquire_connection(self: &Arc<Self>, head: &RpcHeader) -> Result<FramedConnection, CallError> {
+        let Envelope { to, disk, .. } = head.envelope;
+        let mut wire = match self.take_usable().or_else(|| self.spare.as_ref()?.take_usable()) {
+            Some(wire) => wire,
+            None => {
+                let link = Arc::clone(self);
+                let opening = async move { Ok((link.open(disk).await?, ())) };
+                self.run_step(opening.boxed()).await.map_err(|error| self.unreachable(&error))?.0
+            }
+        };
+        if let Some(other) = wire.peer.node.filter(|node| to != ANY_NODE && *node != to) {
+            let reason = format!("expected node {to}, but it presented the certificate of node {other}");
+            // Send only the head, which contains no secrets. It shows a new node that a member is expected at its
+            // address, so that the node does not bootstrap a cluster. The call fails regardless of the response.
+            _ = exchange(&mut wire, head, stream::empty()).await;
+            return Err(CallError::Unreachable { address: self.address(), reason });
+        }
+        Ok(wire)
+    }
+
+    fn take_usable(&self) -> Option<FramedConnection> {
+        std::iter::from_fn(|| self.take_idle()).find(|wire| !wire.is_closed() && self.port.is_current(&wire.peer))
+    }
+
+    async fn open(&self, disk: Option<DiskId>) -> io::Result<FramedConnection> {
+        let stream = self.connect(disk).await?;
+        self.check_round_trip(stream.round_trip);
+        match self.purpose {
+            ConnectionKind::Snapshot => FramedConnection::for_snapshots(stream),
+            _ => FramedConnection::new(stream),
+        }
+    }
+
+    async fn connect(&self, disk: Option<DiskId>) -> io::Result<PeerStream> {
+        let moved = |disk| self.moved.lock().expect("no holder of this lock panics").get(&disk).cloned();
+        let Some((disk, address)) = disk.and_then(|disk| Some((disk, moved(disk)?))) else {
+            return self.port.connect_peer(&self.address()).await;
+        };
+        let connected = self.port.connect_peer(&address).await;
+        if connected.is_err() {
+            self.moved.lock().expect("no holder of this lock panics").remove(&disk);
+        }
+        connected
+    }
+
+    /// Warns if the round trip to the peer is too long. Checking the connections of one purpose is enough.
+    fn check_round_trip(&self, round_trip: Option<Duration>) {
+        let Some(most) = self.round_trip_max.filter(|_| self.purpose == ConnectionKind::Service) else { return };
+        let Some(round_trip) = round_trip else { return };
+        if round_trip > most && !self.is_far.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                peer = %self.address(),
+                ?round_trip,
+                "the latency to this member is too high for the Raft timeouts, which causes unnecessary elections; \
+                 set `profile = \"wan\"` in [raft] on every node, or set heartbeat_ms to more than twice the \
+                 round-trip time"
+            );
+        }
+    }
+
+    fn take_idle(&self) -> Option<FramedConnection> {
+        self.idle.lock().expect("no holder of this lock panics").pop()
+    }
+
+    fn release_connection(&self, mut wire: FramedConnection) {
+        wire.shrink_buffers();
+        let mut idle = self.idle.lock().expect("no holder of this lock panics");
+        if idle.len() < IDLE_MAX {
+            idle.push(wire);
+        }
+    }
+
+    /// Drops the idle connections after a failure. They may be broken too, because a machine that loses power does not
+    /// close its connections.
+    fn clear_idle(&self) {
+        self.idle.lock().expect("no holder of this lock panics").clear();
+    }
+
+    fn handle_io_error(&self, error: &io::Error) -> CallError {
+        self.clear_idle();
+        if error.kind() == io::ErrorKind::InvalidData {
+            let reason = "it speaks another protocol; is this its peer address?".to_owned();
+            return CallError::Malformed { address: self.address(), reason };
+        }
+        self.unreachable(error)
+    }
+
+    fn unreachable(&self, error: &dyn Display) -> CallError {
+        CallError::Unreachable { address: self.address(), reason: error.to_string() }
+    }
+}
+
+async fn exchange(
+    wire: &mut FramedConnection,
+    head: &RpcHeader,
+    body: impl Stream<Item = io::Result<Bytes>>,
+) -> io::Result<Bytes> {
+    wire.feed(Bytes::from(codec::encode(Format::PEER, head))).await?;
+    let mut body = std::pin::pin!(body);
+    while let Some(chunk) = body.next().await {
+        wire.feed(chunk?).await?;
+    }
+    wire.finish_request().await?;
+    wire.next_frame().await?.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,183 @@
+use raftq_common::tls::{
+    PortTlsMode,
+    testing::{Certificates, now},
+};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::rpc::message::{PROTOCOL_VERSION, ReadIndexRequest};
+
+const LATE: Duration = Duration::from_millis(50);
+const SOON: Duration = Duration::from_secs(20);
+
+fn envelope() -> Envelope {
+    Envelope { protocol: PROTOCOL_VERSION, cluster: None, from: 1, to: 2, disk: None }
+}
+
+/// Reads one request from a connection without responding.
+async fn question(wire: &mut FramedConnection) {
+    while !wire.next_frame().await.expect("a question").expect("a frame").is_empty() {}
+}
+
+async fn accepted(listener: &TcpListener) -> FramedConnection {
+    FramedConnection::new(listener.accept().await.expect("accepted").0).expect("open")
+}
+
+async fn call_peer(line: &Arc<PeerLink>, within: Duration) -> Result<u64, CallError> {
+    line.call(RpcKind::ReadIndex, envelope(), &ReadIndexRequest, within).await
+}
+
+fn number(number: u64) -> Bytes {
+    codec::encode(Format::PEER, &Ok::<u64, PeerRejection>(number)).into()
+}
+
+async fn wait_for_idle_connection(line: &PeerLink) {
+    let is_idle = async {
+        while line.idle.lock().expect("no holder of this lock panics").is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(SOON, is_idle).await.expect("the link keeps the connection");
+}
+
+#[tokio::test]
+async fn timeout_keeps_connection_and_discards_late_response() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
+    let line =
+        PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
+    let mut first = tokio::select! {
+        outcome = call_peer(&line, SOON) => panic!("{outcome:?}"),
+        wire = async {
+            let mut wire = accepted(&listener).await;
+            question(&mut wire).await;
+            wire
+        } => wire,
+    };
+    first.send_response(number(1)).await.expect("answered");
+    wait_for_idle_connection(&line).await;
+    let (second, ()) = tokio::join!(call_peer(&line, SOON), async {
+        question(&mut first).await;
+        first.send_response(number(2)).await.expect("answered");
+    });
+    assert_eq!(second.expect("on the same connection"), 2);
+
+    drop(first);
+    let hung_up = line.take_idle().expect("kept");
+    hung_up.wait_for_hangup().await;
+    line.release_connection(hung_up);
+    let (third, ()) = tokio::join!(call_peer(&line, SOON), async {
+        let mut wire = accepted(&listener).await;
+        question(&mut wire).await;
+        wire.send_response(number(3)).await.expect("answered");
+    });
+    assert_eq!(third.expect("on a new connection, because the peer closed the first"), 3);
+}
+
+#[tokio::test]
+async fn handshake_that_outlasts_a_call_serves_the_next_call() {
+    let place = Certificates::new(&[1, 2], now());
+    let [own, other] = [1, 2].map(|node| place.ports(node, PortTlsMode::Require).peer);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
+    let address = listener.local_addr().expect("an address").to_string();
+    let peers = PeerPool::new(SOON, own);
+    let service = peers.link(&address, ConnectionKind::Service);
+    assert!(matches!(call_peer(&service, LATE).await, Err(CallError::Timeout { .. })));
+    let socket = listener.accept().await.expect("accepted").0;
+    drop(listener);
+    let mut wire = FramedConnection::new(other.accept_peer(socket).await.expect("of this cluster")).expect("open");
+    wait_for_idle_connection(&service).await;
+    let votes = peers.link(&address, ConnectionKind::Vote);
+    let (response, ()) = tokio::join!(call_peer(&votes, SOON), async {
+        question(&mut wire).await;
+        wire.send_response(number(1)).await.expect("answered");
+    });
+    assert_eq!(response.expect("the vote borrows the connection"), 1);
+}
+
+/// Two containers may exchange their addresses.
+#[tokio::test]
+async fn connection_to_wrong_node_is_not_reused() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
+    let line =
+        PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
+    let peer = tokio::spawn(async move {
+        let mut other = accepted(&listener).await;
+        question(&mut other).await;
+        let refusal = codec::encode(Format::PEER, &Err::<u64, _>(PeerRejection::OtherNode { id: 3 }));
+        other.send_response(refusal.into()).await.expect("answered");
+        let mut right = accepted(&listener).await;
+        question(&mut right).await;
+        right.send_response(number(4)).await.expect("answered");
+        drop(other);
+    });
+    assert!(matches!(call_peer(&line, SOON).await, Err(CallError::Rejected { .. })));
+    assert_eq!(call_peer(&line, SOON).await.expect("of the right node"), 4);
+    peer.await.expect("no panic");
+}
+
+/// The membership records the new address only later.
+#[tokio::test]
+async fn moved_member_uses_new_address_until_unreachable() {
+    let [old, new] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
+        .map(|listener| listener.expect("listening"));
+    let address = |listener: &TcpListener| listener.local_addr().expect("an address").to_string();
+    let (peers, disk) = (PeerPool::default(), DiskId(7));
+    let line = peers.link(&address(&old), ConnectionKind::Service);
+    peers.override_address(disk, &address(&new));
+    let peer = tokio::spawn(async move {
+        for (listener, answer) in [(new, 1), (old, 2)] {
+            let mut wire = accepted(&listener).await;
+            drop(listener);
+            question(&mut wire).await;
+            wire.send_response(number(answer)).await.expect("answered");
+        }
+    });
+    let call_peer = async || {
+        let envelope = Envelope { disk: Some(disk), ..envelope() };
+        line.call::<_, u64>(RpcKind::ReadIndex, envelope, &ReadIndexRequest, SOON).await
+    };
+    assert_eq!(call_peer().await.expect("at the new address"), 1);
+    line.clear_idle();
+    assert!(call_peer().await.is_err(), "nobody is there any more");
+    assert_eq!(call_peer().await.expect("at the old one"), 2);
+    peer.await.expect("no panic");
+}
+
+#[tokio::test]
+async fn wrong_node_receives_only_request_header() {
+    let place = Certificates::new(&[1, 3], now());
+    let [own, other] = [1, 3].map(|node| place.ports(node, PortTlsMode::Require).peer);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
+    let address = listener.local_addr().expect("an address").to_string();
+    let peer = tokio::spawn(async move {
+        let socket = listener.accept().await.expect("accepted").0;
+        let mut wire = FramedConnection::new(other.accept_peer(socket).await.expect("of this cluster")).expect("open");
+        let head = wire.read_header().await.expect("a question").expect("a head");
+        assert_eq!(wire.next_frame().await.expect("a frame"), Some(Bytes::new()), "no body");
+        wire.send_response(number(1)).await.expect("answered");
+        codec::decode::<RpcHeader>(Format::PEER, &head).expect("a head")
+    });
+    let error = call_peer(&PeerPool::new(SOON, own).link(&address, ConnectionKind::Service), SOON)
+        .await
+        .expect_err("not node 2");
+    assert!(error.to_string().contains("presented the certificate of node 3"), "{error}");
+    assert_eq!(peer.await.expect("no panic"), RpcHeader { envelope: envelope(), topic: RpcKind::ReadIndex });
+}
+
+#[tokio::test]
+async fn foreign_protocol_is_detected() {
+    use tokio::io::AsyncWriteExt;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
+    let line =
+        PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
+    let peer = tokio::spawn(async move {
+        let mut stream = listener.accept().await.expect("accepted").0;
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("written");
+        stream
+    });
+    match call_peer(&line, SOON).await {
+        Err(CallError::Malformed { reason, .. }) => assert!(reason.contains("peer address"), "{reason}"),
+        other => panic!("{other:?}"),
+    }
+    drop(peer.await.expect("no panic"));
+}
