@@ -283,6 +283,12 @@ impl HttpState {
         }
     }
 
+    /// The failure for a write that did not get its turn. A leader with a quorum is overloaded, not missing.
+    pub fn backlog_error(&self) -> ApiError {
+        let has_quorum = self.node.leader_term().is_some() && !self.node.has_lost_quorum();
+        if has_quorum { ApiError::busy() } else { self.no_leader_error() }
+    }
+
     /// The failure for a missing leader, with the reason if this node knows it.
     pub fn no_leader_error(&self) -> ApiError {
         match self.node.problem() {

@@ -15,7 +15,10 @@ use axum::{
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use raftq_api::{ErrorBody, endpoints::Route};
+use raftq_api::{
+    ErrorBody,
+    endpoints::{Endpoint, Route, SubmitJobs},
+};
 use raftq_common::encoding;
 use raftq_raft::{CommittedResponse, LeaderInfo, ProposeError, StateView};
 use raftq_types::{
@@ -234,6 +237,7 @@ impl ApiRequest {
         // The router attaches the route to every request. If it is missing, only administrators are admitted.
         let route = parts.extensions.get::<Route>();
         let permission = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
+        let is_submission = route == Some(&SubmitJobs::ROUTE);
         async move {
             let mut context = context?;
             context.take_cookie(&headers, http.cluster_id());
@@ -244,6 +248,13 @@ impl ApiRequest {
             }
             if is_announced_too_large(&headers) {
                 return Err(body_too_large_error());
+            }
+            if is_submission && http.node.is_overloaded() {
+                // A client that expects `100 Continue` has not sent its body.
+                if !headers.contains_key(header::EXPECT) {
+                    let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
+                }
+                return Err(http.backlog_error());
             }
             let body = match permission {
                 Permission::Public => read_small_body(&context, body).await?,
@@ -374,9 +385,9 @@ impl ApiRequest {
     async fn proposal_error(&self, error: ProposeError) -> ApiError {
         match error {
             ProposeError::NotLeader { leader: Some(leader) } => Box::pin(self.send_to_leader(leader.into())).await,
-            ProposeError::NotLeader { leader: None } | ProposeError::Deadline => self.http.no_leader_error(),
+            ProposeError::NotLeader { leader: None } => self.http.no_leader_error(),
             ProposeError::OutcomeUnknown => ApiError::outcome_unknown(),
-            ProposeError::Busy => ApiError::busy(),
+            ProposeError::Busy | ProposeError::Deadline => self.http.backlog_error(),
             ProposeError::NoSpace => self.no_space_error(),
             ProposeError::TooLarge => ApiError::new("too_large", format!("{error}; split it into smaller requests")),
         }
