@@ -149,7 +149,7 @@ impl Client {
     pub fn call(&self, call: Call) -> Answer {
         let call = self.keyed(call);
         let mut last = String::from("never sent");
-        within(DEADLINE, || {
+        within(RETRY_DEADLINE, || {
             // Try the next node without a delay, because a node can be down for most of a test.
             let next = |_| self.attempt(&call).map_err(|Unknown(error)| last = error).ok();
             let answer = (0..self.servers.len()).find_map(next)?;
@@ -160,7 +160,7 @@ impl Client {
             None
         })
         .unwrap_or_else(|| {
-            panic!("{} {}: no definite answer within {DEADLINE:?}, last: {last}", call.method, call.path)
+            panic!("{} {}: no definite answer within {RETRY_DEADLINE:?}, last: {last}", call.method, call.path)
         })
     }
 
