@@ -327,10 +327,11 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
 fn lagging_follower_is_not_ready() {
     let cluster = Cluster::failing();
     let late = cluster.followers()[0];
-    // The follower acknowledges no entries, so the leader keeps resending the first 64 and never sends the rest.
+    // The follower acknowledges no entries, so the leader sends one window of 16 MiB and never sends the rest.
     late.fail(Fault::HungDisk);
     let leader = cluster.client_of(cluster.leader());
-    (0..80).for_each(|_| drop(leader.post("/v1/jobs", &json!({"body": "on"})).ok()));
+    let job = json!({"body": "x".repeat(1_000_000)});
+    (0..24).for_each(|_| drop(leader.post("/v1/jobs", &job).ok()));
     eventually("it is not ready", SOON, || {
         let answer = cluster.client().once(&late.api, &Call::get("/readyz")).ok()?;
         (answer.status == 503 && answer.text.contains("catching up")).then_some(())
