@@ -214,6 +214,7 @@ impl Answer {
     /// Returns `false` if the request should be retried.
     pub fn is_definite(&self) -> bool {
         !matches!((self.status, self.code()), (307, _) | (_, "no_leader" | "outcome_unknown" | "timeout"))
+            && self.body["error"]["details"]["cause"] != "overloaded"
     }
 
     /// Returns the error code, or an empty string.

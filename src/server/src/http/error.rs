@@ -47,7 +47,7 @@ impl ApiError {
     }
 
     pub fn busy() -> Self {
-        Self::new("busy", "too many requests are pending; retry shortly")
+        Self::Http(ErrorBody::new("busy", "too many requests are pending; retry shortly").with("cause", "overloaded"))
     }
 
     pub fn outcome_unknown() -> Self {
