@@ -154,7 +154,7 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
             note("any", "key conflict");
         }
         CommandResponse::Refused(refusal @ Refusal::KeyExpired { .. }) => note("any", refusal.code()),
-        CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key" => {
+        CommandResponse::Refused(refusal) if refusal.field() == Some("idempotency-key") => {
             note("any", "wrong key");
         }
         CommandResponse::Refused(refusal) => note(verb(command), refusal.code()),

@@ -85,7 +85,7 @@ impl Guarantees {
             match self.p7_repeats(entry, request, answer)? {
                 Novelty::New => self.request(entry, &request.command, answer)?,
                 Novelty::Repeat => {}
-                Novelty::Unknown => self.lose_track(&request.command),
+                Novelty::Unknown => self.lose_track(&request.command, answer),
             }
         }
         let live: Vec<_> = store.jobs().filter(|(place, _)| *place == Place::Live).map(|(_, job)| job).collect();
@@ -167,8 +167,11 @@ impl Guarantees {
     }
 
     /// Stops tracking anything that this command may have changed, because its effect cannot be observed.
-    fn lose_track(&mut self, command: &Command) {
+    fn lose_track(&mut self, command: &Command, answer: &CommandResponse) {
         self.drained = None;
+        if let CommandResponse::Evicted { jobs, .. } = answer {
+            self.grants.retain(|_, grant| !jobs.contains(&grant.job));
+        }
         if let Command::Leases { items, .. } = command {
             self.grants.retain(|lease, _| items.iter().all(|item| item.lease != *lease));
         }
@@ -214,7 +217,7 @@ impl Guarantees {
         answer: &CommandResponse,
     ) -> Result<Novelty, String> {
         let Some(IdempotencyKey { name, number, digest }) = &request.key else { return Ok(Novelty::New) };
-        if matches!(answer, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key") {
+        if matches!(answer, CommandResponse::Refused(refusal) if refusal.field() == Some("idempotency-key")) {
             return Ok(Novelty::Repeat);
         }
         let now = entry.clocks.cluster;

@@ -25,7 +25,9 @@ fn error_codes_in_source_are_registered() {
     let mut used = strings_after("src/server/src/http", "ApiError::new(");
     used.extend(strings_after("src/server/src/http/error.rs", "Self::new("));
     used.extend(strings_after("src/server/src", "ErrorBody::new("));
-    used.extend(strings_after("src/types/src/refusal.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')));
+    used.extend(
+        strings_after("src/types/src/refusal/mod.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')),
+    );
     assert!(used.len() > 30, "{used:?}");
     let unknown: Vec<_> = used.iter().filter(|texts| !known.contains(texts[0].as_str())).collect();
     assert!(unknown.is_empty(), "{unknown:?}");

@@ -11,11 +11,11 @@ use raftq_types::{
 };
 
 use crate::{
-    reference::{Job, Lease, Model, Op, OpStatus},
+    reference::{Job, Lease, Model, Op, OpStatus, rejections},
     store::{Place, Store},
 };
 
-/// Strips the parts of a response that can differ: messages, and the lease duration if no lease remains.
+/// Strips the parts of a response that can differ: causes, the order of evicted jobs, and the duration of a lease.
 pub fn plain(answer: &CommandResponse) -> CommandResponse {
     match answer.clone() {
         CommandResponse::Refused(refusal) => CommandResponse::Refused(plain_refusal(refusal)),
@@ -39,17 +39,23 @@ pub fn plain(answer: &CommandResponse) -> CommandResponse {
             let results = results.into_iter().map(|each| each.map_err(plain_refusal)).collect();
             CommandResponse::Chunk { ids, results, next }
         }
+        CommandResponse::Evicted { removed, mut jobs } => {
+            jobs.sort();
+            CommandResponse::Evicted { removed, jobs }
+        }
         other => other,
     }
 }
 
 fn plain_refusal(refusal: Refusal) -> Refusal {
     match refusal {
-        Refusal::Invalid { field, .. } => Refusal::invalid(field, ""),
-        Refusal::Conflict { .. } => Refusal::Conflict { message: "".into() },
-        Refusal::TooLarge { .. } => Refusal::TooLarge { message: "".into() },
-        Refusal::Busy { .. } => Refusal::Busy { message: "".into() },
-        Refusal::NotClaimable { status, .. } => Refusal::NotClaimable { status, why: "".into() },
+        Refusal::Field { field, .. } | Refusal::Invalid { field, .. } => rejections::invalid(field),
+        Refusal::Claim { status, .. } => rejections::not_claimable(status),
+        Refusal::State(_) => match refusal.code() {
+            "too_large" => rejections::too_large(),
+            "busy" => rejections::busy(),
+            _ => rejections::conflict(),
+        },
         other => other,
     }
 }

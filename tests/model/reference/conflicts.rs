@@ -7,13 +7,12 @@ use raftq_types::{
     command::JobEdit,
     ids::JobId,
     job::{OnConflict, Spec},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use super::{
     Model,
     job::{Job, OpStatus},
-    rejections::conflict,
 };
 
 impl Job {
@@ -52,7 +51,8 @@ impl Job {
 
     pub(super) fn replacement(&self, new: &Spec) -> Result<Spec, Refusal> {
         let keeps_dependencies = new.awaited().next().is_none() || new.awaited().eq(self.spec.awaited());
-        let spec = self.with_settings(new).filter(|_| keeps_dependencies).ok_or_else(conflict)?;
+        let spec =
+            self.with_settings(new).filter(|_| keeps_dependencies).ok_or(StateCause::NotReplaceable { id: self.id })?;
         Ok(Spec { when: new.when, ..spec })
     }
 }

@@ -40,7 +40,10 @@ impl Model {
             let verdicts = model.submit_unless_aborted(plans, atomic, POLICY);
             let has_options = jobs.iter().flatten().any(|spec| spec.on_conflict.is_some() || spec.unique_until_start);
             let plans = model.plan(jobs, POLICY, &[]);
-            if !has_options && plans.iter().all(|plan| matches!(plan, Ok(Plan::Existing(..) | Plan::Done(..)))) {
+            if !has_options
+                && verdicts.iter().all(Result::is_ok)
+                && plans.iter().all(|plan| matches!(plan, Ok(Plan::Existing(..) | Plan::Done(..))))
+            {
                 let again = List { model, jobs, plans: &plans, earlier, replaceable: &|_| true }.replaced();
                 assert_eq!(again, [], "a list that has all its jobs replaces none of them if it is resubmitted");
             }

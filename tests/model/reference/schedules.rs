@@ -160,13 +160,20 @@ impl Model {
                 }
             }
         };
-        let why = match &outcome {
-            SlotOutcome::Missed => Some(format!("slot {} was missed", slot.text)),
-            SlotOutcome::Refused(refusal) => Some(format!("slot {} got no job: {refusal}", slot.text)),
+        let notice = match &outcome {
+            SlotOutcome::Missed => {
+                let why = format!("slot {} was missed", slot.text).into();
+                Some(FailureNotice::Slot { schedule: name.into(), at: slot.at, why })
+            }
+            SlotOutcome::Refused(refusal) => Some(FailureNotice::RejectedSlot {
+                schedule: name.into(),
+                at: slot.at,
+                slot: (*slot.text).into(),
+                refusal: refusal.clone(),
+            }),
             SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => None,
         };
-        if let Some(why) = why {
-            let notice = FailureNotice::Slot { schedule: name.into(), at: slot.at, why: why.into() };
+        if let Some(notice) = notice {
             self.note(&schedule.definition.spec.policy.on_failure, notice);
         }
         Taken { slot: slot.at, at: self.now.wall, outcome }

@@ -151,7 +151,8 @@ fn apply(
 
 #[test]
 fn entry_is_rejected_only_if_all_members_panic_identically() {
-    let refused = CommandResponse::Jobs(vec![Err(panic_record::panic_rejection())]);
+    let refused =
+        CommandResponse::Jobs(vec![Err(panic_record::panic_rejection().for_level(FeatureLevel::FIRST.rules()))]);
     let is_refused =
         |own, leave_out_of, common| apply(own, leave_out_of, common, false).is_ok_and(|answer| answer == refused);
     assert!(is_refused("1+panics", None, Some("1+panics")));

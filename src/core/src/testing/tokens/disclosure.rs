@@ -1,6 +1,9 @@
 //! Tests for responses that mention a job other than the requested job.
 
-use raftq_types::job::{Depends, FinalStatuses, JobRef};
+use raftq_types::{
+    job::{Depends, FinalStatuses, JobRef, Status},
+    refusal::ClaimCause,
+};
 
 use super::*;
 
@@ -49,10 +52,10 @@ fn rejection_does_not_reveal_hidden_job() {
     let mut bench = bench();
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
     let [kick, edit, claim] = refusals(&mut bench);
-    assert!(kick[0].to_string().contains("that of job 3") && kick[1] == taken, "{kick:?}");
-    assert!(edit[0].to_string().contains("job 3 has this key") && edit[1] == taken, "{edit:?}");
-    assert!(claim[0].to_string().contains("waits for job 4"), "{claim:?}");
-    assert!(claim[1].to_string().ends_with("waits for a job out of this token's reach"), "{claim:?}");
+    assert_eq!(kick, [StateCause::OwnKeyTaken { id: JobId(3) }.into(), taken.clone()]);
+    assert_eq!(edit, [StateCause::NewKeyTaken { id: JobId(3) }.into(), taken]);
+    let causes = [ClaimCause::Dependency { id: JobId(4) }, ClaimCause::HiddenDependency];
+    assert_eq!(claim, causes.map(|cause| Refusal::Claim { status: Status::Blocked, cause }));
 }
 
 #[test]
