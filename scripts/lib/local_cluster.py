@@ -1,4 +1,4 @@
-"""Runs a cluster of real nodes on loopback, for the Python test suites and benchmarks."""
+"""Runs a cluster of real nodes on this machine, for the Python test suites and benchmarks."""
 
 from __future__ import annotations
 
@@ -41,11 +41,18 @@ class MemberPorts(NamedTuple):
     advertised_peer: int
 
 
+class Host(NamedTuple):
+    address: str
+    #: A command that executes its arguments on the host, for example by entering a network namespace.
+    command_prefix: Sequence[str] = ()
+
+
 class Cluster:
     """Nodes with the IDs 1 to N, each in a separate process. A `with` block starts and stops them.
 
     `members` is the number of nodes, or their ports. `settings` is TOML that is appended to each node's configuration, and
     `arguments` and `variables` extend its command line and environment. With `tls`, clients must trust the CA in `ca`.
+    Nodes listen on the address `host`, unless `hosts` has an entry for their ID.
     """
 
     def __init__(
@@ -56,6 +63,7 @@ class Cluster:
         settings: str = f"[pool]\nsize = 1\n{TEST_PROFILE}",
         tls: bool = False,
         host: str = HOST,
+        hosts: Mapping[int, Host] | None = None,
         program: Path | None = None,
         arguments: Sequence[str] = (),
         variables: Mapping[str, str] | None = None,
@@ -68,6 +76,7 @@ class Cluster:
         #: The process of each node that has been started and not killed.
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self._host = host
+        self._hosts = hosts or {}
         self._settings = settings
         self._arguments = arguments
         self._environment = {**clean_environment(), **(variables or {})}
@@ -83,7 +92,8 @@ class Cluster:
         if isinstance(members, int):
             members = [self._reserve_ports() for _ in range(members)]
         member_tables = "".join(
-            f'[[member]]\nid = {node}\napi = "{host}:{ports.api}"\npeer = "{host}:{ports.advertised_peer}"\n'
+            f'[[member]]\nid = {node}\napi = "{self._host_of(node).address}:{ports.api}"\n'
+            f'peer = "{self._host_of(node).address}:{ports.advertised_peer}"\n'
             for node, ports in enumerate(members, start=1)
         )
         for node, ports in enumerate(members, start=1):
@@ -188,24 +198,29 @@ class Cluster:
     def _run(self, *arguments: object) -> str:
         return run_raftq(*arguments, program=self.program, directory=self.directory)
 
+    def _host_of(self, node: int) -> Host:
+        return self._hosts.get(node, Host(self._host))
+
     def _reserve_ports(self) -> MemberPorts:
         api, peer = (self._reservations.enter_context(reserve_port(self._host)).getsockname()[1] for _ in range(2))
         return MemberPorts(api, peer, peer)
 
     def _configure(self, node: int, ports: MemberPorts, member_tables: str) -> None:
-        self.addresses[node] = f"{self._host}:{ports.api}"
+        host = self._host_of(node).address
+        self.addresses[node] = f"{host}:{ports.api}"
         config = (
             f'id = {node}\ndata_dir = "{self.directory}/node{node}"\napi = "{self.addresses[node]}"\n'
-            f'peer = "{self._host}:{ports.peer}"\nadvertise_peer = "{self._host}:{ports.advertised_peer}"\n'
+            f'peer = "{host}:{ports.peer}"\nadvertise_peer = "{host}:{ports.advertised_peer}"\n'
             f"{member_tables}{self._settings}"
         )
         if self._tls:
-            self._run("certs", "node", node, "--ca", "ca", "--host", self._host, "--out", f"tls{node}")
+            self._run("certs", "node", node, "--ca", "ca", "--host", host, "--out", f"tls{node}")
             config += f'[tls]\ndir = "{self.directory}/tls{node}"\n'
         (self.directory / f"node{node}.toml").write_text(config)
 
     def _spawn(self, node: int, *options: str) -> None:
         command = [str(self.program), "node", "--config", f"{self.directory}/node{node}.toml", *options, *self._arguments]
+        command = [*self._host_of(node).command_prefix, *command]
         with (self.directory / f"node{node}.log").open("ab") as log:
             self.processes[node] = subprocess.Popen(
                 command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
