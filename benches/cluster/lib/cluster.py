@@ -52,17 +52,25 @@ class Cluster:
 
 @contextlib.contextmanager
 def start_cluster(
-    binary: pathlib.Path, members: int | Sequence[MemberPorts], pool_size: int = 0, variables: Mapping[str, str] | None = None
+    binary: pathlib.Path,
+    members: int | Sequence[MemberPorts],
+    pool_size: int = 0,
+    variables: Mapping[str, str] | None = None,
+    *,
+    peer_tls: bool = False,
 ) -> Iterator[Cluster]:
+    # The benchmarks' clients use plaintext, whereas the launcher uses TLS if the nodes have certificates.
+    tls_arguments = ["--tls-api-mode", "optional"] if peer_tls else []
     with (
         temporary_directory() as directory,
         local_cluster.Cluster(
             directory,
             members,
             settings=f"[pool]\nsize = {pool_size}\n",
+            tls=peer_tls,
             host="127.0.0.1",
             program=binary,
-            arguments=["--log-level", "error"],
+            arguments=["--log-level", "error", *tls_arguments],
             variables=variables,
         ) as launcher,
     ):
