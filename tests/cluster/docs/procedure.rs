@@ -145,7 +145,7 @@ impl<'c> Operator<'c> {
             "systemctl reload raftq" => reload(node),
             "systemctl enable --now raftq-worker" => self.start_worker(&self.etc(node).join("default")),
             setting if setting.starts_with("export ") || setting.starts_with("umask ") => {
-                self.shell += &format!("{setting}\n")
+                self.shell += &format!("{setting}\n");
             }
             command => drop(self.run(command)),
         }

@@ -60,7 +60,7 @@ async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>>
             statuses.push(final_status(&job).await);
         }
     };
-    worker.run_until(collect).await?;
+    Box::pin(worker.run_until(collect)).await?;
     Ok(statuses)
 }
 
