@@ -40,6 +40,7 @@ use crate::{
         window::EntryWindow,
     },
     rpc::{
+        follower_links::FollowerLinks,
         message::{
             Envelope, ForwardedProposal, Invitation, LevelReply, PROTOCOL_VERSION, PeerRejection, ProbeReply,
             RemovedNotification, RpcKind, StatusReply,
@@ -50,7 +51,6 @@ use crate::{
     state::{apply::Applier, replica::Replica},
     status::{ExpectedMember, KnownLeader, Leadership, RangeHashStatus},
     storage::{ClusterId, DataDir, DiskId, DiskIdentity, Journal},
-    transport::follower_links::FollowerLinks,
     types::{LeaderId, Member, StoredMembership, TypeConfig},
 };
 

@@ -8,7 +8,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::LoadError;
-use crate::parse::selector::join_ids;
 
 /// The queues and jobs that a run's requests refer to.
 pub struct RequestFactory {
@@ -67,7 +66,8 @@ impl RequestFactory {
 /// Returns the query that reads the statuses of these jobs.
 pub fn status_query(ids: &[u64]) -> JobListQuery {
     let fields = Some(Field::join(&[Field::Id, Field::Status]));
-    JobListQuery { ids: Some(join_ids(ids)), fields, limit: Some(ids.len()), ..JobListQuery::default() }
+    let joined = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+    JobListQuery { ids: Some(joined), fields, limit: Some(ids.len()), ..JobListQuery::default() }
 }
 
 /// Returns the path for one page of the unfiltered job list.

@@ -47,7 +47,7 @@ use crate::{
         handle::{self, CommittedResponse, ProposeError},
         window::EntryWindow,
     },
-    rpc::pool::PeerPool,
+    rpc::{follower_links::FollowerLinks, pool::PeerPool},
     snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
     state::{
         apply::{Applier, ApplyThread},
@@ -59,7 +59,6 @@ use crate::{
     status::{Leadership, RaftRole, RaftStatus},
     storage::{ClusterId, DataDir, StorageError, StoreUsage},
     transport::{
-        follower_links::FollowerLinks,
         network::{Metrics, RaftClientFactory},
         server,
     },

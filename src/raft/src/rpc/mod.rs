@@ -1,5 +1,6 @@
 //! Requests between nodes. `message` defines their content, `framing` frames them, and `pool` sends them.
 
+pub mod follower_links;
 pub mod framing;
 pub mod idle_timeout;
 pub mod message;

@@ -5,7 +5,6 @@ mod append_stream;
 pub mod commit_delay;
 #[cfg(test)]
 pub mod drop_injection;
-pub mod follower_links;
 pub mod network;
 mod pipelined_server;
 pub mod raft_requests;

@@ -31,6 +31,7 @@ use crate::{
     membership::snapshot_space::SnapshotTransfers,
     options::Timers,
     rpc::{
+        follower_links::FollowerLinks,
         idle_timeout::{self, TransferTimeouts},
         message::{Envelope, PROTOCOL_VERSION, PeerRejection, RpcKind, SnapshotPrologue},
         pool::{CallError, ConnectionKind, PeerLink, PeerPool},
@@ -41,7 +42,6 @@ use crate::{
     transport::{
         append_stream::{AppendStream, SentAppend},
         commit_delay::delay_commits,
-        follower_links::FollowerLinks,
         snapshot_backoff::SnapshotBackoff,
     },
     types::{Member, TypeConfig, Vote},

@@ -22,12 +22,12 @@ use tokio::{
 
 use crate::{
     rpc::{
+        follower_links::FollowerLinks,
         message::{Envelope, RpcHeader, RpcKind},
         pipeline::PipelinedConnection,
         pool::{CallError, PeerLink},
         raft_message::{AppendRequest, AppendResponse},
     },
-    transport::follower_links::FollowerLinks,
     types::{LogId, TypeConfig},
 };
 
