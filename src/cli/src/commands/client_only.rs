@@ -39,6 +39,8 @@ pub mod beanstalkd {
     pub use super::IgnoredArgs as BeanstalkdArgs;
     use crate::{GlobalArgs, error::CliResult};
 
+    pub const NOTES: &str = "The client-only build cannot run the gateway.";
+
     pub fn run(_: &GlobalArgs, _: BeanstalkdArgs) -> CliResult {
         Err(super::unavailable("run the beanstalkd gateway"))
     }
