@@ -9,6 +9,8 @@
 //! The commands share `parse` for arguments and input, `requests` for API calls, and `output` for printing. `loadgen`
 //! generates the load for `raftq bench` and `raftq drill`. A new command also needs an entry in `help::GROUPS`.
 
+#![cfg_attr(not(feature = "server"), allow(dead_code, reason = "some helpers serve only the omitted commands"))]
+
 mod commands;
 mod context;
 mod error;
