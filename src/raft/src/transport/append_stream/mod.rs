@@ -1,13 +1,14 @@
 //! The leader's side of replication: a window of append requests on one connection.
 //!
-//! The window is bounded in requests and bytes, and holds one request for a follower that cannot pipeline. No request
-//! has a timeout of its own. The connection is closed only if it makes no progress, so a follower catches up over a
-//! link of any speed.
+//! The window is bounded in requests and bytes. For a follower that cannot pipeline, the bound is one request.
+//! Requests have no individual timeouts. The connection is closed only when replication stalls, so a follower can catch
+//! up over a slow link.
 //!
-//! openraft extends the leader lease from the time at which it created the newest request that ends at an acknowledged
-//! entry. An empty request, which announces a commit, ends at the same entry as its predecessor. The response to that
-//! predecessor would then vouch for a request that the follower may never receive. Empty requests are therefore created
-//! only while the window is empty, and if one slips through, the earlier response is withheld.
+//! Commit notifications are append requests without entries, and need care to keep the leader lease safe. When a
+//! follower acknowledges an index, openraft extends the lease from the send time of the newest request that ends at
+//! that index. A notification ends at the same index as the previous request, so openraft would count the notification
+//! as acknowledged even if it was lost. To prevent this, notifications are requested only while the window is empty. If
+//! openraft creates one anyway, the response to the previous request is not reported.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -39,7 +40,7 @@ const WINDOW_BYTES: usize = 16 << 20;
 /// that it has only buffered, which hides the progress of the transfer.
 const TIME_PER_KIB: Duration = Duration::from_millis(8);
 
-/// What the leader remembers about a request.
+/// The term and the log range of a request that was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct SentAppend {
     pub term: u64,
