@@ -20,14 +20,25 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     for name in selected:
         if name not in clients:
             raise pytest.UsageError(f"cannot find the client {name}: expected one of {', '.join(clients)}")
-    included = [name for marker in metafunc.definition.iter_markers("also") for name in marker.args]
-    selected = [name for name in selected if name not in PARTIAL_CLIENTS or name in included]
     if "client" in metafunc.fixturenames:
         metafunc.parametrize("client", [clients[name] for name in selected], ids=selected, indirect=True)
     if "peer" in metafunc.fixturenames:
         # Python needs no build, so a single selected client is still tested against another language.
-        peers = list(dict.fromkeys(["python", *selected]))
+        peers = [name for name in dict.fromkeys(["python", *selected]) if name not in PARTIAL_CLIENTS]
         metafunc.parametrize("peer", [clients[name] for name in peers], ids=[f"peer_{name}" for name in peers])
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if not applies(item)])
+    items[:] = filter(applies, items)
+
+
+def applies(item: pytest.Function) -> bool:
+    """Whether the scenario's markers select the client."""
+    name = item.callspec.params["client"].name
+    if only := item.get_closest_marker("only"):
+        return name in only.args
+    return name not in PARTIAL_CLIENTS or any(name in marker.args for marker in item.iter_markers("also"))
 
 
 @pytest.fixture(scope="session")
@@ -41,6 +52,12 @@ def client(request: pytest.FixtureRequest) -> Client:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with create_cluster(tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def _restore_nodes(cluster: Cluster) -> Iterator[None]:
+    yield
+    cluster.start()
 
 
 @pytest.fixture

@@ -10,7 +10,6 @@ from typing import Any
 Json = dict[str, Any]
 
 output_lock = threading.Lock()
-workers: list[subprocess.Popen[bytes]] = []
 
 
 class CommandError(Exception):
@@ -36,10 +35,6 @@ def call(request: Json) -> Json:
         case "wait":
             run("wait", request["job"], timeout_ms=request["timeout_ms"])
             return {"result": None}
-        case "work":
-            command = [sys.argv[1], "worker", "--queue", request["queue"], "--slots", str(request["slots"])]
-            workers.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=sys.stderr))
-            return {}
     raise CommandError({"code": "unsupported", "message": f"the driver lacks the op {request['op']}"})
 
 
@@ -58,5 +53,3 @@ def respond(request: Json) -> None:
 if __name__ == "__main__":
     for line in sys.stdin:
         threading.Thread(target=respond, args=(json.loads(line),), daemon=True).start()
-    for worker in workers:
-        worker.kill()

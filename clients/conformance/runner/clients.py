@@ -10,12 +10,15 @@ from pathlib import Path
 
 from local_cluster import ROOT, binary
 
+from .messages import Json
+
 SCRIPT = "conformance-driver"
 SUITE = Path(__file__).resolve().parents[1]
 PYTHON_SCRIPT = SUITE / "python" / SCRIPT
-PYTHON_DRIVERS = {"python": "driver.py", "asyncio": "asyncio_driver.py"}
-#: These clients have their own transport but only part of the driver protocol, so a scenario has to opt in.
-PARTIAL_CLIENTS = ("cli", "asyncio")
+PYTHON_DRIVERS = {"python": "driver.py", "asyncio": "asyncio_driver.py", "python-process": "process_driver.py"}
+CLI_DRIVERS = {"cli": "cli_driver.py", "worker": "worker_driver.py"}
+#: These clients implement only part of the driver protocol, so a scenario has to opt in.
+PARTIAL_CLIENTS = ("cli", "asyncio", "worker", "python-process")
 
 
 @dataclass(frozen=True)
@@ -23,20 +26,29 @@ class Client:
     name: str
     directory: Path
 
+    def runnable(self, spec: Json) -> Json:
+        """Converts a job for one of the handlers to the form that this client's worker runs."""
+        if self.name != "worker":
+            return spec
+        options = {name: value for name, value in spec.items() if name not in ("kind", "args")}
+        handler = [sys.executable, "-IS", str(self.directory / "handler.py")]
+        return options | {"argv": [*handler, spec["kind"], json.dumps(spec["args"])]}
+
 
 def find_clients() -> dict[str, Client]:
     """Returns the clients in the repository and in `RAFTQ_CONFORMANCE_CLIENTS`, by name."""
     directories = [ROOT / "clients/python", *sorted(script.parent for script in ROOT.glob(f"clients/*/{SCRIPT}"))]
     directories += [Path(path).resolve() for path in os.environ.get("RAFTQ_CONFORMANCE_CLIENTS", "").split(":") if path]
     clients = {directory.name: Client(directory.name, directory) for directory in directories}
-    return clients | {"cli": Client("cli", SUITE / "cli"), "asyncio": Client("asyncio", clients["python"].directory)}
+    clients |= {name: Client(name, clients["python"].directory) for name in PYTHON_DRIVERS}
+    return clients | {name: Client(name, SUITE / "cli") for name in CLI_DRIVERS}
 
 
 @cache
 def driver_command(client: Client) -> tuple[str, ...]:
     """Builds the client's driver, and returns the driver's command line."""
-    if client.name == "cli":
-        return (sys.executable, str(client.directory / "cli_driver.py"), str(binary()))
+    if client.name in CLI_DRIVERS:
+        return (sys.executable, str(client.directory / CLI_DRIVERS[client.name]), str(binary()))
     script: list[Path | str] = [client.directory / SCRIPT]
     if client.name in PYTHON_DRIVERS:
         script = [PYTHON_SCRIPT, client.directory, PYTHON_DRIVERS[client.name]]

@@ -53,8 +53,12 @@ class Driver:
     def wait_for_events(self, name: str, count: int) -> None:
         self._wait(f"{count} {name} events", lambda: len(self.events(name)) >= count)
 
-    def wait_for_exit(self) -> int:
-        return self._process.wait(PATIENCE_S)
+    def assert_stops_cleanly(self) -> None:
+        assert not self.wait_for_event("stopped").get("error")
+        assert self._process.wait(PATIENCE_S) == 0
+
+    def has_exited(self) -> bool:
+        return self._process.poll() is not None
 
     def close(self) -> None:
         # The group includes the commands that the CLI's driver has started.

@@ -51,6 +51,12 @@ class Request:
     received_at: float = field(default_factory=time.monotonic)
     #: The response that the proxy sent to the client, if any.
     response: Response | None = None
+    #: Whether the client is still waiting for the response.
+    is_open: bool = True
+
+    @property
+    def succeeded(self) -> bool:
+        return self.response is not None and self.response.status == 200
 
     @property
     def path(self) -> str:
@@ -96,7 +102,7 @@ class Request:
 
 def api_error(code: str, details: Json | None = None) -> Json:
     """An error object whose message reveals nothing, so that a client can only branch on the code."""
-    return {"code": code, "message": "injected by the proxy", "details": details}
+    return {"code": code, "message": "injected by the proxy"} | ({"details": details} if details else {})
 
 
 def is_submission(request: Request) -> bool:
@@ -109,6 +115,22 @@ def is_merged(request: Request) -> bool:
 
 def is_read(request: Request) -> bool:
     return request.method == "GET"
+
+
+def is_offer(request: Request) -> bool:
+    return request.is_long_poll and bool(request.json.get("start_rerunnable"))
+
+
+def is_withdrawal(request: Request) -> bool:
+    return request.method == "DELETE" and request.path.endswith("/offers")
+
+
+def is_stops_poll(request: Request) -> bool:
+    return request.method == "GET" and request.path.endswith("/stops")
+
+
+def has_grant(response: Response) -> bool:
+    return bool(response.json()["jobs"])
 
 
 def distinct(requests: list[Request]) -> list[Request]:

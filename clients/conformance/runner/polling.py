@@ -19,3 +19,8 @@ def until(description: str, probe: Callable[[], T | None]) -> T:
             raise AssertionError(f"timed out after {PATIENCE_S:g} s while waiting for {description}")
         time.sleep(INTERVAL_S)
     return value
+
+
+def let_time_pass(duration_ms: float) -> None:
+    """Outlasts a timer of the client that has no visible effect. A longer delay must not change the scenario's result."""
+    time.sleep(duration_ms / 1000)

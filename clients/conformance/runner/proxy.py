@@ -17,7 +17,7 @@ from io import BufferedReader
 
 from local_cluster import HOST
 
-from .messages import Request, Response
+from .messages import Json, Request, Response
 from .polling import until
 
 HOP_HEADERS = ("connection", "content-length", "transfer-encoding", "expect", "host")
@@ -43,16 +43,19 @@ class Rule:
 
 
 class Gate:
-    """Delays requests until the scenario opens the gate."""
+    """Delays requests or responses until the scenario opens the gate."""
 
     def __init__(self) -> None:
         self._opened = threading.Event()
         self._reached = threading.Event()
 
     def __call__(self, _request: Request, forward: Forward) -> Response | None:
+        self.pass_through()
+        return forward()
+
+    def pass_through(self) -> None:
         self._reached.set()
         self._opened.wait()
-        return forward()
 
     def wait_for_request(self) -> None:
         until("a request to reach the gate", self._reached.is_set)
@@ -86,6 +89,10 @@ class Proxy:
         """The matching requests, in order of arrival."""
         with self._lock:
             return [request for request in self._requests if match(request)]
+
+    def lease_calls(self, *verbs: str) -> list[Json]:
+        """The lease calls with one of these verbs in all requests, including retries."""
+        return [call for request in self.requests() for call in request.lease_calls(*verbs)]
 
     def intercept(self, match: Match, action: Action, times: float = math.inf) -> Rule:
         """Adds a rule. Earlier rules run first, and reach later rules by forwarding the request."""
@@ -122,6 +129,20 @@ class Proxy:
         self.intercept(match, gate)
         return gate
 
+    def hold_responses(self, match: Match, when: Callable[[Response], object]) -> Gate:
+        """Delays successful responses, after the cluster has applied their requests."""
+        gate = Gate()
+
+        def delay(_request: Request, forward: Forward) -> Response | None:
+            response = forward()
+            if response and response.status == 200 and when(response):
+                gate.pass_through()
+            return response
+
+        self._gates.append(gate)
+        self.intercept(match, delay)
+        return gate
+
     def refuse_connections(self) -> None:
         _shut_down(self._listeners)
 
@@ -151,6 +172,7 @@ class Proxy:
                     with self._lock:
                         self._requests.append(request)
                     request.response = self._apply_rules(0, request, partial(self._call_node, node, request, connection))
+                    request.is_open = False
                     if request.response is None:
                         return
                     connection.sendall(_encode(request.response))

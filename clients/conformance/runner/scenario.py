@@ -12,7 +12,7 @@ from local_cluster import Cluster, clean_environment
 
 from .clients import Client, driver_command
 from .driver import Driver
-from .messages import Json
+from .messages import Json, is_offer
 from .polling import PATIENCE_S, until
 from .proxy import Proxy
 
@@ -20,6 +20,7 @@ T = TypeVar("T")
 
 #: Long enough that a lease neither expires nor needs a renewal during a scenario.
 LONG_LEASE_MS = 3_600_000
+LONG_GRACE_S = 3600
 TIME_SCALES = (1, 3, 9, 27)
 FINAL_STATUSES = ("success", "error", "canceled", "buried")
 
@@ -75,7 +76,7 @@ class Scenario:
         environment: dict[str, str] | None = None,
     ) -> Driver:
         """Starts a driver, by default for the client under test and with the proxy's addresses."""
-        variables = clean_environment() | (environment or {})
+        variables = clean_environment() | {"TMPDIR": str(self.directory)} | (environment or {})
         variables["RAFTQ_SERVER"] = ",".join(servers or self.proxy.addresses.values())
         variables["CONFORMANCE_TIMEOUT_MS"] = str(timeout_ms)
         driver = Driver(driver_command(client or self.client), variables)
@@ -87,6 +88,12 @@ class Scenario:
         driver = driver or self.driver()
         driver.ok("work", queue=self.queue, slots=slots, grace_ms=grace_ms)
         return driver
+
+    def idle_worker(self, slots: int = 1) -> Driver:
+        """Starts a worker, and waits for its first offer."""
+        worker = self.worker(slots)
+        until("an offer", lambda: self.proxy.requests(is_offer))
+        return worker
 
     def spec(self, kind: str = "echo", args: object = None, **fields: object) -> Json:
         return {"kind": kind, "queue": self.queue, "args": args, **fields}
@@ -101,7 +108,8 @@ class Scenario:
 
     def enqueue_all(self, specs: Iterable[Json]) -> list[int]:
         defaults = {"lease_ms": LONG_LEASE_MS, "lost_limit": 1000, "backoff": {"base_ms": 1, "cap_ms": 1}}
-        results = self.cluster.request("POST", "/v1/jobs", {"jobs": [defaults | spec for spec in specs]})["results"]
+        jobs = [self.client.runnable(defaults | spec) for spec in specs]
+        results = self.cluster.request("POST", "/v1/jobs", {"jobs": jobs})["results"]
         assert all(result["ok"] for result in results), results
         return [result["id"] for result in results]
 
@@ -110,6 +118,9 @@ class Scenario:
 
     def release(self) -> None:
         self.release_file.touch()
+
+    def cancel(self, job_id: int) -> None:
+        self.cluster.request("POST", f"/v1/jobs/{job_id}/cancel", {"kill": True})
 
     def job(self, job_id: int) -> Json:
         return dict(self.cluster.request("GET", f"/v1/jobs/{job_id}"))
@@ -143,6 +154,11 @@ class Scenario:
 
         job = renewed_after(0)
         renewed_after(job["ops"][0]["heard_at"] + job["lease_ms"])
+
+    def assert_interrupted(self, worker: Driver, job_id: int, cause: str) -> None:
+        event = worker.wait_for_event("interrupted", job=job_id)
+        # A command receives the same signal for every cause.
+        assert event.get("cause") == (None if self.client.name == "worker" else cause)
 
     def finished_job(self, job_id: int) -> Json:
         return self.wait_for_job(job_id, "to finish", lambda job: job["status"] in FINAL_STATUSES)

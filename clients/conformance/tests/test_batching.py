@@ -13,6 +13,7 @@ from runner.polling import until
 from runner.proxy import Forward
 from runner.scenario import Scenario, timing_sensitive
 
+#: A client can have eight requests in flight, so only the calls after the eighth are certain to accumulate.
 CALLS = 48
 SEPARATE = "separate"
 
@@ -90,12 +91,12 @@ def test_submit_with_request_scoped_feature_is_never_merged(scenario: Scenario, 
         "group": {"op": "submit", "job": job | {"depends": [[f"group:{scenario.queue}", []]]}},
         "token": {"op": "submit", "job": job, "token": token},
     }[feature]
-    requests = numbered_submissions(scenario, range(16))
-    requests.insert(8, separate)
+    requests = numbered_submissions(scenario, range(24))
+    requests.insert(16, separate)
     calls = submit_concurrently(scenario, scenario.driver(), requests)
 
     if feature == "relative":
-        assert calls.pop(8).error()["code"] in ("invalid", "unsupported")
+        assert calls.pop(16).error()["code"] in ("invalid", "unsupported")
     for call in calls:
         call.ok()
     for request in scenario.proxy.requests(is_submission):
@@ -112,10 +113,10 @@ def test_large_concurrent_submits_stay_within_request_limit(scenario: Scenario) 
     driver = scenario.driver()
     gate = scenario.proxy.hold(is_submission)
     scenario.proxy.intercept(is_submission, accept)
-    calls = [driver.send("submit", job=scenario.spec(args="x" * 900_000)) for _ in range(16)]
+    calls = [driver.send("submit", job=scenario.spec(args="x" * 900_000)) for _ in range(20)]
     driver.ok("ping")
     gate.open()
-    assert [call.ok()["job"] for call in calls] == [1] * 16
+    assert [call.ok()["job"] for call in calls] == [1] * 20
     assert max(len(request.body) for request in scenario.proxy.requests()) <= 8 << 20
 
 
@@ -123,7 +124,7 @@ def test_large_concurrent_submits_stay_within_request_limit(scenario: Scenario) 
 @timing_sensitive
 def test_merged_request_rejected_as_too_large_is_split(scenario: Scenario, response: Response) -> None:
     rejection = scenario.proxy.respond(is_merged, response)
-    calls = submit_concurrently(scenario, scenario.driver(), numbered_submissions(scenario, range(16)))
+    calls = submit_concurrently(scenario, scenario.driver(), numbered_submissions(scenario, range(24)))
     assert_each_caller_has_own_job(scenario, calls)
     assert rejection.hits
 

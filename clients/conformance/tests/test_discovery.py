@@ -1,19 +1,10 @@
 """Finding the leader, and finding the next leader after a failure."""
 
-from collections.abc import Iterator
-
 import pytest
-from local_cluster import Cluster
 
 from runner.messages import Response, is_read, is_submission
 from runner.polling import PATIENCE_S, until
 from runner.scenario import Scenario
-
-
-@pytest.fixture
-def _restore_nodes(cluster: Cluster) -> Iterator[None]:
-    yield
-    cluster.start()
 
 
 def test_submit_to_follower_redirects_and_remembers_leader(scenario: Scenario) -> None:

@@ -50,6 +50,14 @@ def test_submit_stores_fields_without_envelope(scenario: Scenario) -> None:
     assert canonical(job["ops"][0]["args"]) == canonical(PAYLOADS[0])
 
 
+def test_submit_with_worker_options_delivers_them_in_grant(scenario: Scenario) -> None:
+    job_id = scenario.driver().ok("submit", job=scenario.spec(rerun_on_loss=False, timeout_s=1.5, grace_s=30))["job"]
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", {"worker": {"id": scenario.queue}, "queues": [scenario.queue]})[
+        "jobs"
+    ]
+    assert (scenario.job(job_id)["rerun_on_loss"], grant["op"]["timeout_ms"], grant["job"]["grace_ms"]) == (False, 1500, 30_000)
+
+
 def test_job_from_one_language_runs_in_another(scenario: Scenario, peer: Client) -> None:
     for submitting, working in dict.fromkeys([(scenario.client, peer), (peer, scenario.client)]):
         scenario.reset(time_scale=1)

@@ -9,6 +9,7 @@ import pytest
 from local_cluster import HOST
 
 from runner.driver import Driver
+from runner.markers import every_worker
 from runner.messages import Request, Response, distinct, is_read, is_submission
 from runner.network import Names, build_resolver, certificate_chain, other_host, silent_address
 from runner.polling import PATIENCE_S, until
@@ -168,19 +169,14 @@ def test_name_with_failing_proxy_at_first_address_reaches_next_address(scenario:
     assert foreign.requests()
 
 
-@pytest.mark.also("cli")
+@every_worker
 @timing_sensitive
 def test_worker_with_stalled_lookups_keeps_lease_through_failover(scenario: Scenario, resolver: Path) -> None:
     first, names = named_proxy(scenario, resolver, HOST)
     # The worker has no reason to connect to this name before the lookups stall.
     names.define("spare.test", HOST)
     spare = scenario.enter(closing(Proxy(first.addresses, name="spare.test")))
-    lease_ms = 2 * scenario.short_ms
-    if scenario.client.name == "cli":
-        argv = ["sh", "-c", 'until [ -e "$0" ]; do sleep 0.1; done', str(scenario.release_file)]
-        (job_id,) = scenario.enqueue_all([{"queue": scenario.queue, "argv": argv, "lease_ms": lease_ms}])
-    else:
-        job_id = scenario.enqueue_held(lease_ms=lease_ms)
+    job_id = scenario.enqueue_held(lease_ms=2 * scenario.short_ms)
     servers = [*first.addresses.values(), *spare.addresses.values()]
     scenario.worker(driver=scenario.driver(servers, environment=names.environment))
     until("a renewal", lambda: any(proxy.requests(lambda request: request.lease_calls("touch")) for proxy in (first, spare)))

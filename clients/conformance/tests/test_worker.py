@@ -2,11 +2,12 @@
 
 import pytest
 
-from runner.messages import Request, Response, api_error
+from runner.markers import every_worker, function_workers
+from runner.messages import Request, Response, api_error, has_grant
 from runner.polling import until
 from runner.scenario import Scenario
 
-KINDS = {"echo", "fail", "crash", "snooze", "hold", "report", "block"}
+KINDS = {"echo", "fail", "crash", "snooze", "hold", "report", "block", "exit"}
 
 
 def reject_lease_calls(scenario: Scenario, field: str) -> None:
@@ -28,6 +29,7 @@ def test_worker_claims_only_its_kinds(scenario: Scenario) -> None:
     assert all(set(request.claim["kinds"]) == KINDS for request in scenario.proxy.requests() if request.claim)
 
 
+@function_workers
 def test_worker_with_backlog_never_exceeds_slots(scenario: Scenario) -> None:
     # The `echo` jobs free their slots, which the worker must refill exactly once.
     quick = scenario.enqueue_all([scenario.spec()] * 10)
@@ -41,26 +43,30 @@ def test_worker_with_backlog_never_exceeds_slots(scenario: Scenario) -> None:
     assert all(request.claim.get("max", 1) <= 3 for request in scenario.proxy.requests() if request.claim)
 
 
+@every_worker
 @pytest.mark.parametrize(("permanent", "attempts"), [(False, [1, 2, 3]), (True, [1])], ids=["retryable", "permanent"])
 def test_failing_handler_uses_retries_unless_permanent(scenario: Scenario, permanent: bool, attempts: list[int]) -> None:
     job_id = scenario.enqueue("fail", {"message": "mailbox is full", "permanent": permanent}, retries=2)
     worker = scenario.worker()
     job = scenario.finished_job(job_id)
     assert (job["status"], job["attempts"]) == ("buried", len(attempts))
-    assert "mailbox is full" in job["ops"][0]["history"][-1]["error"]
+    attempt = job["ops"][0]["history"][-1]
+    assert "mailbox is full" in attempt["stderr" if scenario.client.name == "worker" else "error"]
     worker.wait_for_events("started", len(attempts))
     assert [event["attempt"] for event in worker.events("started")] == attempts
 
 
+@function_workers
 @pytest.mark.parametrize("padding", ["", "x"], ids=["aligned", "unaligned"])
 def test_failure_with_huge_message_is_truncated(scenario: Scenario, padding: str) -> None:
     job_id = scenario.enqueue("fail", {"message": padding + "\U0001f600" * 5000 + padding, "permanent": True})
     scenario.worker()
     assert "\U0001f600" * 100 in scenario.finished_job(job_id)["ops"][0]["history"][-1]["error"]
-    errors = [call["error"] for request in scenario.proxy.requests() for call in request.lease_calls("finish")]
+    errors = [call["error"] for call in scenario.proxy.lease_calls("finish")]
     assert max(len(error.encode()) for error in errors) <= 4096
 
 
+@function_workers
 def test_crashing_handler_fails_only_its_job(scenario: Scenario) -> None:
     running = scenario.enqueue_held()
     crashing = scenario.enqueue("crash", retries=1)
@@ -72,6 +78,7 @@ def test_crashing_handler_fails_only_its_job(scenario: Scenario) -> None:
     assert scenario.finished_job(running)["status"] == "success"
 
 
+@function_workers
 def test_snoozing_handler_delays_job_without_using_retry(scenario: Scenario) -> None:
     job_id = scenario.enqueue("snooze", {"delay_ms": 3_600_000}, retries=1)
     scenario.worker()
@@ -80,6 +87,16 @@ def test_snoozing_handler_delays_job_without_using_retry(scenario: Scenario) -> 
     assert job["ready_at"] - job["received_at"] > 3_500_000
 
 
+@function_workers
+def test_snoozing_at_most_once_job_runs_again(scenario: Scenario) -> None:
+    job_id = scenario.enqueue("snooze", {"delay_ms": 1, "times": 2}, rerun_on_loss=False)
+    scenario.worker()
+    job = scenario.finished_job(job_id)
+    assert (job["status"], job["attempts"], job["lost"]) == ("success", 3, 0)
+    assert {call.get("cause") for call in scenario.proxy.lease_calls("release")} == {"snoozed"}
+
+
+@function_workers
 def test_running_handler_publishes_progress_and_log(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held("report")
     scenario.worker()
@@ -87,6 +104,7 @@ def test_running_handler_publishes_progress_and_log(scenario: Scenario) -> None:
     assert (job["status"], job["progress"]) == ("running", {"percent": 50})
 
 
+@every_worker
 def test_log_line_before_return_with_lost_response_is_stored_once(scenario: Scenario) -> None:
     scenario.release()
     scenario.proxy.drop_response(lambda request: any(call.get("log") for call in request.lease_calls()))
@@ -97,6 +115,7 @@ def test_log_line_before_return_with_lost_response_is_stored_once(scenario: Scen
     assert [line["text"] for line in log].count("halfway") == 1
 
 
+@function_workers
 def test_rejected_progress_renews_lease_without_progress(scenario: Scenario) -> None:
     reject_lease_calls(scenario, "progress")
     job_id = scenario.enqueue_held("report")
@@ -110,6 +129,7 @@ def test_rejected_progress_renews_lease_without_progress(scenario: Scenario) -> 
     assert scenario.finished_job(job_id)["status"] == "success"
 
 
+@function_workers
 def test_rejected_result_fails_job_permanently(scenario: Scenario) -> None:
     reject_lease_calls(scenario, "result")
     job_id = scenario.enqueue("echo", "result", retries=2)
@@ -119,11 +139,12 @@ def test_rejected_result_fails_job_permanently(scenario: Scenario) -> None:
     assert api_error("too_large")["message"] in job["ops"][0]["history"][-1]["error"]
 
 
+@every_worker
 @pytest.mark.parametrize("call", ["claim", "finish"])
 def test_worker_with_lost_response_runs_each_job_once(scenario: Scenario, call: str) -> None:
     jobs = scenario.enqueue_all([scenario.spec()] * 3)
     if call == "claim":
-        dropped = scenario.proxy.drop_response(lambda request: request.claim, when=lambda response: response.json()["jobs"])
+        dropped = scenario.proxy.drop_response(lambda request: request.claim, when=has_grant)
     else:
         dropped = scenario.proxy.drop_response(lambda request: request.lease_calls("finish"))
     worker = scenario.worker()
@@ -133,6 +154,7 @@ def test_worker_with_lost_response_runs_each_job_once(scenario: Scenario, call: 
     assert sorted(event["job"] for event in worker.events("started")) == jobs
 
 
+@every_worker
 def test_worker_with_full_disks_retries_claim_and_completion(scenario: Scenario) -> None:
     no_space = Response.error(507, "no_space")
     scenario.proxy.respond(lambda request: request.claim, no_space, times=1)
@@ -143,6 +165,7 @@ def test_worker_with_full_disks_retries_claim_and_completion(scenario: Scenario)
     assert (job["ops"][0]["result"], job["attempts"]) == ("result", 1)
 
 
+@every_worker
 def test_worker_with_rejected_registration_still_runs_jobs(scenario: Scenario) -> None:
     rejection = scenario.proxy.respond(lambda request: request.path.startswith("/v1/workers/"), Response.error(403, "forbidden"))
     scenario.worker()

@@ -1,0 +1,99 @@
+"""Waiting claims: what they cost, when their jobs start, and how a worker ends them."""
+
+import json
+
+import pytest
+
+from runner.markers import every_worker
+from runner.messages import Request, Response, has_grant, is_offer, is_withdrawal
+from runner.polling import let_time_pass, until
+from runner.proxy import Forward
+from runner.scenario import Scenario, timing_sensitive
+
+pytestmark = every_worker
+
+
+def test_idle_worker_adds_no_log_entries(scenario: Scenario) -> None:
+    def shorten_wait(request: Request, forward: Forward) -> Response | None:
+        request.body = json.dumps(request.json | {"wait_ms": 20}).encode()
+        return forward()
+
+    def log_index() -> int:
+        return scenario.cluster.request("GET", "/v1/cluster", node=scenario.cluster.leader())["committed"]
+
+    def completed_offers() -> int:
+        return len(scenario.proxy.requests(lambda request: is_offer(request) and request.succeeded))
+
+    def claims_without_entry() -> bool:
+        index, offers = log_index(), completed_offers()
+        until("three more offers", lambda: completed_offers() >= offers + 3)
+        return log_index() == index
+
+    scenario.proxy.intercept(is_offer, shorten_wait)
+    scenario.worker(slots=2)
+    # The cluster's clock and the registration also add entries, but unlike a logged claim, they leave gaps.
+    assert until("a series of claims that adds no log entry", claims_without_entry)
+
+
+def test_rerunnable_job_on_waiting_worker_runs_without_start_call(scenario: Scenario) -> None:
+    worker = scenario.idle_worker()
+    job = scenario.finished_job(scenario.enqueue())
+    assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
+    assert scenario.proxy.lease_calls("start") == []
+
+
+def test_at_most_once_job_on_waiting_worker_runs_only_after_start_call(scenario: Scenario) -> None:
+    gate = scenario.proxy.hold(lambda request: request.lease_calls("start"))
+    worker = scenario.idle_worker()
+    job_id = scenario.enqueue(rerun_on_loss=False)
+    gate.wait_for_request()
+    worker.ok("ping")
+    assert (scenario.job(job_id)["attempts"], worker.events("started")) == (0, [])
+    gate.open()
+    job = scenario.finished_job(job_id)
+    assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
+
+
+@timing_sensitive
+def test_grant_with_less_than_half_of_lease_left_is_renewed_by_start_call(scenario: Scenario) -> None:
+    gate = scenario.proxy.hold_responses(is_offer, when=has_grant)
+    worker = scenario.idle_worker()
+    job_id = scenario.enqueue(lease_ms=scenario.short_ms)
+    gate.wait_for_request()
+    let_time_pass(0.55 * scenario.short_ms)
+    gate.open()
+    job = scenario.finished_job(job_id)
+    assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
+    assert scenario.proxy.lease_calls("start")
+
+
+def test_stop_with_overtaken_offer_repeats_withdrawal_and_unregisters(scenario: Scenario) -> None:
+    gate = scenario.proxy.hold(is_offer)
+    worker = scenario.idle_worker(slots=4)
+    name = scenario.proxy.requests(is_offer)[0].json["worker"]["id"]
+
+    def registrations() -> list[dict]:
+        return [entry for entry in scenario.cluster.request("GET", "/v1/workers")["workers"] if entry["id"] == name]
+
+    assert until("the registration", registrations)[0]["slots"] == 4
+    worker.send("stop")
+    until("a withdrawal", lambda: scenario.proxy.requests(lambda request: is_withdrawal(request) and request.succeeded))
+    gate.open()
+    worker.assert_stops_cleanly()
+    assert any(request.succeeded and request.response.json()["withdrawn"] for request in scenario.proxy.requests(is_withdrawal))
+    assert scenario.proxy.requests(lambda request: request.method == "DELETE" and not is_withdrawal(request))
+
+
+@pytest.mark.parametrize("rerun_on_loss", [True, False], ids=["rerunnable", "at_most_once"])
+def test_stop_with_grant_in_flight_releases_job_as_unstarted(scenario: Scenario, rerun_on_loss: bool) -> None:
+    gate = scenario.proxy.hold_responses(is_offer, when=has_grant)
+    worker = scenario.idle_worker()
+    job_id = scenario.enqueue(rerun_on_loss=rerun_on_loss)
+    gate.wait_for_request()
+    worker.send("stop")
+    until("a withdrawal", lambda: scenario.proxy.requests(is_withdrawal))
+    gate.open()
+    worker.assert_stops_cleanly()
+    job = scenario.job(job_id)
+    assert (job["status"], job["attempts"], job["lost"], worker.events("started")) == ("queued", 0, 0, [])
+    assert {call.get("cause") for call in scenario.proxy.lease_calls("release")} == {"unstarted"}
