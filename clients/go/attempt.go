@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,9 @@ const (
 	updateInterval = 250 * time.Millisecond
 	// The cluster might reject a larger outcome, and a replacement job would then exceed the worker's slots.
 	maxBytesWithClaim = 64 << 10
+	// The cluster starts counting a time limit slightly before the handler starts. Its stop request waits this long, so that
+	// the context normally ends at the deadline that the handler was given.
+	timeLimitTolerance = 250 * time.Millisecond
 )
 
 // An attempt takes one claimed job from its start to its outcome, and occupies a slot for that time.
@@ -19,65 +23,122 @@ type attempt struct {
 	session *session
 	task    *RawTask
 	lease   *lease
-	// start is the pending start call, if the claim didn't start the job.
+	// timeLimit and gracePeriod are zero unless the job sets them.
+	timeLimit, gracePeriod time.Duration
+	// started means that the cluster counts the job as running.
+	started bool
+	// start is the call that has to succeed before the handler runs, if any.
 	start       *batchItem
+	startSentAt time.Time
 	logSequence int64
+
+	// signal ends ctx, from which the handler's context is derived.
+	ctx    context.Context
+	signal context.CancelCauseFunc
+	// stopRequested asks for a touch, which starts the grace period.
+	stopRequested chan struct{}
+	// executed is closed once the attempt no longer waits for its handler.
+	executed chan struct{}
 }
 
-func (s *session) newAttempt(g grant, claimedAt time.Time) *attempt {
-	return &attempt{
-		session: s,
-		lease:   &lease{batcher: s.leases, job: g.Job.ID, number: g.Lease, duration: fromMillis(g.LeaseMs), renewedAt: claimedAt},
+func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
+	a := &attempt{
+		session: s, started: g.Started, timeLimit: fromMillis(g.Op.TimeoutMs), gracePeriod: fromMillis(g.Job.GraceMs),
+		lease: &lease{batcher: s.leases, id: leaseID{g.Job.ID, g.Lease}, duration: fromMillis(g.LeaseMs), renewedAt: grantedAt},
 		task: &RawTask{
 			JobID: g.Job.ID, Kind: g.Op.Kind, Queue: g.Job.Queue, Attempt: g.Op.Attempts, Lease: g.Lease, Meta: g.Job.Meta,
 			Tenant: g.Job.Tenant, Failures: g.Job.Failures, Retries: g.Job.Retries, ScheduledAt: fromTimestamp(g.Job.ScheduledAt),
 			RawArgs: g.Op.Args, checkpoint: g.Job.Checkpoint, updated: make(chan struct{}, 1),
 		},
+		stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
 	}
+	if !g.Started {
+		a.task.Attempt++
+	}
+	a.ctx, a.signal = context.WithCancelCause(s.handling)
+	s.active.add(a)
+	notify(s.wakeStopWatcher)
+	return a
+}
+
+// requestStop signals the handler, unless cause is nil. Any goroutine can call it, so a slow renewal delays no signal.
+func (a *attempt) requestStop(cause error) {
+	stop := func() {
+		a.signal(cause)
+		notify(a.stopRequested)
+	}
+	if cause == ErrJobTimedOut {
+		time.AfterFunc(timeLimitTolerance, stop)
+	} else if cause != nil {
+		stop()
+	}
+}
+
+// prepareStart sets a.start and returns true if the job cannot run on its grant alone.
+func (a *attempt) prepareStart() bool {
+	if a.isUnwanted() || a.started && time.Until(a.lease.expiry()) >= a.lease.duration/2 {
+		return false
+	}
+	action := "start"
+	if a.started && !a.session.supports().Offers {
+		action = "touch" // On an older cluster, a second start doesn't renew the lease.
+	}
+	a.start, a.startSentAt = a.lease.newItem(leaseCall{Action: action}), time.Now()
+	return true
+}
+
+// isUnwanted reports whether to release the job without running it. A cluster without release causes would count the
+// release of a started job as an interruption, so such a job runs even during a shutdown.
+func (a *attempt) isUnwanted() bool {
+	if a.lease.stop != nil || context.Cause(a.ctx) == ErrJobCanceled {
+		return true
+	}
+	return a.session.claiming.Err() != nil && (!a.started || a.session.supports().ReleaseCauses)
 }
 
 func (a *attempt) run() {
 	defer a.session.slots.release(1)
-	err := a.confirmLease()
+	outcome, err := a.execute()
+	a.session.active.remove(a)
+	a.signal(nil)
+	close(a.executed)
 	if err == nil {
-		outcome := leaseCall{Action: "release"}
-		if a.session.claiming.Err() == nil && !a.lease.canceled {
-			outcome, err = a.supervise()
-		}
-		if err == nil {
-			err = a.report(outcome)
-		}
+		err = a.report(outcome)
 	}
 	if err != nil {
 		a.warn("raftq: cannot report the job's outcome; the job might run again", err)
 	}
 }
 
-// confirmLease makes sure that the job is started and that most of its lease remains. No handler runs yet, so these calls
-// can safely continue past the local expiry, and the cluster decides whether the lease is still valid.
-func (a *attempt) confirmLease() error {
-	ctx, cancel := context.WithTimeout(a.session.reporting, max(a.lease.duration, a.session.client.transport.timeout))
-	defer cancel()
+// execute starts the job and runs its handler. No handler runs during the first calls, so they can safely continue past
+// the local expiry, and the cluster decides whether the lease is still valid.
+func (a *attempt) execute() (leaseCall, error) {
 	if a.start != nil {
-		result, err := a.lease.batcher.wait(ctx, a.start)
-		if a.lease.record(a.lease.renewedAt, result, err) != nil {
-			if err := a.lease.send(ctx, newBatchItem(a.start.body)); err != nil {
-				return err
-			}
+		if err := a.lease.await(a.session.reporting, a.start, a.startSentAt); err != nil {
+			return leaseCall{}, err
+		}
+		a.started = true
+	}
+	for !a.isUnwanted() {
+		if time.Until(a.lease.expiry()) >= a.lease.duration/3 {
+			return a.supervise()
+		}
+		if err := a.touch(a.session.reporting, taskUpdates{}); err != nil {
+			return leaseCall{}, err
 		}
 	}
-	for time.Until(a.lease.expiry()) < a.lease.duration/3 {
-		if err := a.lease.send(ctx, a.lease.newItem(leaseCall{Action: "touch"})); err != nil {
-			return err
-		}
-	}
-	return nil
+	return leaseCall{Action: "release", Cause: releaseUnstarted}, nil
 }
 
 // supervise runs the handler and renews the lease until the handler returns.
 func (a *attempt) supervise() (leaseCall, error) {
-	ctx, signal := context.WithCancelCause(a.session.handling)
-	defer signal(nil)
+	ctx := a.ctx
+	if a.timeLimit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, a.timeLimit, ErrJobTimedOut)
+		defer cancel()
+		defer time.AfterFunc(a.timeLimit, func() { notify(a.stopRequested) }).Stop()
+	}
 	outcomes := make(chan leaseCall, 1)
 	go runHandler(ctx, a.session.handlers[a.task.Kind], a.task, outcomes)
 
@@ -93,19 +154,53 @@ func (a *attempt) supervise() (leaseCall, error) {
 			return a.awaitHandler(outcomes)
 		case <-a.task.updated:
 			timer.Stop()
-			due = a.lease.renewedAt.Add(min(updateInterval, a.lease.duration/3))
+			if flush := a.lease.renewedAt.Add(updateInterval); flush.Before(due) {
+				due = flush
+			}
+		case <-a.stopRequested:
+			timer.Stop()
+			if a.lease.stop == nil {
+				due = time.Now()
+			}
 		case <-timer.C:
-			if err := a.touch(a.task.takeUpdates()); err != nil {
-				signal(ErrLeaseLost)
-				_, _ = a.awaitHandler(outcomes) // The slot stays occupied, but the outcome no longer counts.
-				return leaseCall{}, err
+			if err := a.renew(); err != nil {
+				return a.finishWithoutLease(ctx, outcomes, err)
 			}
-			if a.lease.canceled {
-				signal(ErrJobCanceled)
-			}
+			a.requestStop(a.lease.stop)
 			due = a.lease.renewalDue()
 		}
 	}
+}
+
+// renew signals the handler if the lease runs out first. A plain renewal is then abandoned. One with updates is not,
+// because the updates have to arrive before the lease's next call.
+func (a *attempt) renew() error {
+	expiry, cause := a.lease.expiry(), cmp.Or(a.lease.stop, ErrLeaseLost)
+	defer time.AfterFunc(time.Until(expiry), func() { a.signal(cause) }).Stop()
+	ctx, updates := a.session.reporting, a.task.takeUpdates()
+	if updates.isEmpty() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, expiry)
+		defer cancel()
+	}
+	return a.touch(ctx, updates)
+}
+
+// finishWithoutLease stops the handler after a failed renewal, and returns its outcome if the cluster might accept it.
+// The cluster does so after an outage, during which no lease expires, and after the grace period of a stop request.
+func (a *attempt) finishWithoutLease(ctx context.Context, outcomes chan leaseCall, renewalErr error) (leaseCall, error) {
+	a.signal(cmp.Or(a.lease.stop, ErrLeaseLost))
+	outcome, err := a.awaitHandler(outcomes)
+	cause := cmp.Or(a.lease.stop, context.Cause(ctx))
+	isStopping := cause == ErrJobCanceled || cause == ErrJobTimedOut
+	if !isStopping && renewalErr == ErrLeaseLost {
+		return leaseCall{}, renewalErr
+	}
+	if cause == ErrLeaseLost && outcome.Cause == releaseInterrupted {
+		// A release would hide the loss, and a job that always costs its worker the lease would run forever.
+		return leaseCall{}, ErrLeaseLost
+	}
+	return outcome, err
 }
 
 // awaitHandler waits for the outcome, unless the shutdown abandons the handler first.
@@ -122,37 +217,38 @@ func (a *attempt) awaitHandler(outcomes chan leaseCall) (leaseCall, error) {
 }
 
 // touch renews the lease, even if the cluster rejects the updates.
-func (a *attempt) touch(updates taskUpdates) error {
+func (a *attempt) touch(ctx context.Context, updates taskUpdates) error {
 	call := leaseCall{Action: "touch", taskUpdates: updates}
 	if len(updates.Log) > 0 {
 		a.logSequence++
 		call.LogSequence = a.logSequence
 	}
-	err := a.lease.sendWhileValid(a.session.reporting, a.lease.newItem(call))
+	err := a.lease.send(ctx, a.lease.newItem(call))
 	if isRejection(err) && !updates.isEmpty() {
 		a.warn("raftq: cannot store the job's progress, checkpoint or log", err)
-		return a.touch(taskUpdates{})
+		return a.touch(ctx, taskUpdates{})
 	}
 	return err
 }
 
-// report sends the remaining updates and then the outcome.
+// report sends the remaining updates and then the outcome, regardless of the local expiry.
 func (a *attempt) report(outcome leaseCall) error {
+	ctx := a.session.reporting
 	// The count is bounded, because a goroutine that the handler left behind could keep logging.
 	for range maxBufferedLogLines / maxLogLinesPerTouch {
-		updates := a.task.takeUpdates()
-		if updates.isEmpty() {
+		// After a grace period, the cluster rejects a touch but still accepts the outcome.
+		if updates := a.task.takeUpdates(); updates.isEmpty() || a.touch(ctx, updates) != nil {
 			break
-		}
-		if err := a.touch(updates); err != nil {
-			return err
 		}
 	}
 	if outcome.Outcome == "failure" {
 		a.warn("raftq: job failed", errors.New(outcome.Error))
 	}
+	if !a.session.supports().ReleaseCauses {
+		outcome.Cause = ""
+	}
 	if outcome.DelayLimit != nil {
-		err := a.lease.sendAlone(a.session.reporting, a.session.client, outcome)
+		err := a.lease.sendAlone(ctx, a.session.client, outcome)
 		if err == nil {
 			return nil
 		}
@@ -161,16 +257,16 @@ func (a *attempt) report(outcome leaseCall) error {
 	}
 	item := a.lease.newItem(outcome)
 	item.freesSlot = len(item.body) <= maxBytesWithClaim
-	err := a.lease.sendWhileValid(a.session.reporting, item)
+	err := a.lease.send(ctx, item)
 	if !isRejection(err) {
 		return err
 	}
 	// Without an outcome, the lease would expire and the job would run again with the same problem.
 	err = fmt.Errorf("cannot store the job's outcome: %w", err)
 	a.warn("raftq: job failed", err)
-	return a.lease.sendWhileValid(a.session.reporting, a.lease.newItem(permanentFailureCall(err)))
+	return a.lease.send(ctx, a.lease.newItem(permanentFailureCall(err)))
 }
 
 func (a *attempt) warn(message string, err error) {
-	a.session.logger.Warn(message, "job", a.lease.job, "kind", a.task.Kind, "attempt", a.task.Attempt, "error", err)
+	a.session.logger.Warn(message, "job", a.lease.id.Job, "kind", a.task.Kind, "attempt", a.task.Attempt, "error", err)
 }

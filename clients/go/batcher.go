@@ -49,10 +49,12 @@ type batch struct {
 	interrupt context.CancelFunc
 }
 
-// A batchResponse is the response of POST /v1/jobs or POST /v1/leases.
+// A batchResponse is the response of POST /v1/jobs, POST /v1/leases or POST /v1/claim.
 type batchResponse struct {
-	Results []itemResult `json:"results"`
-	Jobs    []grant      `json:"jobs"`
+	Results      []itemResult `json:"results"`
+	Jobs         []grant      `json:"jobs"`
+	WaitedMs     int64        `json:"waited_ms"`
+	Capabilities capabilities `json:"capabilities"`
 }
 
 type itemResult struct {
@@ -64,8 +66,8 @@ type itemResult struct {
 	Outcome          SubmitOutcome     `json:"outcome"`
 	LimitDifferences []limitDifference `json:"limit_differences"`
 
-	Cancel  string `json:"cancel"`
-	LeaseMs int64  `json:"lease_ms"`
+	stopOrder
+	LeaseMs int64 `json:"lease_ms"`
 }
 
 func newBatchItem(body []byte) *batchItem {

@@ -34,6 +34,9 @@ type request struct {
 	longPoll time.Duration
 	// persistent marks background work, which also outlasts errors that an operator has to fix.
 	persistent bool
+	// wanted is an optional context. Once it is done, a try in flight continues, but the call retries only to learn the
+	// outcome of a try that might have been applied.
+	wanted context.Context
 }
 
 func (r request) isWrite() bool { return r.method != http.MethodGet && r.method != http.MethodHead }
@@ -93,6 +96,9 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 	}
 	failures, redirects := 0, 0
 	for ctx.Err() == nil {
+		if c.wanted != nil && c.wanted.Err() != nil && !c.uncertain.Load() {
+			return nil, c.wanted.Err()
+		}
 		route := c.transport.router.pick()
 		sentAt := time.Now()
 		result := c.try(ctx, route)

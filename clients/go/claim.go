@@ -3,9 +3,7 @@ package raftq
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"slices"
 	"time"
@@ -13,17 +11,27 @@ import (
 
 const (
 	maxJobsPerClaim = 1000
-	// claimErrorPause spaces out claims after an error that the transport doesn't retry.
-	claimErrorPause = time.Second
+	// errorPause spaces out long polls after an error that the transport doesn't retry.
+	errorPause = time.Second
+	// A withdrawal is repeated, because it can overtake its offer.
+	withdrawalInterval = 250 * time.Millisecond
 )
 
+// capabilities lists the optional parts of the protocol that the cluster supports.
+type capabilities struct {
+	Offers        bool
+	StopRequests  bool `json:"stop_requests"`
+	ReleaseCauses bool `json:"release_causes"`
+}
+
 type claimRequest struct {
-	Worker workerIdentity `json:"worker"`
-	Queues []string       `json:"queues"`
-	Kinds  []string       `json:"kinds"`
-	Max    int            `json:"max"`
-	WaitMs int64          `json:"wait_ms,omitempty"`
-	Start  bool           `json:"start,omitempty"`
+	Worker          workerIdentity `json:"worker"`
+	Queues          []string       `json:"queues"`
+	Kinds           []string       `json:"kinds"`
+	Max             int            `json:"max"`
+	WaitMs          int64          `json:"wait_ms,omitempty"`
+	Start           bool           `json:"start,omitempty"`
+	StartRerunnable bool           `json:"start_rerunnable,omitempty"`
 }
 
 type workerIdentity struct {
@@ -43,14 +51,17 @@ type grant struct {
 		Failures    int
 		Retries     int
 		ScheduledAt int64 `json:"scheduled_at"`
+		GraceMs     int64 `json:"grace_ms"`
 	}
 	Op struct {
-		Kind     string
-		Args     json.RawMessage
-		Attempts int
+		Kind      string
+		Args      json.RawMessage
+		Attempts  int
+		TimeoutMs int64 `json:"timeout_ms"`
 	}
 	Lease   int64
 	LeaseMs int64 `json:"lease_ms"`
+	Started bool
 }
 
 func newClaimRequest(config WorkerConfig, handlers map[string]HandlerFunc) claimRequest {
@@ -67,79 +78,89 @@ func (c claimRequest) encode() []byte {
 	return body
 }
 
-// claimJobs long polls for jobs until the shutdown begins or the cluster rejects the worker.
+// claimJobs fills the free slots until the shutdown begins or the cluster rejects the worker.
 func (s *session) claimJobs() error {
 	for {
 		free := s.slots.acquireFree(s.claiming, maxJobsPerClaim)
 		if free == 0 {
 			return nil
 		}
-		grants, err := s.poll(free)
-		s.slots.release(free - len(grants))
-		s.startReserved(grants)
+		claim, sentAt := s.nextClaim(free), time.Now()
+		response, err := s.sendClaim(claim)
+		if err == nil {
+			s.setCapabilities(response.Capabilities)
+			s.launch(claim, response, sentAt)
+			continue
+		}
+		s.slots.release(free)
 		if hasCode(err, ErrInvalid, ErrUnauthorized, ErrForbidden) {
 			return err
 		}
-		if err != nil && s.claiming.Err() == nil {
+		if s.claiming.Err() == nil {
 			s.logger.Warn("raftq: cannot claim jobs; retrying", "error", err)
-			sleep(s.claiming, claimErrorPause)
+			sleep(s.claiming, errorPause)
 		}
 	}
 }
 
-// poll doesn't start the jobs, because the worker can't tell when during the wait their leases began. The poll has no
-// deadline, because only a retry under the same key recovers the jobs of a lost response.
-func (s *session) poll(count int) ([]grant, error) {
+// nextClaim returns a claim that waits, except at first, when the worker has yet to learn the cluster's capabilities.
+func (s *session) nextClaim(count int) claimRequest {
 	claim := s.claim
-	claim.Max, claim.WaitMs = count, longPollDuration.Milliseconds()
-	poll := request{method: http.MethodPost, path: "/v1/claim", body: claim.encode(), longPoll: longPollDuration, persistent: true}
+	claim.Max = count
+	if supported := s.capabilities.Load(); supported == nil {
+		claim.Start = true
+	} else {
+		claim.WaitMs, claim.StartRerunnable = longPollDuration.Milliseconds(), supported.Offers
+	}
+	return claim
+}
+
+// sendClaim has no deadline before the shutdown, because only a retry under the same key recovers the jobs of a lost
+// response.
+func (s *session) sendClaim(claim claimRequest) (*batchResponse, error) {
+	ctx, abort := context.WithCancel(s.reporting)
+	defer abort()
+	stop := context.AfterFunc(s.claiming, func() {
+		defer abort()
+		s.windDownClaim(ctx, claim)
+	})
+	defer stop()
+
 	var response batchResponse
-	if err := s.client.transport.do(s.claiming, poll, &response); err != nil {
-		s.pollAborted = s.claiming.Err() != nil
-		return nil, err
-	}
-	return response.Jobs, nil
+	err := s.client.transport.do(ctx, request{
+		method: http.MethodPost, path: "/v1/claim", body: claim.encode(), longPoll: fromMillis(claim.WaitMs),
+		persistent: true, wanted: s.claiming,
+	}, &response)
+	return &response, err
 }
 
-// releaseReserved releases the jobs that an aborted poll claimed just before its connection closed. Those jobs would
-// otherwise wait for their leases to expire.
-func (s *session) releaseReserved(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+// windDownClaim returns when the claim has returned, which ends ctx, or when the shutdown should abort the claim. Aborting
+// is the last resort, because the response might contain started jobs, which would count as lost.
+func (s *session) windDownClaim(ctx context.Context, claim claimRequest) {
+	ctx, cancel := context.WithTimeout(ctx, longPollDuration)
 	defer cancel()
-	var reserved struct {
-		Jobs []struct {
-			ID  int64
-			Ops []struct{ Lease int64 }
+	switch {
+	case claim.Start:
+		<-ctx.Done()
+	case claim.StartRerunnable:
+		for ctx.Err() == nil {
+			if err := s.client.Do(ctx, http.MethodDelete, s.workerPath()+"/offers", nil, nil); err != nil && ctx.Err() == nil {
+				s.logger.Debug("raftq: cannot withdraw the waiting claim; retrying", "error", err)
+			}
+			sleep(ctx, withdrawalInterval)
 		}
 	}
-	path := fmt.Sprintf("/v1/jobs?status=reserved&worker=%s&fields=id,ops&limit=%d", url.QueryEscape(s.config.ID), maxJobsPerClaim)
-	if err := s.client.Do(ctx, http.MethodGet, path, nil, &reserved); err != nil {
-		return err
-	}
-	var releases []leaseCall
-	for _, job := range reserved.Jobs {
-		release := leaseCall{Job: job.ID, Action: "release"}
-		for _, op := range job.Ops {
-			release.Lease = max(release.Lease, op.Lease)
-		}
-		releases = append(releases, release)
-	}
-	if len(releases) == 0 {
-		return nil
-	}
-	return s.client.Do(ctx, http.MethodPost, "/v1/leases", map[string]any{"items": releases}, nil)
 }
 
-// startReserved starts the jobs of a long poll with one request.
-func (s *session) startReserved(grants []grant) {
-	now := time.Now()
+// launch runs the granted jobs and frees the claim's other slots. The jobs that need a start call share one request.
+func (s *session) launch(claim claimRequest, response *batchResponse, sentAt time.Time) {
+	grantedAt := sentAt.Add(min(fromMillis(response.WaitedMs), time.Since(sentAt)))
 	var starts []*batchItem
 	var attempts []*attempt
-	for _, granted := range grants {
-		granted.Op.Attempts++
-		a := s.newAttempt(granted, now)
-		if s.claiming.Err() == nil {
-			a.start = a.lease.newItem(leaseCall{Action: "start"})
+	for _, granted := range response.Jobs {
+		granted.Started = granted.Started || claim.Start
+		a := s.newAttempt(granted, grantedAt)
+		if a.prepareStart() {
 			starts = append(starts, a.start)
 		}
 		attempts = append(attempts, a)
@@ -148,6 +169,7 @@ func (s *session) startReserved(grants []grant) {
 	for _, a := range attempts {
 		go a.run()
 	}
+	s.slots.release(claim.Max - len(attempts))
 }
 
 // prepareLeaseCalls builds a POST /v1/leases that also claims a job for each slot that the request frees.
@@ -156,26 +178,25 @@ func (s *session) prepareLeaseCalls(items []*batchItem) (request, func(*batchRes
 	claim := s.claim
 	claim.Start = true
 	for _, item := range items {
-		if item.freesSlot {
+		if item.freesSlot && s.claiming.Err() == nil {
 			claim.Max++
 		}
 	}
-	if claim.Max == 0 || s.claiming.Err() != nil {
-		r.body = append(r.body, '}')
-		return r, nil
+	if claim.Max > 0 {
+		r.body = slices.Concat(r.body, []byte(`,"claim":`), claim.encode())
+		s.slots.acquireInAdvance(claim.Max)
 	}
+	r.body = append(r.body, '}')
 
-	r.body = slices.Concat(r.body, []byte(`,"claim":`), claim.encode(), []byte("}"))
-	s.slots.acquireInAdvance(claim.Max)
 	sentAt := time.Now()
 	return r, func(response *batchResponse) {
-		unused := claim.Max
 		if response != nil {
-			unused -= len(response.Jobs)
-			for _, granted := range response.Jobs {
-				go s.newAttempt(granted, sentAt).run()
-			}
+			s.setCapabilities(response.Capabilities)
 		}
-		s.slots.release(unused)
+		if response == nil || len(response.Jobs) == 0 {
+			s.slots.release(claim.Max)
+			return
+		}
+		go s.launch(claim, response, sentAt) // This function holds the batcher's mutex, which launch needs.
 	}
 }

@@ -75,7 +75,7 @@ type JobError struct {
 	JobID int64
 	// Status is [StatusBuried], [StatusError] or [StatusCanceled].
 	Status Status
-	// Reason is a short identifier such as "error", "panic" or "lost_contact".
+	// Reason is a short identifier such as "error", "panic", "time" or "lost_contact".
 	Reason string
 	// Message is the error text of the last attempt.
 	Message string

@@ -7,4 +7,6 @@ func (c *Client) QueuedSubmissions() int {
 	return len(c.submits.queue)
 }
 
+var Notify = notify
+
 const MaxBatchesInFlight = maxBatchesInFlight

@@ -50,11 +50,23 @@ func TestWork_RetryAfter_ReplacesTheBackoffAndUsesARetry(t *testing.T) {
 	assertEqual(t, raftq.RetryAfter(time.Second, nil), nil)
 }
 
-func TestWork_SnoozeOfAtMostOnceJob_BuriesTheJob(t *testing.T) {
+func TestWork_AtMostOnceJob_SurvivesASnoozeButNotAnInterruption(t *testing.T) {
 	onEachCluster(t, func(e environment) {
-		e.work(func(context.Context, *raftq.Task[string]) (string, error) { return "", raftq.Snooze(time.Hour) })
-		failure := e.awaitFailure(e.submit("a", raftq.AtMostOnce(), raftq.Retries(3)))
-		assertEqual(e.T, []any{failure.Status, failure.Reason}, []any{raftq.StatusBuried, "lost_contact"})
+		e.awaitFeatures()
+		job := e.submit("a", raftq.AtMostOnce(), raftq.Retries(3))
+		ctx, stop := context.WithCancel(e.ctx)
+		defer stop()
+		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
+		echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			if task.Attempt == 1 {
+				return "", raftq.Snooze(0)
+			}
+			stop()
+			return awaitSignal(ctx, task)
+		})
+		assertIs(e.T, worker.Run(ctx), nil)
+		info := must(job.Info(e.ctx))
+		assertEqual(e.T, []any{info.Status, info.FailReason, info.Attempts}, []any{raftq.StatusBuried, "lost_contact", 2})
 	})
 }
 

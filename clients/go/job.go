@@ -150,7 +150,7 @@ func (c *Client) JobLog(ctx context.Context, id int64) ([]LogLine, error) {
 	}
 }
 
-// Cancel cancels a job. If the job is running, the handler's context ends at the next lease renewal.
+// Cancel cancels a job. If the job is running, the handler's context ends with the cause [ErrJobCanceled].
 func (c *Client) Cancel(ctx context.Context, id int64) error {
 	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/cancel", id), map[string]bool{"kill": true}, nil)
 }

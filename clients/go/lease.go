@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -9,57 +10,59 @@ import (
 // A lease is the exclusive right to run one job. One goroutine owns a lease, so its calls arrive in order.
 type lease struct {
 	batcher  *batcher
-	job      int64
-	number   int64
+	id       leaseID
 	duration time.Duration
 	// renewedAt is a time before the latest successful renewal was sent. The cluster starts counting later, so the lease
 	// always expires here first.
 	renewedAt time.Time
-	// canceled is set once the cluster reports that a user canceled the job.
-	canceled bool
+	// stop is ErrJobCanceled or ErrJobTimedOut once the result of a call has told the job to stop.
+	stop error
 }
 
 func (l *lease) expiry() time.Time     { return l.renewedAt.Add(l.duration) }
 func (l *lease) renewalDue() time.Time { return l.renewedAt.Add(l.duration / 3) }
 
 func (l *lease) newItem(call leaseCall) *batchItem {
-	call.Job, call.Lease = l.job, l.number
+	call.Job, call.Lease = l.id.Job, l.id.Lease
 	body, _ := encodeJSON(call) // The application's values were encoded earlier.
 	return newBatchItem(body)
 }
 
-// send retries an item until the cluster accepts or rejects it. The error is ErrLeaseLost if the job is no longer ours or
-// ctx is done. Any other error is a rejection of the item's content, which leaves the lease held but not renewed.
+// send retries an item until the cluster accepts or rejects it, or until ctx is done. The error is ErrLeaseLost if the
+// cluster no longer accepts the lease. A rejection of the item's content leaves the lease held but not renewed.
 func (l *lease) send(ctx context.Context, item *batchItem) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	sentAt := time.Now()
-	for failures := 1; ctx.Err() == nil; failures++ {
-		result, err := l.batcher.do(ctx, item)
+	l.batcher.add(item)
+	return l.await(ctx, item, sentAt)
+}
+
+// await is like send, for an item that is already in the batcher.
+func (l *lease) await(ctx context.Context, item *batchItem, sentAt time.Time) error {
+	result, err := l.batcher.wait(ctx, item)
+	for failures := 1; ; failures++ {
 		switch err := l.record(sentAt, result, err); {
 		case err == nil, isRejection(err):
 			return err
 		case hasCode(err, errStaleLease, errNotClaimed, ErrNotFound, ErrFinished):
 			return ErrLeaseLost
+		case ctx.Err() != nil:
+			return err
+		case hasCode(err, ErrUnauthorized, ErrForbidden) && time.Now().After(l.expiry()):
+			// The cluster is up, so the lease has expired there too, and a new token would come too late.
+			return err
 		}
-		// An identical lease call is idempotent, even under a new key.
-		item = newBatchItem(item.body)
 		sleep(ctx, backoff(failures))
+		// An identical lease call is idempotent, even under a new key.
+		result, err = l.batcher.do(ctx, newBatchItem(item.body))
 	}
-	return ErrLeaseLost
 }
 
-// sendWhileValid is like send, but gives up when the lease expires.
-func (l *lease) sendWhileValid(ctx context.Context, item *batchItem) error {
-	ctx, cancel := context.WithDeadline(ctx, l.expiry())
-	defer cancel()
-	return l.send(ctx, item)
-}
-
-// sendAlone sends a call that a cluster at an older feature level rejects together with the rest of its request. The call
-// uses at most half of the remaining lease, which leaves time for an alternative.
+// sendAlone sends a call that a cluster at an older feature level rejects together with the rest of its request.
 func (l *lease) sendAlone(ctx context.Context, client *Client, call leaseCall) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Until(l.expiry())/2)
-	defer cancel()
-	call.Job, call.Lease = l.job, l.number
+	call.Job, call.Lease = l.id.Job, l.id.Lease
 	var response struct{ Results [1]itemResult }
 	err := client.Do(ctx, http.MethodPost, "/v1/leases", map[string]any{"items": []leaseCall{call}}, &response)
 	return l.record(l.renewedAt, response.Results[0], err)
@@ -77,7 +80,7 @@ func (l *lease) record(sentAt time.Time, result itemResult, err error) error {
 	if result.LeaseMs > 0 {
 		l.duration = fromMillis(result.LeaseMs)
 	}
-	l.canceled = l.canceled || result.Cancel != "" && result.Cancel != "none"
+	l.stop = cmp.Or(l.stop, result.cause())
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -41,11 +42,22 @@ func Backoff(base, limit time.Duration) Option {
 func OnFailure(policy FailurePolicy) Option { return func(s *Spec) { s.OnFailure = policy } }
 
 // Lease sets how long a worker can be unresponsive before raftq requeues the job. The default is one minute. The lease
-// doesn't limit the run time, because the worker renews the lease.
+// doesn't limit the run time, because the worker renews the lease. See [TimeLimit].
 func Lease(duration time.Duration) Option { return func(s *Spec) { s.Lease = duration } }
 
+// TimeLimit limits the run time of each attempt, and sets the deadline of the handler's context. See [ErrJobTimedOut]. By
+// default, a job has no time limit.
+func TimeLimit(limit time.Duration) Option { return func(s *Spec) { s.TimeLimit = limit } }
+
+// GracePeriod sets how long the handler has to return after a cancellation or the [TimeLimit], before the cluster stops
+// renewing the lease. The default is 5 seconds, and 0 means no grace period. A shutdown also waits this long for an
+// interrupted handler, if [WorkerConfig.StopTimeout] is shorter.
+func GracePeriod(period time.Duration) Option {
+	return func(s *Spec) { s.GracePeriod = cmp.Or(period, -1) }
+}
+
 // AtMostOnce buries the job if its worker is lost, instead of running the job again. [Retries] still apply to failures.
-// A [Snooze] counts as a loss, and so does a shutdown that interrupts the job or begins while the job is being claimed.
+// A shutdown that interrupts the handler counts as a loss.
 func AtMostOnce() Option { return func(s *Spec) { s.AtMostOnce = true } }
 
 // Unique allows only one unfinished job with this key. A duplicate submission returns the existing job, even if that

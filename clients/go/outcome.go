@@ -12,14 +12,25 @@ import (
 // maxDelay is the longest delay that the cluster accepts.
 const maxDelay = 3660 * 24 * time.Hour
 
+// The causes of a release.
+const (
+	releaseUnstarted   = "unstarted"
+	releaseSnoozed     = "snoozed"
+	releaseInterrupted = "interrupted"
+)
+
 // The causes with which a handler's context is canceled. Use [context.Cause] to tell them apart.
 var (
 	// ErrJobCanceled means that a user canceled the job.
 	ErrJobCanceled = errors.New("raftq: the job was canceled")
-	// ErrLeaseLost means that another worker might already run the job. The handler's outcome is discarded.
+	// ErrJobTimedOut means that the job has exceeded its [TimeLimit]. It wraps [context.DeadlineExceeded]. If the handler
+	// then returns an error, the attempt fails with the reason "time".
+	ErrJobTimedOut = fmt.Errorf("raftq: the job exceeded its time limit: %w", context.DeadlineExceeded)
+	// ErrLeaseLost means that another worker might already run the job. A result still counts if the cluster has kept the
+	// lease, as it does during an outage.
 	ErrLeaseLost = errors.New("raftq: the job's lease was lost")
 	// ErrWorkerStopped means that the grace period of a shutdown has expired. If the handler then returns an error, the
-	// job is requeued without using a retry.
+	// job is requeued without using a retry, unless it is [AtMostOnce].
 	ErrWorkerStopped = errors.New("raftq: the worker is stopping")
 )
 
@@ -87,6 +98,7 @@ type leaseCall struct {
 	taskUpdates
 	LogSequence int64 `json:"log_seq,omitempty"`
 
+	Cause      string          `json:"cause,omitempty"`
 	Outcome    string          `json:"outcome,omitempty"`
 	Result     json.RawMessage `json:"result,omitempty"`
 	FailReason string          `json:"fail_reason,omitempty"`
@@ -112,7 +124,19 @@ func runHandler(ctx context.Context, handler HandlerFunc, task *RawTask, outcome
 		outcomes <- outcome
 	}()
 	result, err := handler(ctx, task)
-	outcome = outcomeCall(ctx, result, err)
+	if err != nil && hasTimedOut(ctx) {
+		outcome = timeoutCall(ctx, err)
+	} else {
+		outcome = outcomeCall(ctx, result, err)
+	}
+}
+
+// hasTimedOut also looks at the clock, because a library that copies the deadline can fail just before the context ends.
+func hasTimedOut(ctx context.Context) bool {
+	if deadline, found := ctx.Deadline(); found && !time.Now().Before(deadline) {
+		<-ctx.Done()
+	}
+	return context.Cause(ctx) == ErrJobTimedOut
 }
 
 // recoverPanics is the innermost middleware, so that the application's middleware sees a panic as an error.
@@ -129,7 +153,6 @@ func recoverPanics(next HandlerFunc) HandlerFunc {
 
 func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	var snooze *SnoozeError
-	var permanent *PermanentError
 	var panicked *PanicError
 	var retry *RetryError
 	switch {
@@ -139,15 +162,15 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 			return permanentFailureCall(fmt.Errorf("cannot encode the result: %w", err))
 		}
 		return leaseCall{Action: "finish", Outcome: "success", Result: encoded}
-	case errors.As(err, &permanent) && !errors.Is(err, ctx.Err()):
+	case isPermanent(ctx, err):
 		return permanentFailureCall(err)
 	case errors.As(err, &snooze):
-		return leaseCall{Action: "release", DelayMs: delayMillis(snooze.Delay), DelayLimit: snooze.limit}
+		return leaseCall{Action: "release", Cause: releaseSnoozed, DelayMs: delayMillis(snooze.Delay), DelayLimit: snooze.limit}
 	case errors.As(err, &panicked):
 		return failureCall("panic", err)
 	case ctx.Err() != nil:
 		// Many libraries don't wrap the context's error, so any error after the signal counts as an interruption.
-		return leaseCall{Action: "release"}
+		return leaseCall{Action: "release", Cause: releaseInterrupted}
 	case errors.As(err, &retry):
 		call := failureCall("error", err)
 		call.DelayMs = delayMillis(retry.Delay)
@@ -155,6 +178,23 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	default:
 		return failureCall("error", err)
 	}
+}
+
+func timeoutCall(ctx context.Context, err error) leaseCall {
+	call := failureCall("time", err)
+	if !errors.Is(err, ErrJobTimedOut) {
+		call.Error = truncateText("the job exceeded its time limit: " + err.Error())
+	}
+	if isPermanent(ctx, err) {
+		call.Retryable = new(bool)
+	}
+	return call
+}
+
+// isPermanent excludes the context's own error, which a handler can wrap by accident.
+func isPermanent(ctx context.Context, err error) bool {
+	var permanent *PermanentError
+	return errors.As(err, &permanent) && !errors.Is(err, ctx.Err()) && !errors.Is(err, context.Cause(ctx))
 }
 
 // delayMillis returns a pointer, because a delay of zero overrides the backoff and an absent delay doesn't.

@@ -131,27 +131,3 @@ func TestSubmit_LimitDiffers_LogsOneWarning(t *testing.T) {
 	}
 	assertEqual(t, strings.Count(log.String(), "requested=6/s actual=5/s"), 1)
 }
-
-func TestRun_StoppedBeforeThePollResponds_ReleasesTheReservedJob(t *testing.T) {
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	config := nodeConfig(t)
-	direct := &http.Transport{}
-	defer direct.CloseIdleConnections()
-	config.Transport = interceptingTransport{direct, func(r sentRequest) *http.Response {
-		if r.URL.Path == "/v1/claim" {
-			if response, err := direct.RoundTrip(r.Request); err == nil {
-				response.Body.Close()
-			}
-			stop()
-			<-r.Context().Done()
-		}
-		return nil
-	}}
-	e := newEnvironment(t, config)
-	job := e.submit("a", raftq.Lease(time.Hour))
-	worker := e.newWorker(raftq.WorkerConfig{})
-	echo.Handle(worker, returnArgs)
-	assertIs(t, worker.Run(ctx), nil)
-	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
-}

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,9 +18,10 @@ const (
 
 // A session is one call of Worker.Run.
 //
-// The session's own goroutine long polls for the free slots. Each claimed job gets an attempt, whose goroutine holds the
-// lease and starts the handler in another goroutine. All attempts send their lease calls through one batcher. Under load,
-// the request that finishes jobs also claims their replacements, so each batch of jobs costs one round trip.
+// One goroutine long polls for the free slots, and another for stop requests. Each claimed job gets an attempt, whose
+// goroutine holds the lease and starts the handler in another goroutine. All attempts send their lease calls through one
+// batcher. Under load, the request that finishes jobs also claims their replacements, so each batch of jobs costs one round
+// trip.
 type session struct {
 	client   *Client
 	config   WorkerConfig
@@ -27,8 +30,10 @@ type session struct {
 	claim    claimRequest
 	slots    *slotCounter
 	leases   *batcher
-	// pollAborted means that the cluster might have reserved jobs for a poll whose response never arrived.
-	pollAborted bool
+	active   *attemptSet
+	// capabilities comes from the latest response, and is nil before the first one.
+	capabilities    atomic.Pointer[capabilities]
+	wakeStopWatcher chan struct{}
 
 	// A shutdown cancels these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
 	claiming, handling, supervising, reporting context.Context
@@ -37,7 +42,8 @@ type session struct {
 func newSession(client *Client, config WorkerConfig, handlers map[string]HandlerFunc) *session {
 	s := &session{
 		client: client, config: config, handlers: handlers, logger: client.transport.logger.With("worker", config.ID),
-		claim: newClaimRequest(config, handlers), slots: newSlotCounter(config.Slots),
+		claim: newClaimRequest(config, handlers), slots: newSlotCounter(config.Slots), active: newAttemptSet(),
+		wakeStopWatcher: make(chan struct{}, 1),
 	}
 	s.leases = &batcher{transport: client.transport, prepare: s.prepareLeaseCalls}
 	return s
@@ -51,34 +57,68 @@ func (s *session) run(ctx context.Context) error {
 	supervising, abandonHandlers := context.WithCancel(detached)
 	reporting, abandonReports := context.WithCancel(detached)
 	s.claiming, s.handling, s.supervising, s.reporting = claiming, handling, supervising, reporting
-	unregistered := make(chan struct{})
-	go func() {
-		defer close(unregistered)
-		s.stayRegistered(reporting)
-	}()
 
-	err := s.claimJobs()
+	var claimErr error
+	var background sync.WaitGroup
+	for _, task := range []func(){
+		func() { s.stayRegistered(reporting) },
+		func() { s.watchStops(supervising) },
+		func() {
+			defer stopClaiming()
+			claimErr = s.claimJobs()
+		},
+	} {
+		background.Add(1)
+		go func() {
+			defer background.Done()
+			task()
+		}()
+	}
 
-	stopClaiming()
+	<-claiming.Done()
 	s.slots.waitUntilIdle(s.config.GracePeriod)
 	signalHandlers(ErrWorkerStopped)
-	s.slots.waitUntilIdle(s.config.StopTimeout)
+	s.awaitSignaledHandlers()
 	abandonHandlers()
 	s.slots.waitUntilIdle(s.client.transport.timeout)
 	abandonReports()
-	if s.pollAborted {
-		if err := s.releaseReserved(detached); err != nil {
-			s.logger.Debug("raftq: cannot release reserved jobs; their leases will expire", "error", err)
-		}
-	}
-	<-unregistered
-	return err
+	background.Wait()
+	return claimErr
 }
+
+// awaitSignaledHandlers waits for the stop timeout, and longer for each job that has a longer grace period.
+func (s *session) awaitSignaledHandlers() {
+	signaledAt := time.Now()
+	s.slots.waitUntilIdle(s.config.StopTimeout)
+	for _, a := range s.active.list() {
+		timer := time.NewTimer(time.Until(signaledAt.Add(a.gracePeriod)))
+		select {
+		case <-a.executed:
+		case <-timer.C:
+		}
+		timer.Stop()
+	}
+}
+
+func (s *session) supports() capabilities {
+	if supported := s.capabilities.Load(); supported != nil {
+		return *supported
+	}
+	return capabilities{}
+}
+
+func (s *session) setCapabilities(supported capabilities) {
+	if previous := s.capabilities.Swap(&supported); previous == nil || *previous != supported {
+		notify(s.wakeStopWatcher)
+	}
+}
+
+func (s *session) workerPath() string { return "/v1/workers/" + url.PathEscape(s.config.ID) }
 
 // stayRegistered lists the worker in `raftq workers` until ctx is done. Claims work without a registration, so errors are
 // only logged.
 func (s *session) stayRegistered(ctx context.Context) {
-	path := "/v1/workers/" + url.PathEscape(s.config.ID)
+	path := s.workerPath()
 	registration := map[string]any{
 		"kind": "go", "host": s.claim.Worker.Host, "pid": s.claim.Worker.PID, "slots": s.config.Slots,
 		"ttl_ms": registrationTTL.Milliseconds(),

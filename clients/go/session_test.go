@@ -70,20 +70,20 @@ func TestRun_ClaimForbidden_ReturnsTheError(t *testing.T) {
 }
 
 func TestRun_Backlog_ClaimsWithTheFinish(t *testing.T) {
-	var starts atomic.Int32
+	var claims atomic.Int32
 	e, cluster := intercepted(t, func(r sentRequest) *http.Response {
-		if strings.Contains(r.body, `"do":"start"`) {
-			starts.Add(1)
+		if r.URL.Path == "/v1/claim" {
+			claims.Add(1)
 		}
 		return nil
 	})
 	for range 20 {
 		e.submit("a")
 	}
-	worker := e.newWorker(raftq.WorkerConfig{Slots: 5})
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
 	echo.Handle(worker, returnArgs)
 	cluster.Drain(worker)
-	assertEqual(t, starts.Load(), 1)
+	assertEqual(t, claims.Load(), 2) // The second claim finds the queue empty.
 	assertEqual(t, raftqtest.Jobs(cluster, echo)[19].Status, raftq.StatusSuccess)
 }
 
@@ -109,23 +109,53 @@ func TestWork_LeaseRevoked_SignalsHandlerAndDiscardsOutcome(t *testing.T) {
 	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
 }
 
-func TestWork_RenewalsFail_SignalsHandlerAtExpiry(t *testing.T) {
-	var started atomic.Bool
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
-		if started.Load() && r.URL.Path == "/v1/leases" {
-			return reject("no_space")
+func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *testing.T) {
+	for name, lines := range map[string][]string{"plain renewal": {"after"}, "renewal with updates": {"before", "after"}} {
+		t.Run(name, func(t *testing.T) {
+			var outage atomic.Bool
+			e, _ := intercepted(t, func(r sentRequest) *http.Response {
+				if outage.Load() && r.URL.Path == "/v1/leases" {
+					return reject("no_space")
+				}
+				return nil
+			})
+			job := e.submit("a", raftq.Lease(300*time.Millisecond))
+			e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+				outage.Store(true)
+				if len(lines) > 1 {
+					task.Logf("before")
+				}
+				<-ctx.Done()
+				assertIs(t, context.Cause(ctx), raftq.ErrLeaseLost)
+				task.Logf("after")
+				outage.Store(false)
+				return "late", nil
+			})
+			assertEqual(t, must(job.Wait(e.ctx)), "late")
+			var logged []string
+			for _, line := range must(e.client.JobLog(e.ctx, job.ID)) {
+				logged = append(logged, line.Text)
+			}
+			assertEqual(t, logged, lines)
+		})
+	}
+}
+
+func TestRun_TokenRevokedWhileAllSlotsAreBusy_ReturnsTheError(t *testing.T) {
+	var revoked atomic.Bool
+	e, _ := intercepted(t, func(sentRequest) *http.Response {
+		if revoked.Load() {
+			return reject("unauthorized")
 		}
 		return nil
 	})
-	cause := make(chan error, 1)
 	e.submit("a", raftq.Lease(300*time.Millisecond))
-	e.work(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-		started.Store(true)
-		<-ctx.Done()
-		cause <- context.Cause(ctx)
-		return "", ctx.Err()
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
+	echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
+		revoked.Store(true)
+		return "", nil
 	})
-	assertIs(t, receive(t, cause), raftq.ErrLeaseLost)
+	assertIs(t, worker.Run(e.ctx), raftq.ErrUnauthorized)
 }
 
 func TestWork_UpdateRejected_StillFinishesTheJob(t *testing.T) {

@@ -6,23 +6,30 @@ import (
 	"time"
 )
 
-// A slotCounter counts the slots that jobs and pending claims occupy. Only one goroutine can wait at a time.
+// A slotCounter counts the slots that jobs and pending claims occupy. One goroutine can wait for a free slot, and
+// another for all slots.
 type slotCounter struct {
 	total    int
 	released chan struct{}
+	idle     chan struct{}
 
 	mu   sync.Mutex
 	used int
 }
 
 func newSlotCounter(total int) *slotCounter {
-	return &slotCounter{total: total, released: make(chan struct{}, 1)}
+	return &slotCounter{total: total, released: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 }
 
 // acquireFree waits for a free slot, and then takes all free slots up to limit. It returns 0 after ctx is done.
 func (s *slotCounter) acquireFree(ctx context.Context, limit int) int {
-	for ctx.Err() == nil {
+	for {
 		s.mu.Lock()
+		// Checking under the mutex keeps a claim from beginning after the shutdown has found the worker idle.
+		if ctx.Err() != nil {
+			s.mu.Unlock()
+			return 0
+		}
 		free := min(max(s.total-s.used, 0), limit)
 		s.used += free
 		s.mu.Unlock()
@@ -34,7 +41,6 @@ func (s *slotCounter) acquireFree(ctx context.Context, limit int) int {
 		case <-ctx.Done():
 		}
 	}
-	return 0
 }
 
 // acquireInAdvance takes slots that finishing jobs are about to release, so that no other claim can take them.
@@ -49,6 +55,9 @@ func (s *slotCounter) release(count int) {
 	defer s.mu.Unlock()
 	s.used -= count
 	notify(s.released)
+	if s.used == 0 {
+		notify(s.idle)
+	}
 }
 
 func (s *slotCounter) waitUntilIdle(timeout time.Duration) {
@@ -56,7 +65,7 @@ func (s *slotCounter) waitUntilIdle(timeout time.Duration) {
 	defer timer.Stop()
 	for !s.isIdle() {
 		select {
-		case <-s.released:
+		case <-s.idle:
 		case <-timer.C:
 			return
 		}

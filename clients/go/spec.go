@@ -24,6 +24,8 @@ type Spec struct {
 	BackoffMax   time.Duration
 	OnFailure    FailurePolicy
 	Lease        time.Duration
+	TimeLimit    time.Duration
+	GracePeriod  time.Duration // A negative value means no grace period.
 	AtMostOnce   bool
 	Unique       string
 	OnConflict   ConflictPolicy
@@ -103,6 +105,7 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	setNonzero(fields, "retries", s.Retries)
 	setNonzero(fields, "on_failure", s.OnFailure)
 	setNonzero(fields, "lease_ms", toMillis(s.Lease))
+	setNonzero(fields, "timeout_s", s.TimeLimit.Seconds())
 	setNonzero(fields, "unique", s.Unique)
 	setNonzero(fields, "on_conflict", s.OnConflict)
 	setNonzero(fields, "tenant", s.Tenant)
@@ -118,6 +121,9 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 		backoff := map[string]any{"base_ms": toMillis(s.BackoffBase)}
 		setNonzero(backoff, "cap_ms", toMillis(s.BackoffMax))
 		fields["backoff"] = backoff
+	}
+	if s.GracePeriod != 0 {
+		fields["grace_s"] = max(s.GracePeriod, 0).Seconds()
 	}
 	if s.AtMostOnce {
 		fields["rerun_on_loss"] = false

@@ -25,7 +25,8 @@ type WorkerConfig struct {
 	// GracePeriod is how long handlers can continue after a shutdown begins, before their contexts end. The default is
 	// 5 seconds, and a negative value means no grace period.
 	GracePeriod time.Duration
-	// StopTimeout is how long [Worker.Run] then waits for the handlers to return. The default is 3 seconds.
+	// StopTimeout is how long [Worker.Run] then waits for the handlers to return. The default is 3 seconds. A job's
+	// own [GracePeriod] applies if it is longer.
 	StopTimeout time.Duration
 	// ID is the name that `raftq workers` shows. The default is the hostname, the process ID and a random suffix.
 	ID string

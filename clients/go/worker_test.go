@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/http"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -130,19 +131,19 @@ func TestWork_ProgressAndLogs_ArriveWhileRunningAndInOrder(t *testing.T) {
 	})
 }
 
-func TestWork_JobCanceled_EndsContextWithCause(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		cause := make(chan error, 1)
-		e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			assertIs(e.T, e.client.Cancel(e.ctx, task.JobID), nil)
-			task.Logf("a log line causes an early renewal")
-			<-ctx.Done()
-			cause <- context.Cause(ctx)
-			return "", ctx.Err()
-		})
-		assertEqual(e.T, e.awaitFailure(e.submit("a")).Status, raftq.StatusCanceled)
-		assertIs(e.T, receive(e.T, cause), raftq.ErrJobCanceled)
+func TestWork_CanceledOnOlderCluster_EndsContextAtTheNextRenewal(t *testing.T) {
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, `"do":"touch"`) {
+			return respond(http.StatusOK, `{"results": [{"ok": true, "cancel": "term"}]}`)
+		}
+		return nil
 	})
+	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		task.Logf("a log line causes an early renewal")
+		<-ctx.Done()
+		return context.Cause(ctx).Error(), nil
+	})
+	assertEqual(t, must(e.submit("a").Wait(e.ctx)), raftq.ErrJobCanceled.Error())
 }
 
 func TestWork_Backlog_NeverExceedsSlotsOrLimits(t *testing.T) {

@@ -3,9 +3,9 @@
 // A [Node] is a real node, and behaves exactly like production.
 //
 // A [Cluster] is a simplified cluster in memory, which needs no binary and has a clock that the test controls. It supports
-// queues, priorities, delays, retries, unique keys, conflict policies, concurrency and rate limits, groups, dependencies and
-// cancellation. As in a real cluster, a [raftq.Worker] never receives a job that requests resources. The cluster enforces no
-// size limits and never expires a lease, and it logs a warning about each option that it ignores.
+// queues, priorities, delays, retries, unique keys, conflict policies, concurrency and rate limits, groups, dependencies,
+// time limits and cancellation. As in a real cluster, a [raftq.Worker] never receives a job that requests resources. The
+// cluster enforces no size limits and never expires a lease, and it logs a warning about each option that it ignores.
 package raftqtest
 
 import (
@@ -39,6 +39,7 @@ type Cluster struct {
 	now       time.Time
 	jobs      []*job
 	leases    int64
+	offers    []*offer
 	limits    map[string]limitGroup
 	schedules map[string]*schedule
 	responses map[string]storedResponse
@@ -108,7 +109,9 @@ func (c *Cluster) Drain(worker *raftq.Worker) {
 	}
 }
 
-// Advance moves the clock forward, so that delayed jobs become due. Schedules run only through [raftq.Client.RunSchedule].
+// Advance moves the clock forward, so that delayed jobs become due and running jobs reach their time limits. A time limit
+// also expires in real time, because it is the deadline of the handler's context. Schedules run only through
+// [raftq.Client.RunSchedule].
 func (c *Cluster) Advance(duration time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

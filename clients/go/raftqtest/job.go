@@ -24,6 +24,8 @@ type job struct {
 	onHold bool
 
 	lease              int64
+	worker             string
+	startedAt          time.Time
 	attempts, failures int
 	failReason, error  string
 	log                []object

@@ -2,10 +2,8 @@ package raftqtest
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"net/http"
-	"slices"
 	"time"
 
 	"raftq.invalid/raftq"
@@ -16,12 +14,6 @@ const (
 	defaultBackoffCap  = 30 * time.Minute
 )
 
-type claim struct {
-	Queues, Kinds []string
-	Max           int
-	Start         bool
-}
-
 type leaseRequest struct {
 	Items []leaseCall
 	Claim claim
@@ -29,7 +21,7 @@ type leaseRequest struct {
 
 type leaseCall struct {
 	Job, Lease                   int64
-	Do, Outcome, Error           string
+	Do, Cause, Outcome, Error    string
 	Result, Progress, Checkpoint json.RawMessage
 	Log                          []struct{ Text string }
 	Retryable                    *bool
@@ -41,51 +33,6 @@ type leaseCall struct {
 	} `json:"delay_limit"`
 }
 
-func (c *Cluster) poll(r *http.Request, request claim) any {
-	var grants []object
-	c.await(r.Context(), func() bool {
-		grants = c.claim(request)
-		stopDrain, draining := r.Context().Value(idleCallbackKey{}).(context.CancelFunc)
-		if draining && !slices.ContainsFunc(c.jobs, (*job).isClaimed) {
-			stopDrain()
-		}
-		return len(grants) > 0
-	})
-	return object{"jobs": grants}
-}
-
-func (c *Cluster) claim(request claim) []object {
-	candidates := slices.DeleteFunc(slices.Clone(c.jobs), func(j *job) bool {
-		return c.statusOf(j) != raftq.StatusQueued || !slices.Contains(request.Queues, j.Queue) || !slices.Contains(request.Kinds, j.Kind)
-	})
-	slices.SortStableFunc(candidates, func(a, b *job) int { return cmp.Compare(a.Priority, b.Priority) })
-	var grants []object
-	for _, j := range candidates {
-		if len(grants) >= request.Max {
-			break
-		}
-		// A worker offers no resources.
-		if len(j.Resources) > 0 || slices.ContainsFunc(j.limitGroups, c.isFull) {
-			continue
-		}
-		c.recordClaim(j)
-		c.leases++
-		j.status, j.lease = raftq.StatusReserved, c.leases
-		if request.Start {
-			j.start()
-		}
-		grants = append(grants, object{
-			"job": object{
-				"id": j.id, "queue": j.Queue, "meta": j.Meta, "checkpoint": j.checkpoint, "tenant": j.Tenant,
-				"failures": j.failures, "retries": j.Retries, "scheduled_at": j.scheduledAt.UnixMilli(),
-			},
-			"op":    object{"kind": j.Kind, "args": j.Args, "attempts": j.attempts},
-			"lease": j.lease, "lease_ms": j.LeaseMs,
-		})
-	}
-	return grants
-}
-
 func (c *Cluster) applyLeaseCalls(_ *http.Request, request leaseRequest) any {
 	results := make([]object, len(request.Items))
 	for index, call := range request.Items {
@@ -95,40 +42,56 @@ func (c *Cluster) applyLeaseCalls(_ *http.Request, request leaseRequest) any {
 			continue
 		}
 		results[index] = object{"ok": true, "cancel": "none", "lease_ms": j.LeaseMs}
-		if j.status == raftq.StatusCanceling {
-			results[index]["cancel"] = "kill"
+		if stop := c.stopOf(j); stop != "" {
+			results[index]["stop"], results[index]["cancel"] = stop, "term"
 		}
 		c.applyLeaseCall(j, call)
 	}
-	return object{"results": results, "jobs": c.claim(request.Claim)}
+	return object{"results": results, "jobs": c.claim(request.Claim), "capabilities": capabilities}
 }
 
 func (c *Cluster) applyLeaseCall(j *job, call leaseCall) {
 	switch {
 	case call.Do == "start":
-		j.start()
+		c.start(j)
 	case call.Do == "touch":
 		c.touch(j, call)
 	case j.status == raftq.StatusCanceling:
 		j.status = raftq.StatusCanceled
 	case call.Do == "release":
-		if j.status == raftq.StatusRunning && j.RerunOnLoss != nil && !*j.RerunOnLoss {
-			j.failReason = "lost_contact"
-			c.giveUp(j)
-		} else {
-			j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(0))
-		}
-		c.delayLimitGroups(j, call.DelayLimit.Name, millis(call.DelayLimit.DelayMs))
+		c.release(j, call)
 	case call.Outcome == "success":
 		j.status, j.result, j.failReason = raftq.StatusSuccess, call.Result, ""
 	default:
-		j.failures++
-		j.failReason, j.error = call.FailReason, call.Error
-		if j.failures <= j.Retries && (call.Retryable == nil || *call.Retryable) {
-			j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(j.backoff()))
-		} else {
-			c.giveUp(j)
+		c.failAttempt(j, call)
+	}
+}
+
+func (c *Cluster) release(j *job, call leaseCall) {
+	started := j.status == raftq.StatusRunning
+	interrupted := started && cmp.Or(call.Cause, "interrupted") == "interrupted"
+	switch {
+	case c.stopOf(j) == stopTimeout:
+		c.failAttempt(j, leaseCall{FailReason: "time"})
+	case interrupted && !j.isRerunnable():
+		j.failReason = "lost_contact"
+		c.giveUp(j)
+	default:
+		if started && call.Cause == "unstarted" {
+			j.attempts--
 		}
+		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(0))
+	}
+	c.delayLimitGroups(j, call.DelayLimit.Name, millis(call.DelayLimit.DelayMs))
+}
+
+func (c *Cluster) failAttempt(j *job, call leaseCall) {
+	j.failures++
+	j.failReason, j.error = call.FailReason, call.Error
+	if j.failures <= j.Retries && (call.Retryable == nil || *call.Retryable) {
+		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(j.backoff()))
+	} else {
+		c.giveUp(j)
 	}
 }
 
@@ -159,9 +122,9 @@ func (c *Cluster) touch(j *job, call leaseCall) {
 	}
 }
 
-func (j *job) start() {
+func (c *Cluster) start(j *job) {
 	if j.status == raftq.StatusReserved {
-		j.status = raftq.StatusRunning
+		j.status, j.startedAt = raftq.StatusRunning, c.now
 		j.attempts++
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"strconv"
 	"time"
@@ -47,6 +48,8 @@ func (c *Cluster) newRoutes() *http.ServeMux {
 		"POST /v1/claim":                   withBody(c.poll),
 		"POST /v1/leases":                  withBody(c.applyLeaseCalls),
 		"/v1/workers/{id}":                 func(*http.Request, []byte) any { return object{} },
+		"DELETE /v1/workers/{id}/offers":   c.withdrawOffers,
+		"GET /v1/workers/{id}/stops":       c.watchStops,
 		"GET /v1/schedules":                c.listSchedules,
 		"PUT /v1/schedules/{name}":         withBody(c.setSchedule),
 		"DELETE /v1/schedules/{name}":      c.withSchedule(c.deleteSchedule),
@@ -145,5 +148,7 @@ func unmarshal(data []byte, target any) error {
 	decoder.UseNumber()
 	return decoder.Decode(target)
 }
+
+func secondsToMs(seconds float64) int64 { return int64(math.Round(seconds * 1000)) }
 
 func millis(count int64) time.Duration { return time.Duration(count) * time.Millisecond }

@@ -15,9 +15,9 @@ import (
 
 // supportedFields are the job fields that have the same effect as in a real cluster. Any other field causes a warning.
 var supportedFields = []string{
-	"args", "as", "backoff", "comment", "delay_ms", "depends", "groups", "kind", "limits", "max_fails", "meta", "name",
-	"on_conflict", "on_failure", "priority", "queue", "reason", "rerun_on_loss", "resources", "retries", "run_at_ms", "tenant",
-	"unique",
+	"args", "as", "backoff", "comment", "delay_ms", "depends", "grace_s", "groups", "kind", "limits", "max_fails", "meta",
+	"name", "on_conflict", "on_failure", "priority", "queue", "reason", "rerun_on_loss", "resources", "retries", "run_at_ms",
+	"tenant", "timeout_s", "unique",
 }
 
 type batch struct {
@@ -37,6 +37,8 @@ type spec struct {
 	OnConflict                    raftq.ConflictPolicy `json:"on_conflict"`
 	OnFailure                     raftq.FailurePolicy  `json:"on_failure"`
 	RerunOnLoss                   *bool                `json:"rerun_on_loss"`
+	TimeoutS                      float64              `json:"timeout_s"`
+	GraceS                        *float64             `json:"grace_s"`
 	Depends                       []dependency
 	DelayMs                       int64 `json:"delay_ms"`
 	RunAtMs                       int64 `json:"run_at_ms"`
@@ -48,6 +50,8 @@ type spec struct {
 
 	ignoredFields []string
 }
+
+func (s *spec) isRerunnable() bool { return s.RerunOnLoss == nil || *s.RerunOnLoss }
 
 func (s *spec) UnmarshalJSON(data []byte) error {
 	var fields map[string]json.RawMessage

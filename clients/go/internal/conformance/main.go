@@ -106,6 +106,8 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 		return object{"result": result}, err
 	case "cancel":
 		return object{}, d.client.Cancel(ctx, id)
+	case "simulate":
+		return simulate(ctx, job)
 	case "schedule":
 		return object{}, d.client.SetSchedule(ctx, raftq.Schedule{Name: r.Name, Cron: r.Cron, Job: job.toSpec()})
 	}
@@ -175,5 +177,7 @@ func emit(message object) {
 		log.Fatal(err)
 	}
 }
+
+func seconds(count float64) time.Duration { return time.Duration(count * float64(time.Second)) }
 
 func millis(count int64) time.Duration { return time.Duration(count) * time.Millisecond }

@@ -12,7 +12,10 @@ type jobSpec struct {
 	Kind, Queue, Unique string
 	Args                json.RawMessage
 	Retries             int
-	DelayMs             int64 `json:"delay_ms"`
+	DelayMs             int64    `json:"delay_ms"`
+	RerunOnLoss         *bool    `json:"rerun_on_loss"`
+	TimeoutS            float64  `json:"timeout_s"`
+	GraceS              *float64 `json:"grace_s"`
 	Meta                map[string]json.RawMessage
 	Depends             []dependency
 }
@@ -34,6 +37,13 @@ func (d *dependency) UnmarshalJSON(data []byte) error {
 
 func (j jobSpec) toSpec(options ...raftq.Option) raftq.Spec {
 	options = append(options, raftq.Queue(j.Queue), raftq.Unique(j.Unique), raftq.Retries(j.Retries), raftq.Delay(millis(j.DelayMs)))
+	options = append(options, raftq.TimeLimit(seconds(j.TimeoutS)))
+	if j.GraceS != nil {
+		options = append(options, raftq.GracePeriod(seconds(*j.GraceS)))
+	}
+	if j.RerunOnLoss != nil && !*j.RerunOnLoss {
+		options = append(options, raftq.AtMostOnce())
+	}
 	for key, value := range j.Meta {
 		options = append(options, raftq.Meta(key, value))
 	}

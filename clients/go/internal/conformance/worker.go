@@ -11,11 +11,15 @@ import (
 	"raftq.invalid/raftq"
 )
 
-const filePollInterval = 10 * time.Millisecond
+const (
+	filePollInterval  = 10 * time.Millisecond
+	exitHandlerStatus = 70
+)
 
 type handlerArgs struct {
 	Message, Path, Log string
 	Permanent          bool
+	Times              *int
 	Progress           any
 	DelayMs            int64 `json:"delay_ms"`
 }
@@ -29,13 +33,7 @@ func (d *driver) work(r request) {
 		Queues: []string{r.Queue}, Slots: r.Slots, GracePeriod: cmp.Or(millis(r.GraceMs), -1),
 	})
 	worker.Use(emitEvents)
-	echo.Handle(worker, func(_ context.Context, t *raftq.Task[any]) (any, error) { return t.Args, nil })
-	handlers := map[string]func(context.Context, *task) (raftq.NoResult, error){
-		"fail": fail, "crash": crash, "snooze": snooze, "hold": hold, "report": report, "block": block,
-	}
-	for name, handler := range handlers {
-		raftq.NewKind[handlerArgs, raftq.NoResult](name).Handle(worker, handler)
-	}
+	addHandlers(worker)
 
 	stopped := object{"event": "stopped"}
 	if err := worker.Run(d.workerCtx); err != nil {
@@ -43,6 +41,16 @@ func (d *driver) work(r request) {
 	}
 	emit(stopped)
 	os.Exit(0)
+}
+
+func addHandlers(worker *raftq.Worker) {
+	echo.Handle(worker, func(_ context.Context, t *raftq.Task[any]) (any, error) { return t.Args, nil })
+	handlers := map[string]func(context.Context, *task) (raftq.NoResult, error){
+		"fail": fail, "crash": crash, "exit": exit, "snooze": snooze, "hold": hold, "report": report, "block": block,
+	}
+	for name, handler := range handlers {
+		raftq.NewKind[handlerArgs, raftq.NoResult](name).Handle(worker, handler)
+	}
 }
 
 func emitEvents(next raftq.HandlerFunc) raftq.HandlerFunc {
@@ -63,12 +71,23 @@ func fail(_ context.Context, t *task) (raftq.NoResult, error) {
 
 func crash(context.Context, *task) (raftq.NoResult, error) { panic("the crash handler panicked") }
 
+func exit(context.Context, *task) (raftq.NoResult, error) {
+	os.Exit(exitHandlerStatus)
+	return nil, nil
+}
+
 func snooze(_ context.Context, t *task) (raftq.NoResult, error) {
+	if t.Args.Times != nil && t.Attempt > *t.Args.Times {
+		return nil, nil
+	}
 	return nil, raftq.Snooze(millis(t.Args.DelayMs))
 }
 
 func hold(ctx context.Context, t *task) (raftq.NoResult, error) {
-	causes := map[error]string{raftq.ErrJobCanceled: "canceled", raftq.ErrLeaseLost: "lost", raftq.ErrWorkerStopped: "shutdown"}
+	causes := map[error]string{
+		raftq.ErrJobCanceled: "canceled", raftq.ErrJobTimedOut: "timeout", raftq.ErrLeaseLost: "lost",
+		raftq.ErrWorkerStopped: "shutdown",
+	}
 	for !exists(t.Args.Path) {
 		select {
 		case <-time.After(filePollInterval):

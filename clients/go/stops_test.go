@@ -1,0 +1,158 @@
+package raftq_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+func awaitSignal(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+	<-ctx.Done()
+	return "", context.Cause(ctx)
+}
+
+func isStopsPoll(r sentRequest) bool { return strings.HasSuffix(r.URL.Path, "/stops") }
+
+func TestSpec_TimeLimitAndGracePeriod_AreSentOnlyIfSet(t *testing.T) {
+	encode := func(options ...raftq.Option) string { return string(must(json.Marshal(echo.Spec("a", options...)))) }
+	assertEqual(t, encode(), `{"args":"a","kind":"echo"}`)
+	assertEqual(t, encode(raftq.GracePeriod(0)), `{"args":"a","grace_s":0,"kind":"echo"}`)
+	assertEqual(t, encode(raftq.TimeLimit(1500*time.Millisecond), raftq.GracePeriod(time.Minute)),
+		`{"args":"a","grace_s":60,"kind":"echo","timeout_s":1.5}`)
+}
+
+func TestWork_TimeLimitExpires_EndsContextAndUsesRetries(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.awaitFeatures()
+		e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			_, hasDeadline := ctx.Deadline()
+			assertEqual(e.T, hasDeadline, true)
+			<-ctx.Done()
+			assertIs(e.T, context.Cause(ctx), raftq.ErrJobTimedOut, context.DeadlineExceeded)
+			return "late", map[string]error{
+				"error": errors.New("broken pipe"), "snooze": raftq.Snooze(time.Hour),
+				"wrapped": raftq.Permanent(context.Cause(ctx)), "permanent": raftq.Permanent(errors.New("corrupt")),
+			}[task.Args]
+		})
+		options := []raftq.Option{
+			raftq.TimeLimit(100 * time.Millisecond), raftq.GracePeriod(time.Hour), raftq.Retries(1), raftq.Backoff(0, time.Millisecond),
+		}
+		for args, attempts := range map[string]int{"error": 2, "snooze": 2, "wrapped": 2, "permanent": 1} {
+			job := e.submit(args, options...)
+			assertEqual(e.T, []any{args, e.awaitFailure(job).Reason, must(job.Info(e.ctx)).Attempts}, []any{args, "time", attempts})
+		}
+		assertEqual(e.T, must(e.submit("success", options...).Wait(e.ctx)), "late")
+	})
+}
+
+func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
+	cluster := raftqtest.New(t)
+	e := newEnvironment(t, cluster.Config())
+	job := e.submit("a", raftq.TimeLimit(time.Hour), raftq.AtMostOnce())
+	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		cluster.Advance(time.Hour)
+		return awaitSignal(ctx, task)
+	})
+	failure := e.awaitFailure(job)
+	assertEqual(t, []string{failure.Reason, failure.Message}, []string{"time", raftq.ErrJobTimedOut.Error()})
+}
+
+func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.awaitFeatures()
+		cause := make(chan error, 1)
+		worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
+		echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			assertIs(e.T, e.client.Cancel(e.ctx, task.JobID), nil)
+			_, err := awaitSignal(ctx, task)
+			cause <- err
+			return "", err
+		})
+		e.run(worker)
+		assertEqual(e.T, e.awaitFailure(e.submit("a", raftq.Lease(time.Hour))).Status, raftq.StatusCanceled)
+		assertIs(e.T, receive(e.T, cause), raftq.ErrJobCanceled)
+	})
+}
+
+func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
+	listApplied := make(chan struct{}, 1)
+	var polls atomic.Int32
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if !isStopsPoll(r) {
+			return nil
+		}
+		switch polls.Add(1) {
+		case 1:
+			return reject("forbidden")
+		case 2:
+			return respond(http.StatusOK, `{"version": 18446744073709551615, "stops": [
+				{"job": 1, "lease": 1, "stop": "future", "cancel": "term"}, {"job": 1, "lease": 99, "stop": "canceled"},
+				{"job": 2, "lease": 2, "stop": "canceled"}]}`)
+		}
+		assertEqual(t, r.URL.Query().Get("since"), "18446744073709551615")
+		raftq.Notify(listApplied)
+		<-r.Context().Done()
+		return nil
+	})
+	secondRan := make(chan struct{})
+	first := e.submit("first")
+	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		if task.Args == "first" {
+			<-secondRan
+			return "undisturbed", ctx.Err()
+		}
+		// The in-memory cluster knows of no cancellation, so it grants the released job again.
+		assertEqual(t, []any{task.Lease, task.Attempt}, []any{int64(3), 1})
+		close(secondRan)
+		return "", nil
+	})
+	receive(t, listApplied)
+	e.submit("second")
+	assertEqual(t, must(first.Wait(e.ctx)), "undisturbed")
+}
+
+func TestWork_RenewalRejectedAfterGracePeriod_StillReportsTheOutcome(t *testing.T) {
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, `"do":"touch"`) {
+			return respond(http.StatusOK, `{"results": [{"ok": false, "error": {"code": "stale_lease"}}]}`)
+		}
+		return nil
+	})
+	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		<-ctx.Done()
+		task.Logf("the cluster rejects this line")
+		return "late", nil
+	})
+	assertEqual(t, must(e.submit("a", raftq.TimeLimit(time.Millisecond)).Wait(e.ctx)), "late")
+}
+
+func TestRun_JobGracePeriodExceedsStopTimeout_WaitsForTheHandler(t *testing.T) {
+	renewals := make(chan struct{}, 1)
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if strings.Contains(r.body, "cleaning up") {
+			raftq.Notify(renewals)
+		}
+		return nil
+	})
+	job := e.submit("a", raftq.GracePeriod(time.Hour))
+	ctx, stop := context.WithCancel(e.ctx)
+	defer stop()
+	worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: time.Nanosecond})
+	echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		stop()
+		<-ctx.Done()
+		task.Logf("cleaning up")
+		<-renewals
+		return "", nil
+	})
+	assertIs(t, worker.Run(ctx), nil)
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusSuccess)
+}
