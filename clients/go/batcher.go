@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// With two requests in flight, one slow request doesn't stall every caller. More requests would mean smaller batches.
-	maxBatchesInFlight = 2
+	// The leader pipelines writes, so a call need not wait for earlier requests. The limit keeps batches large under load.
+	maxBatchesInFlight = 8
 	maxBatchItems      = 1000
 	maxBatchBytes      = 8 << 20
 )
 
 // A batcher merges concurrent calls to one route. It has no timer: an item is sent immediately if fewer than
-// maxBatchesInFlight requests are pending, and otherwise joins the next request.
+// maxBatchesInFlight requests are pending, and otherwise joins the next request. Requests can overtake each other, so
+// a caller that needs an order waits for one result before it adds the next item.
 type batcher struct {
 	transport *transport
 	// prepare builds the request for a batch. The optional complete function runs once before the callers are woken, with
