@@ -28,7 +28,7 @@ def hold(path: str, *, ignore_signal: bool) -> None:
 def main() -> None:
     kind, args = sys.argv[1], json.loads(sys.argv[2])
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
-    emit("started", attempt=int(os.environ["RAFTQ_ATTEMPT"]), lease=int(os.environ["RAFTQ_LEASE"]))
+    emit("started", attempt=int(os.environ["RAFTQ_ATTEMPT"]), lease=int(os.environ["RAFTQ_LEASE"]), pid=os.getpid())
     match kind:
         case "echo":
             with open(os.environ["RAFTQ_RESULT_FILE"], "w") as result:

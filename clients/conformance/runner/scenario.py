@@ -156,9 +156,14 @@ class Scenario:
         renewed_after(job["ops"][0]["heard_at"] + job["lease_ms"])
 
     def assert_interrupted(self, worker: Driver, job_id: int, cause: str) -> None:
-        event = worker.wait_for_event("interrupted", job=job_id)
-        # A command receives the same signal for every cause.
-        assert event.get("cause") == (None if self.client.name == "worker" else cause)
+        if self.client.name != "worker":
+            assert worker.wait_for_event("interrupted", job=job_id)["cause"] == cause
+        elif cause == "lost":
+            # Another worker might already be running the job, so the command can be killed without a warning.
+            process = Path(f"/proc/{worker.wait_for_event('started', job=job_id)['pid']}")
+            until("the command to exit", lambda: not process.exists())
+        else:
+            worker.wait_for_event("interrupted", job=job_id)
 
     def finished_job(self, job_id: int) -> Json:
         return self.wait_for_job(job_id, "to finish", lambda job: job["status"] in FINAL_STATUSES)

@@ -35,7 +35,7 @@ def test_worker_without_capabilities_uses_no_optional_field_or_route(scenario: S
     worker.wait_for_event("started", job=interrupted)
     worker.send("stop")
     worker.assert_stops_cleanly()
-    assert scenario.job(interrupted)["status"] == "queued"
+    assert interrupted in [call["job"] for call in scenario.proxy.lease_calls("release", "finish")]
     assert scenario.proxy.requests(needs_capability) == []
 
 
