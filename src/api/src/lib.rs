@@ -58,7 +58,7 @@ pub use messages::access_responses::{
 };
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
-    ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
+    Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
 };
 pub use messages::cluster::{AddMember, InitCluster, Transfer};
 pub use messages::cluster_changes::{
@@ -102,6 +102,9 @@ pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
+pub use messages::stops::StopCause;
+#[doc(hidden)]
+pub use messages::stops::{StopListResponse, StopView};
 pub use messages::submit::{
     LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
 };
@@ -116,6 +119,7 @@ pub use raftq_types::job::DEFERRED_CODE as KEPT;
 pub use raftq_types::limits::JOB_BYTES_MAX;
 pub use raftq_types::{
     applied::SubmitOutcome,
+    command::ReleaseCause,
     ids::{JobId, LeaseId, WallMs},
     job::{FinalStatuses, JobRef, LeasePhase, OnConflict, OnFailure, PRECEDING_OP, Suspension},
     rate::Rate,

@@ -107,7 +107,7 @@ pub use node::{Node, OpenError};
 pub use options::{Exposure, InitialMember, InsecurePolicy, NodeOptions, RaftOptions, Timers};
 pub use outputs::locate::{CHUNK_BYTES_MAX, ClusterOutputs, OutputLocation};
 pub use proposal::admission::DiskState;
-pub use proposal::handle::{CommittedResponse, ProposeError};
+pub use proposal::handle::{CommittedResponse, Companion, ProposeError};
 pub use raftq_types::feature_level::FeatureLevel;
 pub use snapshot::file::SnapshotError;
 pub use snapshot::{SnapshotFile, TempSnapshotFile};

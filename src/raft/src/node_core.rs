@@ -36,7 +36,7 @@ use crate::{
     options::NodeOptions,
     proposal::{
         admission::{DiskState, FreeSpace, accepts},
-        handle::{self, CommittedResponse, ProposalSender, ProposalStats, ProposeError},
+        handle::{self, CommittedResponse, Companion, ProposalSender, ProposalStats, ProposeError},
         window::EntryWindow,
     },
     rpc::{
@@ -194,17 +194,37 @@ impl NodeCore {
         applied == Some(leader.term)
     }
 
-    /// Proposes a request. Every request enters the log through this method, regardless of its origin.
     pub fn propose(
         &self,
         request: CommandRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
+        self.propose_with(request, Vec::new(), deadline)
+    }
+
+    pub fn prepare_companion(
+        &self,
+        request: CommandRequest,
+        deadline: Instant,
+    ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
+        let (proposals, request) = self.admit_proposal(request).ok()?.ok()?;
+        proposals.prepare_companion(request, deadline)
+    }
+
+    /// Proposes a request. Every request enters the log through this method, regardless of its origin.
+    pub fn propose_with(
+        &self,
+        request: CommandRequest,
+        companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         match self.admit_proposal(request) {
             Ok(Ok((proposals, request))) if sets_pool_timeout(&request.command) => {
                 Either::Left(Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed()))
             }
-            Ok(Ok((proposals, request))) => Either::Left(Either::Right(proposals.propose(request, deadline))),
+            Ok(Ok((proposals, request))) => {
+                Either::Left(Either::Right(proposals.propose(request, companions, deadline)))
+            }
             Ok(Err(refusal)) => {
                 let (index, answer) = (self.replica.summary().index, CommandResponse::Refused(refusal));
                 Either::Right(ready(Ok(CommittedResponse { index, answer })))

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::TokenId,
+    codec::extension::extended_layout,
     command::EntryClocks,
     feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
@@ -120,11 +121,15 @@ pub struct ClaimGrant {
 }
 
 /// The response to a lease operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseState {
     pub cancel: Option<CancelSignal>,
     pub lease_ms: u64,
+    /// Whether the op has exceeded its time limit. Never set together with `cancel`.
+    pub timed_out: bool,
 }
+
+extended_layout!(LeaseState { [cancel], lease_ms } adds { timed_out });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobBrief {
@@ -159,6 +164,11 @@ pub enum Effect {
         job: JobId,
         lease: LeaseId,
         signal: CancelSignal,
+    },
+    /// The holder of a prefetched job must return the job, unless it has begun.
+    Recall {
+        job: JobId,
+        lease: LeaseId,
     },
     /// A lease was terminated without a call from its holder: the lease expired, or the job was canceled before
     /// starting.

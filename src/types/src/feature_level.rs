@@ -242,6 +242,16 @@ rules! {
         typed_rejections,
         /// A claim from queues stops granting jobs once they reach [`crate::limits::CLAIM_BYTES_MAX`].
         claims_are_bounded_in_bytes,
+        /// A claim can start only the jobs that could be rerun, and `start` always renews the lease.
+        offers,
+        /// A release states what happened ([`crate::command::ReleaseCause`]).
+        release_causes,
+        /// Ops have time limits, and a lease is not renewed beyond the grace period of a stop request.
+        enforced_stops,
+        /// A hold or cancellation recalls a prefetched job. A job that one more loss would fail is not prefetched.
+        recalls,
+        /// A job that one more loss would fail does not share a worker with other jobs that were lost.
+        lost_jobs_are_isolated,
     }
 }
 

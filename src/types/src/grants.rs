@@ -56,14 +56,8 @@ impl SpanGrants {
     /// Replays the stored grant on `job`.
     pub fn apply(&self, job: &mut Job) {
         let grant = self.grants.iter().find(|grant| grant.job == job.id).expect("the grants include this job");
-        let lease = Lease {
-            id: grant.lease,
-            holder: Arc::clone(&self.holders[grant.holder as usize]),
-            length_ms: grant.length_ms,
-            deadline: grant.deadline,
-            log_next: 0,
-            cancel_after: false,
-        };
+        let holder = Arc::clone(&self.holders[grant.holder as usize]);
+        let lease = Lease::new(grant.lease, holder, grant.length_ms, grant.deadline);
         job.grant(lease, grant.started, grant.wall);
         (job.version, job.changed_at) = (grant.index, grant.wall);
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::EntryClocks,
     ids::{Index, JobId, OptionalWallMs},
-    job::{Job, JobExtras, JobShape, Needs, NotBefore, Op, RunPolicy, Spec, StartTime, WaitState},
+    job::{Job, JobExtras, JobShape, LossHistory, Needs, NotBefore, Op, RunPolicy, Spec, StartTime, WaitState},
 };
 
 /// The entry that submitted a job, which is stored with the job's spec.
@@ -103,5 +103,6 @@ fn shape(spec: &Spec) -> JobShape {
         time_floor_s: 0,
         resources: spec.resources.clone(),
         tenant: spec.tenant.clone(),
+        loss_history: LossHistory::Clean,
     }
 }

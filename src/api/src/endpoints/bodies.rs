@@ -151,3 +151,11 @@ pub struct RecoverRequest {
 /// A JSON merge patch (RFC 7396) for a job's spec. Null removes a field.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct EditRequest(pub serde_json::Map<String, serde_json::Value>);
+
+/// The result of withdrawing a worker's offers.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Withdrawn"))]
+pub struct WithdrawResponse {
+    /// The number of claims that were waiting.
+    pub withdrawn: usize,
+}

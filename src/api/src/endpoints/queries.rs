@@ -141,6 +141,19 @@ pub struct WaitQuery {
     pub timeout_ms: Option<u64>,
 }
 
+/// The parameters of [`WatchStops`](super::WatchStops).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StopsQuery {
+    /// The version of the list that the worker has.
+    #[cfg_attr(test, schemars(extend("default" = 0)))]
+    pub since: Option<u64>,
+    /// How long to wait for a different list.
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
+    pub wait_ms: Option<u64>,
+}
+
 /// The parameters of [`ListFailures`](super::ListFailures).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

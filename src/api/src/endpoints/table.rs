@@ -127,7 +127,7 @@ endpoints! {
 
         /// Claims jobs for a worker, optionally waiting until a job is available.
         ///
-        /// The lease duration counts from when the claim was sent.
+        /// The lease duration counts from when the claim was sent, plus `waited_ms`.
         Claim = Post "/claim", Work, body: api::ClaimRequest => api::ClaimAnswer;
 
         /// Starts, touches, finishes, releases or buries jobs that a worker holds.
@@ -138,6 +138,16 @@ endpoints! {
             "The total bytes that each command has written, as comma-separated LEASE:STDOUT:STDERR."
         ))]
         UpdateLeases = Post "/leases", Work, body: api::LeasesRequest => api::LeasesAnswer;
+
+        /// Makes a worker's waiting claims return immediately.
+        ///
+        /// A claim can still return with jobs that were being granted. The worker need not be registered.
+        WithdrawOffers(String) = Delete "/workers/{id}/offers", Work => bodies::WithdrawResponse;
+
+        /// Lists the jobs that a worker must stop or return, optionally waiting until that list changes.
+        ///
+        /// The worker need not be registered.
+        WatchStops(String) = Get "/workers/{id}/stops", Work, query: queries::StopsQuery => api::StopListResponse;
 
         /// Lists the registered workers.
         ListWorkers = Get "/workers", ReadCluster => api::WorkerListResponse;

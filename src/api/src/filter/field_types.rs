@@ -136,6 +136,7 @@ fn field_type(field: Field) -> FieldType {
         | Field::RunMs
         | Field::PeakRamMb
         | Field::MaxFails
+        | Field::GraceS
         | Field::ReplacedBy
         | Field::Signal => nullable(ValueKind::Number),
         Field::ReceivedAt | Field::ChangedAt => required(ValueKind::Time),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{self, Claim, ClaimTarget},
+    feature_level::FeatureLevel,
     ids::{JobId, LeaseId, WallMs},
     limits,
     refusal::Refusal,
@@ -71,6 +72,10 @@ pub struct ClaimRequest {
     /// Starts the jobs immediately.
     #[serde(default, deserialize_with = "object::or_absent")]
     pub start: bool,
+    /// Starts the jobs that could be rerun after a loss, and reserves the others. Requires the capability `offers`.
+    #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub start_rerunnable: bool,
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub free: Option<FreeSpec>,
     /// The named resources that are available now.
@@ -172,6 +177,7 @@ impl ClaimRequest {
             free: self.free.map(Into::into),
             named_resources: self.named_resources.0,
             largest_first: self.largest_first,
+            start_rerunnable: self.start_rerunnable,
         })
     }
 }
@@ -216,6 +222,45 @@ impl From<command::Free> for FreeSpec {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClaimAnswer {
     pub jobs: Vec<ClaimedJob>,
+    /// How long the claim waited. The leases count from the first try of the request plus this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waited_ms: Option<u64>,
+    /// What the cluster supports.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub capabilities: Capabilities,
+}
+
+/// The parts of the worker protocol that a cluster supports. An absent field means false.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Capabilities {
+    /// A claim accepts `prefetch`.
+    pub prefetch: bool,
+    /// A finish accepts `signal`, `process_started`, `disk_full` and `worker_expired`.
+    pub attempt_facts: bool,
+    /// A claim accepts `start_rerunnable`, and can be withdrawn.
+    pub offers: bool,
+    /// A worker can watch for stop requests.
+    pub stop_requests: bool,
+    /// A release accepts `cause`.
+    pub release_causes: bool,
+}
+
+impl Capabilities {
+    /// Returns what every member supports at this feature level.
+    #[doc(hidden)]
+    pub fn at(level: FeatureLevel) -> Self {
+        let rules = level.rules();
+        Self {
+            prefetch: rules.worker_prefetch,
+            attempt_facts: rules.attempt_facts,
+            offers: rules.offers,
+            stop_requests: rules.recalls,
+            release_causes: rules.release_causes,
+        }
+    }
 }
 
 /// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
@@ -231,9 +276,12 @@ pub struct ClaimedJob {
     /// The lease ID, which each call about this job requires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
-    /// The lease duration, counted from when the claim was sent.
+    /// The lease duration, counted from when the claim was sent, plus `waited_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
+    /// Whether the job counts as started. Absent if false, and on older nodes.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub started: bool,
     /// Why the job was not granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
@@ -297,6 +345,9 @@ pub struct ClaimedSummary {
     /// When the job was meant to start: its schedule's occurrence, its start time, or its submission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled_at: Option<WallMs>,
+    /// How long the job can take to stop. Absent means five seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_ms: Option<u64>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
@@ -323,4 +374,7 @@ pub struct ClaimedOp {
     pub body: Option<Body>,
     /// The attempt number, starting at 1.
     pub attempts: u32,
+    /// The time limit of each attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
 }

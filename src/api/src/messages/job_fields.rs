@@ -211,6 +211,8 @@ fields! {
     resources: ResourceAmounts = Resources from Job;
     /// The number of failed jobs in one of the job's groups that puts this job on hold.
     max_fails: Option<u32> = MaxFails from Job;
+    /// How many seconds the job can take to stop, or null for the default of five seconds.
+    grace_s: Option<serde_json::Number> = GraceS from Job;
     /// Why the job is not running.
     wait_reasons: Vec<WaitReasonView> = WaitReasons from State;
     /// Why the status is `buried`.

@@ -27,6 +27,9 @@ pub struct OpRecord {
     /// The input as text or bytes, instead of `args`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<Body>,
+    /// The time limit of each attempt. A command has its limit in `args`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<serde_json::Number>,
     /// The jobs that must finish first.
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub depends: Vec<Depends>,

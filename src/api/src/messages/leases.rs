@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::LeaseState,
-    command::{self, AttemptFacts, FinishReport, LeaseAction, LeaseActionModifier},
+    command::{self, AttemptFacts, FinishReport, LeaseAction, LeaseActionModifier, ReleaseCause},
     cycles::reject_in_request as reject_cycles,
     fail_reason,
     ids::{JobId, LeaseId},
-    job::{CancelSignal, Json},
+    job::{Json, StopRequest},
     limits,
     refusal::Refusal,
 };
@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    claim::{ClaimRequest, ClaimedJob},
+    claim::{Capabilities, ClaimRequest, ClaimedJob},
+    stops::{StopCause, cancel_name, stop_cause},
     submit::decode_spec,
 };
 #[cfg(test)]
@@ -166,6 +167,9 @@ pub struct LeaseItem {
     /// With a release or a failure: also delays the other jobs of a limit group.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub delay_limit: Option<DelayLimit>,
+    /// For release. Requires the capability `release_causes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ReleaseCause>,
 }
 
 /// Blocks a limit group, for example after an HTTP 429 response.
@@ -231,6 +235,9 @@ impl From<LeaseAction> for LeaseItem {
             },
             LeaseAction::Release { delay_ms, reason } => {
                 Self { verb: "release".into(), delay_ms: Some(delay_ms), reason, ..Self::default() }
+            }
+            LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
+                Self { cause: Some(cause), ..LeaseAction::Release { delay_ms, reason }.into() }
             }
             LeaseAction::Bury { reason } => Self { verb: "bury".into(), reason, ..Self::default() },
             LeaseAction::With(action, LeaseActionModifier::Remove) => Self { remove: true, ..(*action).into() },
@@ -318,7 +325,13 @@ impl LeaseItem {
                 checkpoint: json("checkpoint", self.checkpoint)?,
             },
             "finish" => self.finish()?,
-            "release" => LeaseAction::Release { delay_ms: self.delay_ms.unwrap_or(0), reason: self.reason },
+            "release" => {
+                let (delay_ms, reason) = (self.delay_ms.unwrap_or(0), self.reason);
+                match self.cause {
+                    Some(cause) => LeaseAction::ReleaseWithCause { cause, delay_ms, reason },
+                    None => LeaseAction::Release { delay_ms, reason },
+                }
+            }
             "bury" => LeaseAction::Bury { reason: self.reason },
             other => {
                 return Err(Refusal::invalid(
@@ -448,6 +461,7 @@ impl LeaseItem {
             ("disk_full", self.disk_full, finish),
             ("worker_expired", self.worker_expired, finish),
             ("delay_limit", self.delay_limit.is_some(), failure || verb == "release"),
+            ("cause", self.cause.is_some(), verb == "release"),
         ];
         match fields.into_iter().find(|(_, present, allowed)| *present && !allowed) {
             Some((field, ..)) if finish => {
@@ -476,6 +490,10 @@ pub struct LeasesAnswer {
     /// The jobs that the claim was granted, if the request had a claim.
     #[serde(default)]
     pub jobs: Vec<ClaimedJob>,
+    /// What the cluster supports.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub capabilities: Capabilities,
 }
 
 /// The result of one call.
@@ -484,10 +502,14 @@ pub struct LeasesAnswer {
 pub struct LeaseResult {
     /// Whether the call was accepted. Otherwise, `error` has the cause.
     pub ok: bool,
-    /// Whether the job is being canceled, and whether the worker can stop the job gracefully.
+    /// Whether the job must stop, and whether the worker can stop it gracefully.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("enum" = ["none", "term", "kill"])))]
     pub cancel: Option<Box<str>>,
+    /// Why the job must stop: `canceled` or `timeout`. Older nodes send only `cancel`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    pub stop: Option<StopCause>,
     /// The remaining lease duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
@@ -499,21 +521,17 @@ pub struct LeaseResult {
 impl From<Result<LeaseState, Refusal>> for LeaseResult {
     fn from(result: Result<LeaseState, Refusal>) -> Self {
         match result {
-            Ok(state) => Self {
-                ok: true,
-                cancel: Some(cancel_name(state.cancel).into()),
-                lease_ms: Some(state.lease_ms),
-                error: None,
-            },
+            Ok(state) => {
+                let stop = state.cancel.map(StopRequest::Canceled).or(state.timed_out.then_some(StopRequest::Timeout));
+                Self {
+                    ok: true,
+                    cancel: Some(cancel_name(stop).into()),
+                    stop: stop.map(stop_cause),
+                    lease_ms: Some(state.lease_ms),
+                    error: None,
+                }
+            }
             Err(refusal) => Self { error: Some(refusal.into()), ..Self::default() },
         }
-    }
-}
-
-fn cancel_name(signal: Option<CancelSignal>) -> &'static str {
-    match signal {
-        None => "none",
-        Some(CancelSignal::Term) => "term",
-        Some(CancelSignal::Kill) => "kill",
     }
 }

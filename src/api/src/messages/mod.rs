@@ -29,6 +29,7 @@ pub mod rerun;
 pub mod schedule;
 pub mod settings;
 pub mod stats;
+pub mod stops;
 pub mod submit;
 pub mod wait_reason;
 pub mod workers;

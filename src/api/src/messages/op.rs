@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use raftq_types::{
     ids::{JobId, LeaseId, WallMs},
-    job::{Attempt, ChildResult, Json, OpResult, Payload},
+    job::{Attempt, ChildResult, Json, OpResult, Payload, is_command},
 };
 use serde::{
     Serialize, Serializer,
@@ -14,7 +14,7 @@ use serde::{
 use serde_json::{json, value::RawValue};
 
 use super::{job::JobParts, job_actions::StatusName};
-use crate::{Depends, attempt_process_started, attempt_signal, json::raw::RawJson};
+use crate::{Depends, attempt_process_started, attempt_signal, json::raw::RawJson, spec::from_model::to_seconds};
 
 pub(crate) struct OpDoc<'a> {
     pub parts: &'a JobParts,
@@ -64,6 +64,11 @@ impl OpDoc<'_> {
             Payload::Args(args) => map.serialize_entry("args", &RawJson(args))?,
             Payload::Text(text) => map.serialize_entry("body", text)?,
             Payload::Binary(bytes) => map.serialize_entry("body", &json!({ "base64": STANDARD.encode(bytes) }))?,
+        }
+        if let Some(limit_ms) = self.parts.job.policy.time_limits_ms.get(&(self.index as u32))
+            && !is_command(&spec.kind)
+        {
+            map.serialize_entry("timeout_s", &to_seconds(*limit_ms))?;
         }
         let depends: Vec<_> = spec.depends.iter().map(|on| Depends { on: on.on.clone(), accept: on.accept }).collect();
         map.serialize_entry("depends", &depends)

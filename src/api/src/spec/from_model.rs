@@ -7,7 +7,10 @@ use raftq_types::{
     job::{self, KIND_EXEC, KIND_SLEEP, Payload, StartTime, is_command},
     refusal::Refusal,
 };
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{
+    Number,
+    value::{RawValue, to_raw_value},
+};
 
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
@@ -202,6 +205,10 @@ impl From<&job::Spec> for Spec {
             StartTime::Delay(delay) => (Some(delay), None),
             StartTime::RunAt(at) => (None, Some(at.0)),
         };
+        let with_time_limit = |(index, op): (u32, &job::OpSpec)| match policy.time_limits_ms.get(&index) {
+            Some(limit_ms) if !is_command(&op.kind) => OpSpec { timeout_s: to_seconds(*limit_ms), ..op.into() },
+            _ => op.into(),
+        };
         Self {
             queue: Some(spec.queue.clone()),
             name: spec.name.clone(),
@@ -230,10 +237,16 @@ impl From<&job::Spec> for Spec {
             meta: spec.meta.as_ref().and_then(raw_value),
             comment: spec.comment.clone(),
             keep_output: Some(spec.keep_output),
-            ops: Some(spec.ops.iter().map(OpSpec::from).collect()),
+            grace_s: policy.grace_ms.and_then(to_seconds),
+            ops: Some((0..).zip(&spec.ops).map(with_time_limit).collect()),
             ..Self::default()
         }
     }
+}
+
+/// Writes whole seconds as an integer.
+pub(crate) fn to_seconds(ms: u64) -> Option<Number> {
+    if ms.is_multiple_of(1000) { Some((ms / 1000).into()) } else { Number::from_f64(ms as f64 / 1000.0) }
 }
 
 impl From<&job::OpSpec> for OpSpec {

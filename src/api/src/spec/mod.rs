@@ -147,6 +147,10 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub reason: Option<Box<str>>,
+    /// How many seconds the job can take to stop after its time limit, a cancellation or a worker's shutdown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 0, max = 86_400), extend("default" = 5)))]
+    pub grace_s: Option<Number>,
     /// Retains the start of the output after a success, in addition to the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
@@ -205,7 +209,7 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(min = 1)))]
     pub stderr_file: Option<String>,
-    /// The command's time limit.
+    /// The time limit of each attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(min = 0.001, max = limits::TIME_S_MAX)))]
     pub timeout_s: Option<Number>,
@@ -281,7 +285,7 @@ pub struct OpSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(min = 1)))]
     pub stderr_file: Option<String>,
-    /// The command's time limit.
+    /// The time limit of each attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(min = 0.001, max = limits::TIME_S_MAX)))]
     pub timeout_s: Option<Number>,

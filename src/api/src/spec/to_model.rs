@@ -3,7 +3,7 @@
 //! The form is checked here: which fields go together, and what an op's args must look like. The core checks ranges,
 //! names and counts, because not all specs come through this API.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftq_types::{
@@ -16,7 +16,7 @@ use raftq_types::{
     refusal::{Bound, FieldCause, Refusal},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::value::RawValue;
+use serde_json::{Number, value::RawValue};
 
 use super::{
     Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
@@ -36,6 +36,8 @@ pub const KIND_BODY: &str = "body";
 /// The source of a reason that came with a submission.
 const REASON_SOURCE: &str = "submit";
 
+const GRACE_S_MAX: f64 = job::GRACE_MS_MAX as f64 / 1000.0;
+
 /// The ops in the submitter's form.
 struct SubmittedOps {
     ops: Vec<OpSpec>,
@@ -52,12 +54,14 @@ impl Spec {
         }
         let (on_conflict, unique_until_start) = self.conflict_options()?;
         let SubmittedOps { ops: written, is_list } = self.take_ops()?;
-        let mut ops = Vec::with_capacity(written.len());
-        for (index, op) in written.into_iter().enumerate() {
-            ops.push(op.into_queue().map_err(|refusal| match is_list {
+        let (mut ops, mut time_limits_ms) = (Vec::with_capacity(written.len()), BTreeMap::new());
+        for (index, op) in (0..).zip(written) {
+            let (op, time_limit_ms) = op.into_queue().map_err(|refusal| match is_list {
                 true => refusal.within(&format!("ops[{index}]")),
                 false => refusal,
-            })?);
+            })?;
+            ops.push(op);
+            time_limits_ms.extend(time_limit_ms.map(|limit_ms| (index, limit_ms)));
         }
         self.add_job_depends(&mut ops)?;
         if ops.iter().any(|op| op.depends.len() > limits::DEPENDS_MAX) {
@@ -67,7 +71,7 @@ impl Spec {
             );
             return Err(Refusal::invalid("depends", message));
         }
-        let policy = self.policy(ops.len());
+        let policy = self.policy(ops.len(), time_limits_ms)?;
         let when = self.when()?;
         let LimitGroups { limits, rates } = limit_groups::parse(&self.limits)?;
         Ok(job::Spec {
@@ -161,10 +165,11 @@ impl Spec {
         Ok(())
     }
 
-    fn policy(&self, ops: usize) -> RunPolicy {
+    fn policy(&self, ops: usize, time_limits_ms: BTreeMap<u32, u64>) -> Result<RunPolicy, Refusal> {
         let default = RunPolicy::for_ops(ops);
         let backoff = self.backoff.unwrap_or_default();
-        RunPolicy {
+        let grace_ms = self.grace_s.as_ref().map(|seconds| to_millis("grace_s", seconds, 0.0, GRACE_S_MAX));
+        Ok(RunPolicy {
             on_failure: FailureRule::new(
                 self.on_failure.unwrap_or(default.on_failure.action()),
                 self.on_failure_run.clone(),
@@ -179,7 +184,9 @@ impl Spec {
             needs_override: self.needs_override.unwrap_or(default.needs_override),
             resource_group: self.resource_group.clone(),
             max_fails: self.max_fails,
-        }
+            time_limits_ms,
+            grace_ms: grace_ms.transpose()?,
+        })
     }
 
     fn when(&self) -> Result<StartTime, Refusal> {
@@ -256,11 +263,23 @@ impl From<Depends> for job::Depends {
 }
 
 impl OpSpec {
-    fn into_queue(mut self) -> Result<job::OpSpec, Refusal> {
+    /// Returns the op and its time limit in milliseconds.
+    fn into_queue(mut self) -> Result<(job::OpSpec, Option<u64>), Refusal> {
         let depends = std::mem::take(&mut self.depends).into_iter().map(Into::into).collect();
         let priority = self.priority.map(Into::into);
+        let mut timeout_s = if self.is_application() { self.timeout_s.take() } else { self.timeout_s.clone() };
+        let has_args = self.args.is_some();
         let (kind, payload) = self.payload()?;
-        Ok(job::OpSpec { kind, payload, priority, depends })
+        if let (true, Payload::Args(args)) = (has_args && is_command(&kind), &payload) {
+            timeout_s = serde_json::from_str::<ExecArgs>(&args.0).ok().and_then(|args| args.timeout_s);
+        }
+        let time_limit_ms = timeout_s.map(|seconds| to_millis("timeout_s", &seconds, TIMEOUT_S_MIN, TIMEOUT_S_MAX));
+        Ok((job::OpSpec { kind, payload, priority, depends }, time_limit_ms.transpose()?))
+    }
+
+    /// Returns whether the op is meant for an application's worker instead of the built-in runner.
+    fn is_application(&self) -> bool {
+        self.kind.as_deref().map_or(self.body.is_some(), |kind| !is_command(kind) && kind != KIND_SLEEP)
     }
 
     fn payload(mut self) -> Result<(std::sync::Arc<str>, Payload), Refusal> {
@@ -399,6 +418,11 @@ fn checked_args<T: DeserializeOwned + Serialize>(
     check(&read).map_err(|(field, message)| Refusal::invalid(format!("args.{field}"), message))?;
     let payload = if decodes_as_written { stored_args(args)? } else { encode_args(&read) };
     Ok((read, payload))
+}
+
+fn to_millis(field: &str, seconds: &Number, min: f64, max: f64) -> Result<u64, Refusal> {
+    let seconds = seconds.as_f64().filter(|seconds| (min..=max).contains(seconds));
+    seconds.map(|seconds| (seconds * 1000.0).round() as u64).ok_or_else(|| seconds_out_of_range(min, max).at(field))
 }
 
 fn seconds_out_of_range(min: f64, max: f64) -> FieldCause {

@@ -20,7 +20,7 @@ fn running_job() -> JobParts {
             "ops": [{"kind": "x", "args": [1], "depends": [[3, ["success"]]]}, {"body": {"base64": "/w=="}}]}"#,
     );
     let holder = LeaseOwner { worker: "w1".into(), host: "n1".into(), pid: 7, ..LeaseOwner::default() }.into();
-    let lease = Lease { id: LeaseId(9), holder, length_ms: 100, deadline: None, log_next: 0, cancel_after: false };
+    let lease = Lease::new(LeaseId(9), holder, 100, None);
     let queued = Op::new("x".into(), Priority(0));
     let running = Op { status: OpStatus::Running(Box::new(lease)), ..queued.clone() };
     let mut parts = JobParts::new(Job {

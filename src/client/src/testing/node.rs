@@ -156,7 +156,7 @@ impl MemoryNode {
         if claim.wait_ms > 0 {
             self.wait_until(|queue| !queue.claimable(claim).is_empty()).await;
         }
-        ClaimAnswer { jobs: self.change(|queue| grant(queue, claim)) }
+        ClaimAnswer { jobs: self.change(|queue| grant(queue, claim)), ..ClaimAnswer::default() }
     }
 
     fn apply_lease_calls(&self, request: LeasesRequest) -> LeasesAnswer {
@@ -171,7 +171,7 @@ impl MemoryNode {
             let results = results.collect();
             queue.settle();
             let jobs = request.claim.map(|claim| grant(queue, &claim)).unwrap_or_default();
-            LeasesAnswer { results, jobs }
+            LeasesAnswer { results, jobs, ..LeasesAnswer::default() }
         })
     }
 }
@@ -232,7 +232,15 @@ fn claimed_job(job: Job) -> ClaimedJob {
         ..ClaimedSummary::default()
     };
     let op = ClaimedOp { kind, args: job.spec.args, attempts: job.attempts, ..ClaimedOp::default() };
-    ClaimedJob { ok: true, job: summary, op: Some(op), lease: job.lease, lease_ms: Some(LEASE_MS), error: None }
+    ClaimedJob {
+        ok: true,
+        job: summary,
+        op: Some(op),
+        lease: job.lease,
+        lease_ms: Some(LEASE_MS),
+        started: false,
+        error: None,
+    }
 }
 
 fn job_record(job: &Job) -> JobRecord {

@@ -1,6 +1,7 @@
 //! Applies a log entry and produces a response for each of its requests. Start reading here.
 
 mod idempotency;
+mod idle_claim;
 
 use raftq_types::{
     applied::{ApplyResult, CommandResponse},

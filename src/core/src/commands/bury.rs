@@ -1,5 +1,5 @@
 //! The `bury` command, which puts a job on hold until it is kicked. The lease holder can bury a job, which is treated
-//! as a failure. An operator can bury a job that is not leased.
+//! as a failure. An operator can bury a job that is not leased, or recall a prefetched job.
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
@@ -10,7 +10,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::lease::release::is_canceling,
+    commands::{lease::release::is_canceling, recall},
     step::{
         ApplyContext,
         attempt::{self, append_reason},
@@ -25,6 +25,10 @@ pub fn bury(step: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> Com
 fn bury_one(step: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
     let found = step.find_authorized(id)?;
     let named = found.authorized();
+    if recall::can_recall(step, id) {
+        let changed = recall::recall(step, named, |lease| &mut lease.hold_after, reason);
+        return Ok(step.brief(id, changed));
+    }
     let job = found.require_waiting()?;
     // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
     // be kicked along with all other failed jobs.

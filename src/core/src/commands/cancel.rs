@@ -9,7 +9,10 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob};
+use crate::{
+    commands::recall,
+    step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
+};
 
 pub fn cancel(step: &mut ApplyContext, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> CommandResponse {
     super::apply_to_each(step, ids, reason, |step, id| cancel_one(step, id, how, reason))
@@ -32,6 +35,9 @@ pub fn cancel_one(
         Status::Reserved => {
             cancel_reserved(step, named, reason);
             true
+        }
+        Status::Running if how != CancelHow::Kill && recall::can_recall(step, id) => {
+            recall::recall(step, named, |lease| &mut lease.cancel_after, reason)
         }
         Status::Running => cancel_running(step, named, how, reason)?,
         Status::Canceling => escalate(step, named, how),

@@ -20,6 +20,7 @@ use raftq_types::{
 
 use crate::{
     commands::{
+        lease::touch::current_lease,
         legacy,
         submit::{cardinality, depend},
     },
@@ -80,6 +81,10 @@ fn kick_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     let job = match found {
         FoundJob::Live(job) if is_held_back(step, job) => {
             kick_live(step, named)?;
+            return Ok(step.brief(id, true));
+        }
+        FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => {
+            step.change(named, |job, _| current_lease(job).hold_after = false);
             return Ok(step.brief(id, true));
         }
         FoundJob::Live(job) => return Ok(brief(job, false)),

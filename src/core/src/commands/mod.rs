@@ -18,6 +18,7 @@ pub mod legacy;
 pub mod notices;
 pub mod placement;
 pub mod priority;
+pub mod recall;
 pub mod removal;
 pub mod schedule;
 pub mod submit;

@@ -10,4 +10,5 @@ pub mod once;
 mod pool_view;
 pub mod queue_position;
 pub mod resubmitted_list;
+mod stops;
 pub mod wait_reasons;

@@ -26,6 +26,13 @@ impl State {
     pub fn forecast(&self) -> ClaimForecast<'_> {
         ClaimForecast { state: self, tentative: Tentative::default(), assigned: 0 }
     }
+
+    /// Returns whether a claim from queues might receive a job now.
+    pub(crate) fn has_job_for(&self, claim: &Claim) -> bool {
+        let (ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. }) = &claim.wanted else { return false };
+        !self.is_worker_paused(&claim.worker)
+            && Search::new(self, claim, &Capacity::of_claim(claim)).run(queues).best.is_some()
+    }
 }
 
 impl ClaimForecast<'_> {

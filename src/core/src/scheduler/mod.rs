@@ -54,5 +54,6 @@ pub(crate) mod legacy;
 mod needs;
 pub mod placement;
 pub mod search;
+pub(crate) mod starvation;
 
 pub use forecast::ClaimForecast;

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_types::{
     command::{Claim, Free, pool_name},
     job::{
-        ExcludedWorkers, Exclusion, Job, JobShape, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Needs,
-        is_command,
+        ExcludedWorkers, Exclusion, Job, JobShape, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP,
+        LossHistory, Needs, is_command,
     },
     resources::Supplies,
 };
@@ -18,7 +18,7 @@ use crate::{rows::WorkerOffer, scheduler::legacy, state::State};
 pub enum Fit {
     Fits,
     TooSmall,
-    /// The worker failed to start the job.
+    /// The worker failed to start the job, or holds a job that must not run next to it.
     Excluded,
 }
 
@@ -113,9 +113,17 @@ pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
 impl State {
     /// Compares a job with a claim on its queue. Returns `None` if the claim does not accept the job.
     pub fn place_on_claim(&self, job: &Job, claim: &Claim, capacity: &Capacity) -> Option<Fit> {
-        let is_excluded = self.is_excluded(job.excluded_workers(), &claim.worker, claim.pool);
+        let is_excluded = self.is_excluded(job.excluded_workers(), &claim.worker, claim.pool)
+            || self.must_avoid_neighbors(job, &claim.worker);
         claim_accepts(claim, &job.current_op().kind, &job.shape)
             .then(|| place(job, &self.needs(job), &capacity.free, &capacity.named, is_excluded))
+    }
+
+    /// Returns whether the job must not join the jobs that this worker holds, because one of them may crash it.
+    pub(crate) fn must_avoid_neighbors(&self, job: &Job, worker: &str) -> bool {
+        let history = job.shape.loss_history;
+        history != LossHistory::Clean
+            && self.indexes.held_by(worker).any(|held| self.live[&held].shape.loss_history.conflicts_with(history))
     }
 
     /// Compares a job with all known workers that serve its queue and kind.

@@ -16,7 +16,7 @@ use raftq_types::{
     },
     applied::CommandResponse,
     command::Command,
-    ids::{JobId, LeaseId},
+    ids::{JobId, LeaseId, WallMs},
     job::Job,
     refusal::{Refusal, StateCause},
 };
@@ -48,7 +48,7 @@ pub fn run_authorized(
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
-    match token_permissions(step, id, command) {
+    match token_permissions(step.state, step.wall(), id, command) {
         Ok(rights) => {
             step.rights = Some(if is_observed { rights.observe_only() } else { rights });
             let answer = act(step, command);
@@ -65,9 +65,19 @@ pub fn run_authorized(
     }
 }
 
-fn token_permissions(step: &ApplyContext, id: &str, command: &Command) -> Result<RequestPermissions, Denial> {
-    let token = step.state.access.tokens.get(id).ok_or(Denial::Unknown)?;
-    match token.state_at(step.wall()) {
+/// Returns the command of an API request if [`run_authorized`] would run it without denying or observing anything.
+pub fn admitted_command<'a>(state: &State, wall: WallMs, request: &'a Command) -> Option<&'a Command> {
+    match request {
+        Command::Anonymous(command) => (state.access.mode != AuthMode::Require).then_some(command),
+        Command::As(_, command) if state.access.mode == AuthMode::Off => Some(command),
+        Command::As(token, command) => token_permissions(state, wall, token, command).is_ok().then_some(command),
+        command => Some(command),
+    }
+}
+
+fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -> Result<RequestPermissions, Denial> {
+    let token = state.access.tokens.get(id).ok_or(Denial::Unknown)?;
+    match token.state_at(wall) {
         TokenValidity::Valid => {}
         // An expired token can still finish work that it started. Otherwise an overlooked expiration date could waste
         // hours of computation.
@@ -76,7 +86,7 @@ fn token_permissions(step: &ApplyContext, id: &str, command: &Command) -> Result
         TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
     }
     let (act, queues) = AccessAction::for_command(command);
-    if enforces_cluster_scope(step, command) {
+    if enforces_cluster_scope(state, command) {
         check_action(token, act)?;
     } else {
         check_role(token, act)?;
@@ -88,9 +98,9 @@ fn token_permissions(step: &ApplyContext, id: &str, command: &Command) -> Result
 
 /// Returns whether cluster-wide commands require access to all queues. Before feature level 6, only archiving by age
 /// does. Observe mode always reports according to the newer rule.
-fn enforces_cluster_scope(step: &ApplyContext, command: &Command) -> bool {
-    step.state.rules().cluster_actions_need_all_queues
-        || step.state.access.mode == AuthMode::Observe
+fn enforces_cluster_scope(state: &State, command: &Command) -> bool {
+    state.rules().cluster_actions_need_all_queues
+        || state.access.mode == AuthMode::Observe
         || matches!(command, Command::Autoarchive(_))
 }
 

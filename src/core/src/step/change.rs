@@ -18,7 +18,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_types::{
     applied::Effect,
     ids::JobId,
-    job::{Dependency, Job, NotBefore, Status},
+    job::{Dependency, Job, LossHistory, NotBefore, Status},
 };
 
 use crate::{
@@ -44,6 +44,9 @@ impl ApplyContext<'_> {
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
         let had_reservation = job.reservation().is_some();
         let answer = edit(job, &mut writer);
+        if writer.rules.lost_jobs_are_isolated {
+            job.update_loss_history();
+        }
         self.state.units.record_job_change(job);
         apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer);
         let (attempt, ran, given_up) = (writer.attempt, writer.ran, writer.given_up);
@@ -59,6 +62,7 @@ impl ApplyContext<'_> {
         }
         let job = self.state.live.get_mut(&id).expect("the job was found above");
         let releases_reservation = had_reservation && job.reservation().is_none();
+        let frees_worker = held && job.lease().is_none() && shape.loss_history != LossHistory::Clean;
         let failure_limit = job.policy.max_fails.filter(|_| given_up.is_some() && job.has_failed());
         let status = job.status();
         if status.is_final() {
@@ -73,7 +77,7 @@ impl ApplyContext<'_> {
             let queue = job.shape.queue.clone();
             self.announce(id, queue, was, status);
         }
-        if releases_reservation {
+        if releases_reservation || frees_worker {
             self.wake_all();
         }
         if let Some(max_fails) = failure_limit {
@@ -84,11 +88,11 @@ impl ApplyContext<'_> {
     }
 
     /// Like [`Self::change`], but for a claim. A job that was unchanged since its submission does not need a separate
-    /// row.
+    /// row, unless the lease has a time limit.
     pub fn grant<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
         let was_fresh = self.state.live_rows.submitted.contains(named.id());
         let answer = self.change(named, edit);
-        if was_fresh {
+        if was_fresh && self.state.live[&named.id()].lease().is_some_and(|lease| lease.time_limit.is_none()) {
             self.state.live_rows.mark_granted(named.id());
         }
         answer
@@ -206,6 +210,9 @@ impl ApplyContext<'_> {
     /// Inserts a new, revived or reshaped job into the live jobs.
     fn insert_live(&mut self, mut job: Box<Job>, was: Status) {
         let (id, state) = (job.id, &mut *self.state);
+        if state.rules().lost_jobs_are_isolated {
+            job.update_loss_history();
+        }
         state.shared.intern_job(&mut job);
         let mut writer = JobRowWriter::new(&mut state.changes, self.rows, self.clocks, state.level.rules());
         apply_dependency_outcomes(&mut job, state.dependencies.for_job(id), &mut writer);

@@ -37,6 +37,7 @@ use raftq_types::{
 
 use crate::{
     rows::{Counters, FinishedJob, Row, RowKey, RowReader, UpgradeProgress},
+    scheduler::starvation::Moment,
     state::{State, indexes::JobClass},
     step::{authorized_job::FoundJob, permissions::RequestPermissions},
 };
@@ -121,6 +122,10 @@ impl<'a> ApplyContext<'a> {
 
     pub fn wall(&self) -> WallMs {
         self.clocks.wall
+    }
+
+    pub fn moment(&self) -> Moment<'_> {
+        Moment { state: self.state, clocks: self.clocks }
     }
 
     /// The position of this entry, for the jobs that it submits.

@@ -35,7 +35,7 @@ impl NodeCore {
         let timeout_ms = self.options.raft.timers.pool_timeout_min_ms();
         let command = Command::Policy(PolicyChange { pool_timeout_ms: Some(timeout_ms), ..PolicyChange::default() });
         let request = CommandRequest { principal: "raftq".into(), key: None, command };
-        match proposals.propose(request, Instant::now() + DECISION_TIMEOUT).await {
+        match proposals.propose(request, Vec::new(), Instant::now() + DECISION_TIMEOUT).await {
             Ok(_) => {
                 tracing::warn!(timeout_ms, "raised pool_timeout_ms to the minimum for this node's election timeout");
             }

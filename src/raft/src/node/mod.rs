@@ -44,7 +44,7 @@ use crate::{
     proposal::{
         admission::DiskState,
         batcher::Proposer,
-        handle::{self, CommittedResponse, ProposeError},
+        handle::{self, CommittedResponse, Companion, ProposeError},
         window::EntryWindow,
     },
     rpc::{follower_links::FollowerLinks, pool::PeerPool},
@@ -318,6 +318,25 @@ impl Node {
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         self.core.propose(request, deadline)
+    }
+
+    /// Like [`Self::propose`], but also appends the companions to the request's entry.
+    pub fn propose_with(
+        &self,
+        request: CommandRequest,
+        companions: Vec<Companion>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
+        self.core.propose_with(request, companions, deadline)
+    }
+
+    /// Returns a companion for [`Self::propose_with`] and its response, unless the request cannot be a companion now.
+    pub fn prepare_companion(
+        &self,
+        request: CommandRequest,
+        deadline: Instant,
+    ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
+        self.core.prepare_companion(request, deadline)
     }
 
     /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.

@@ -41,6 +41,9 @@ pub const REQUEST_BYTES_MAX: usize = 48 << 20;
 /// A larger request is encoded on a blocking thread, so that other requests don't wait for it.
 const INLINE_ENCODE_BYTES_MAX: usize = 1 << 20;
 
+/// The size of the largest request that can accompany another request.
+const COMPANION_BYTES_MAX: usize = 16 << 10;
+
 /// The response to a request that has been committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedResponse {
@@ -89,7 +92,13 @@ pub struct Proposal {
     pub encoded: Vec<u8>,
     fate: Arc<AtomicU8>,
     pub reply: ProposalResponder,
+    /// The requests that follow this request in the same entry.
+    pub companions: Vec<Companion>,
 }
+
+/// A request that enters the log only together with another request, at the end of the same entry. If the other request
+/// is never proposed, the companion fails with [`ProposeError::Deadline`].
+pub struct Companion(pub(crate) Proposal);
 
 pub type ProposalResponder = oneshot::Sender<Result<CommittedResponse, ProposeError>>;
 
@@ -127,10 +136,11 @@ impl ProposalSender {
     pub fn propose(
         &self,
         request: CommandRequest,
+        companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         let encoded_request = match codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) {
-            Some(encoded) => self.enqueue(request, encoded),
+            Some(encoded) => self.enqueue(request, encoded, companions),
             None => return Either::Right(self.clone().propose_large(request, deadline).boxed()),
         };
         Either::Left(match encoded_request {
@@ -139,27 +149,49 @@ impl ProposalSender {
         })
     }
 
+    /// Returns the request as a companion, and its response. Returns `None` if the request is large, or if it would
+    /// have to wait behind a backlog.
+    pub fn prepare_companion(
+        &self,
+        request: CommandRequest,
+        deadline: Instant,
+    ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
+        let encoded = codec::encode_part_within(&request, COMPANION_BYTES_MAX).filter(|_| !self.queue.has_backlog())?;
+        let memory = reserve_memory(&self.control_memory, &encoded).ok()?;
+        let (proposal, response) = Proposal::new(request, encoded);
+        Some((Companion(proposal), PendingProposal { response, memory }.wait_until(deadline)))
+    }
+
     async fn propose_large(
         self,
         request: CommandRequest,
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
         let (request, encoded) = encode(request).await?;
-        self.enqueue(request, encoded)?.wait_until(deadline).await
+        self.enqueue(request, encoded, Vec::new())?.wait_until(deadline).await
     }
 
-    fn enqueue(&self, request: CommandRequest, encoded: Vec<u8>) -> Result<PendingProposal, ProposeError> {
-        let kib = u32::try_from(encoded.len() / 1024).unwrap_or(u32::MAX) + 1;
+    fn enqueue(
+        &self,
+        request: CommandRequest,
+        encoded: Vec<u8>,
+        companions: Vec<Companion>,
+    ) -> Result<PendingProposal, ProposeError> {
         let lane = Lane::of(&request.command);
         let memory = match lane {
             Lane::Control => &self.control_memory,
             Lane::Submission => &self.submission_memory,
         };
-        let memory = Arc::clone(memory).try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)?;
+        let memory = reserve_memory(memory, &encoded)?;
         let (proposal, response) = Proposal::new(request, encoded);
-        self.queue.push(lane, proposal)?;
+        self.queue.push(lane, Proposal { companions, ..proposal })?;
         Ok(PendingProposal { response, memory })
     }
+}
+
+fn reserve_memory(memory: &Arc<Semaphore>, encoded: &[u8]) -> Result<OwnedSemaphorePermit, ProposeError> {
+    let kib = u32::try_from(encoded.len() / 1024).unwrap_or(u32::MAX) + 1;
+    Arc::clone(memory).try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)
 }
 
 /// Encodes a large request on a blocking thread. Returns the request together with its encoding.
@@ -202,11 +234,20 @@ impl Proposal {
     pub fn new(request: CommandRequest, encoded: Vec<u8>) -> (Self, PendingResponse) {
         let fate = Arc::new(AtomicU8::new(WAITING));
         let (reply, answer) = oneshot::channel();
-        (Self { request, encoded, fate: Arc::clone(&fate), reply }, PendingResponse { answer, fate })
+        (
+            Self { request, encoded, fate: Arc::clone(&fate), reply, companions: Vec::new() },
+            PendingResponse { answer, fate },
+        )
     }
 
-    /// Marks the request as proposed. Returns false if the caller's deadline has already passed.
+    /// Returns the encoded size, including the companions.
+    pub fn bytes(&self) -> usize {
+        self.encoded.len() + self.companions.iter().map(|companion| companion.0.bytes()).sum::<usize>()
+    }
+
+    /// Marks the request as proposed. Returns false if the caller is gone or its deadline has already passed.
     pub fn try_mark_proposed(&self) -> bool {
-        self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        !self.reply.is_closed()
+            && self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }

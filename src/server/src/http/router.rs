@@ -72,6 +72,8 @@ fn worker_routes(router: GuardedRouter) -> GuardedRouter {
     router
         .route::<api::KeepStdout, _>(output_upload::stdout)
         .route::<api::KeepStderr, _>(output_upload::stderr)
+        .route::<api::WithdrawOffers, _>(workers::claim::withdraw)
+        .route::<api::WatchStops, _>(workers::stops::watch)
         .route::<api::ListWorkers, _>(workers::workers)
         .route::<api::EnterWorker, _>(workers::put)
         .route::<api::RemoveWorker, _>(workers::remove)

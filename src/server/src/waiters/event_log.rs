@@ -282,6 +282,7 @@ fn event_for_effect(at: EventPosition, time: WallMs, effect: &Effect) -> Option<
         Effect::Changed { .. }
         | Effect::Ready { .. }
         | Effect::Stop { .. }
+        | Effect::Recall { .. }
         | Effect::LeaseEnded { .. }
         | Effect::GivenUp { .. }
         | Effect::SettingsChanged

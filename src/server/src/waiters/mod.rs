@@ -8,7 +8,7 @@
 //!
 //! ```text
 //!   applied batches ─► run ─► ApplyHook, called first so that no request continues with a revoked permission
-//!                       └───► claims, jobs, events
+//!                       └───► claims, stop requests, jobs, events
 //! ```
 
 mod claims;
@@ -22,15 +22,18 @@ use std::sync::{
 };
 
 use tokio::{
-    sync::broadcast::{
-        Receiver,
-        error::{RecvError, TryRecvError},
+    sync::{
+        broadcast::{
+            Receiver,
+            error::{RecvError, TryRecvError},
+        },
+        watch,
     },
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
-pub use claims::{ClaimQueue, QueuedClaim, WakeReason};
+pub use claims::{ClaimQueue, Offer, QueuedClaim, SharedAttempt, WakeReason};
 pub use event_log::{Event, EventLog, EventPosition, EventSubject, PositionTooOld};
 pub use jobs::JobWaiters;
 pub use restart::ShutdownRecorder;
@@ -42,6 +45,8 @@ use raftq_types::applied::Effect;
 pub struct Waiters {
     pub jobs: JobWaiters,
     pub claims: ClaimQueue,
+    /// Changes when any worker may have a new stop request. That is rare, so all watchers then check their own jobs.
+    pub stops: watch::Sender<()>,
     pub events: EventLog,
     ended: AtomicBool,
 }
@@ -67,6 +72,7 @@ impl Waiters {
     pub fn shut_down(&self) {
         self.ended.store(true, Ordering::Release);
         self.claims.close_all();
+        self.stops.send_replace(());
         self.jobs.wake_all();
         self.events.wake_all();
     }
@@ -120,6 +126,7 @@ pub async fn run(
                 let leads = leadership.borrow().role == RaftRole::Leader;
                 if led && !leads {
                     waiters.claims.close_all();
+                    waiters.stops.send_replace(());
                     hear(ApplyHook::Deposed);
                 }
                 led = leads;
@@ -133,20 +140,24 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
     if batch.skipped {
         return wake_all(waiters, batch.index);
     }
-    let mut have_settings_changed = false;
+    let (mut have_settings_changed, mut has_stops) = (false, false);
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
             Effect::Changed { job, .. } | Effect::Removed { job, .. } => waiters.jobs.wake(*job),
             Effect::Ready { queue } => waiters.claims.record_change(queue, batch.index),
             Effect::SettingsChanged => have_settings_changed = true,
+            Effect::Stop { .. } | Effect::Recall { .. } => has_stops = true,
             Effect::Posted { .. }
-            | Effect::Stop { .. }
             | Effect::LeaseEnded { .. }
             | Effect::GivenUp { .. }
             | Effect::AccessChanged
             | Effect::Observed(_)
             | Effect::Schedule { .. } => {}
         }
+    }
+    // A pause recalls prefetched jobs.
+    if has_stops || have_settings_changed {
+        waiters.stops.send_replace(());
     }
     if have_settings_changed {
         waiters.claims.record_change_everywhere(batch.index);
@@ -155,6 +166,7 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
 
 fn wake_all(waiters: &Waiters, index: u64) {
     waiters.jobs.wake_all();
+    waiters.stops.send_replace(());
     waiters.claims.record_change_everywhere(index);
 }
 

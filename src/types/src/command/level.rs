@@ -7,6 +7,7 @@ use crate::{
         TokenChange, WorkerChange,
     },
     feature_level::{FeatureLevel, Rules},
+    job::Spec,
     refusal::Refusal,
     resources::Supplies,
     spec::validate::require,
@@ -20,6 +21,7 @@ impl Command {
             Self::Claim(claim) => claim.downgrade(rules),
             Self::Leases { items, claim } => {
                 claim.iter_mut().for_each(|claim| claim.downgrade(rules));
+                items.iter_mut().for_each(|item| item.action.downgrade(rules));
                 if !rules.attempt_facts {
                     let reports = items.iter_mut().filter_map(|item| item.action.report_mut());
                     reports.for_each(|report| report.facts = AttemptFacts::default());
@@ -28,7 +30,16 @@ impl Command {
             Self::Worker(WorkerChange::Register(registration)) => {
                 *self = Self::Worker(registration.clone().into_change(rules));
             }
-            Self::As(_, command) | Self::Anonymous(command) => command.downgrade(rules),
+            Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } | Self::SubmitAgain { jobs, .. } => {
+                jobs.iter_mut().flatten().for_each(|spec| Spec::downgrade(spec, rules));
+            }
+            Self::Edit { edit, .. } | Self::EditNeeds { edit, .. } => {
+                edit.spec.iter_mut().flatten().for_each(|spec| Spec::downgrade(spec, rules));
+            }
+            Self::Schedule(ScheduleChange::Put { definition, .. }) => Spec::downgrade(&mut definition.spec, rules),
+            Self::IfVersion { command, .. } | Self::As(_, command) | Self::Anonymous(command) => {
+                command.downgrade(rules);
+            }
             _ => {}
         }
     }
@@ -139,6 +150,7 @@ impl TokenChange {
 
 impl Claim {
     fn downgrade(&mut self, rules: &Rules) {
+        self.start_rerunnable &= rules.offers;
         if !rules.named_resources {
             (self.named_resources, self.largest_first) = (Supplies::default(), false);
         }
@@ -161,6 +173,16 @@ impl Claim {
 }
 
 impl LeaseAction {
+    fn downgrade(&mut self, rules: &Rules) {
+        match self {
+            Self::ReleaseWithCause { delay_ms, reason, .. } if !rules.release_causes => {
+                *self = Self::Release { delay_ms: *delay_ms, reason: reason.take() };
+            }
+            Self::With(action, _) => action.downgrade(rules),
+            _ => self.jobs_mut().iter_mut().flatten().for_each(|spec| Spec::downgrade(spec, rules)),
+        }
+    }
+
     fn check_level(&self, rules: &Rules) -> Result<(), Refusal> {
         match self {
             Self::With(action, modifier) => {
@@ -177,6 +199,7 @@ impl LeaseAction {
             | Self::Success { .. }
             | Self::Failure { .. }
             | Self::Release { .. }
+            | Self::ReleaseWithCause { .. }
             | Self::Bury { .. } => Ok(()),
         }
     }

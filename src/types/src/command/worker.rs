@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec::extension::extended_layout,
     ids::{JobId, LeaseId, Priority},
-    job::{Json, Spec},
+    job::{Json, LeaseEnd, Spec},
     refusal::Refusal,
     resources::Supplies,
 };
@@ -38,11 +38,13 @@ pub struct Claim {
     pub named_resources: Supplies,
     /// Whether to prefer jobs that use a large part of `free` over jobs that are earlier in the queue.
     pub largest_first: bool,
+    /// Whether to start the jobs that would survive a loss, and only reserve the others.
+    pub start_rerunnable: bool,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { (named_resources, largest_first) });
+} adds { (named_resources, largest_first), start_rerunnable });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -61,6 +63,7 @@ impl Claim {
             free: None,
             named_resources: Supplies::default(),
             largest_first: false,
+            start_rerunnable: false,
         }
     }
 }
@@ -156,9 +159,40 @@ pub enum LeaseAction {
     },
     /// An action combined with another change to the job in the same step. Requires feature level 4.
     With(Box<LeaseAction>, LeaseActionModifier),
+    /// Like [`Self::Release`], to which the proposer converts this action below feature level 12.
+    ReleaseWithCause {
+        cause: ReleaseCause,
+        delay_ms: u64,
+        reason: Option<Box<str>>,
+    },
+}
+
+/// What happened to a job that its worker releases. `unstarted`: none of its code ran, so no attempt is counted.
+/// `snoozed`: it asked to run again later. `interrupted`: it was stopped partway, which fails a job that must not run
+/// twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub enum ReleaseCause {
+    Unstarted,
+    Snoozed,
+    Interrupted,
 }
 
 impl LeaseAction {
+    /// Returns how the call terminates its lease, or `None` if the lease continues.
+    pub fn ends_lease(&self) -> Option<LeaseEnd> {
+        match self {
+            Self::Start { .. } | Self::Touch { .. } => None,
+            Self::Success { .. } | Self::SuccessKeepingJobs { .. } => Some(LeaseEnd::FinishedSuccess),
+            Self::Failure { .. } => Some(LeaseEnd::FinishedFailure),
+            Self::Release { .. } | Self::ReleaseWithCause { .. } => Some(LeaseEnd::Released),
+            Self::Bury { .. } => Some(LeaseEnd::Buried),
+            Self::With(action, _) => action.ends_lease(),
+        }
+    }
+
     /// Returns the child jobs that this finish submits.
     pub fn jobs_mut(&mut self) -> &mut [BatchItem] {
         match self {
@@ -175,7 +209,11 @@ impl LeaseAction {
                 Some(report)
             }
             Self::With(action, _) => action.report_mut(),
-            Self::Start { .. } | Self::Touch { .. } | Self::Release { .. } | Self::Bury { .. } => None,
+            Self::Start { .. }
+            | Self::Touch { .. }
+            | Self::Release { .. }
+            | Self::ReleaseWithCause { .. }
+            | Self::Bury { .. } => None,
         }
     }
 

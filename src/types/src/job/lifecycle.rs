@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     ids::{ClusterMs, LeaseId, OptionalWallMs, Priority, WallMs},
     job::{
-        CancelSignal, CapacityReservation, ExcludedWorkers, Job, JobExtras, LastLease, Lease, LeaseEnd, LeasePhase, Op,
-        OpStatus, RunStats, Status, Suspension, WaitState,
+        CancelSignal, CapacityReservation, ExcludedWorkers, Job, JobExtras, LastLease, Lease, LeaseEnd, LeasePhase,
+        LossHistory, Op, OpStatus, RunStats, Status, StopRequest, Suspension, TimeLimit, WaitState,
     },
     limits,
 };
@@ -144,6 +144,35 @@ impl Job {
         !self.policy.rerun_on_loss && self.ops.iter().any(|op| op.runs().lost > 0)
     }
 
+    /// Returns whether the job would be requeued if its worker were lost now.
+    pub fn survives_loss(&self) -> bool {
+        self.policy.rerun_on_loss && self.current_op().runs().lost < self.policy.lost_limit
+    }
+
+    /// Copies the current op's losses into the shape, by which claims index jobs.
+    pub fn update_loss_history(&mut self) {
+        let history = match self.current_op().runs().lost {
+            0 => LossHistory::Clean,
+            _ if self.survives_loss() => LossHistory::Lost,
+            _ => LossHistory::LastChance,
+        };
+        if self.shape.loss_history != history {
+            Arc::make_mut(&mut self.shape).loss_history = history;
+        }
+    }
+
+    /// Returns what the job's holder is asked to do. A paused queue or worker also recalls a prefetched job.
+    pub fn stop_request(&self) -> Option<StopRequest> {
+        match &self.current_op().status {
+            OpStatus::Canceling(_, signal) => Some(StopRequest::Canceled(*signal)),
+            OpStatus::Running(lease) if lease.time_limit == Some(TimeLimit::Exceeded) => Some(StopRequest::Timeout),
+            OpStatus::Running(lease) if lease.is_prefetched() && (lease.cancel_after || lease.hold_after) => {
+                Some(StopRequest::Recall)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns whether the job has had a lease that is no longer active.
     pub fn had_leases(&self) -> bool {
         self.ops.iter().any(|op| op.runs().last.is_some())
@@ -269,10 +298,12 @@ impl Job {
         }
     }
 
-    /// Reverts from running to reserved, because the op did not actually start.
+    /// Reverts from running or canceling to reserved, because the op did not actually start.
     pub fn take_back_start(&mut self) {
         let op = self.current_op_mut();
-        let OpStatus::Running(lease) = std::mem::replace(&mut op.status, OpStatus::Queued) else {
+        let (OpStatus::Running(lease) | OpStatus::Canceling(lease, _)) =
+            std::mem::replace(&mut op.status, OpStatus::Queued)
+        else {
             panic!("only a running op has a start to take back");
         };
         op.status = OpStatus::Reserved(lease);
@@ -292,6 +323,9 @@ impl Job {
         let runs = op.runs_mut();
         runs.ended_at = OptionalWallMs::at(wall);
         runs.last = Some(LastLease { lease: lease.id, ended_by, worker: lease.holder.worker.clone() });
+        if lease.hold_after {
+            self.wait.suspend(Suspension::OnHold);
+        }
         *lease
     }
 
@@ -344,14 +378,6 @@ impl Job {
     /// Returns the cluster time at which a tick must handle this job because its lease or a wait expires.
     pub fn due(&self) -> Option<ClusterMs> {
         self.lease().map_or_else(|| self.wait.next_expiry(), |lease| lease.deadline)
-    }
-}
-
-impl Lease {
-    /// Returns whether the holder prefetched the job and has not reported a start yet. Below feature level 11, only the
-    /// pool prefetches, and marks such a lease with a process ID of 0.
-    pub fn is_prefetched(&self) -> bool {
-        self.holder.prefetched || (self.holder.leader_term.is_some() && self.holder.pid == 0)
     }
 }
 

@@ -10,6 +10,7 @@
 
 mod child_result;
 pub mod dependency;
+mod lease;
 mod lifecycle;
 mod stored_wait;
 mod wait;
@@ -18,12 +19,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::wait::*;
+pub use self::{lease::*, wait::*};
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
 use crate::{
     codec::extension::extended_layout,
-    ids::{ClusterMs, Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
+    ids::{Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
     resources::ResourceRequests,
 };
@@ -40,64 +41,6 @@ pub enum OpStatus {
     Success,
     Error,
     Canceled,
-}
-
-/// How forcefully the holder must stop a running op.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CancelSignal {
-    Term,
-    Kill,
-}
-
-/// A grant of one op to one holder.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lease {
-    pub id: LeaseId,
-    pub holder: Arc<LeaseOwner>,
-    /// The lease duration. A touch sets the deadline this far in the future.
-    pub length_ms: u64,
-    /// `None` for a pool lease until another process becomes the leader (docs/guides/retries.md, Lost workers).
-    pub deadline: Option<ClusterMs>,
-    /// The next expected `log_seq`. Lines with a lower number are duplicates and are dropped.
-    pub log_next: u64,
-    /// Set by a cancel with `after_op`: this op can finish, and the remaining ops are canceled.
-    pub cancel_after: bool,
-}
-
-/// How far the holder of a lease has progressed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub enum LeasePhase {
-    /// The holder has claimed the job ahead of a free slot.
-    Prefetched,
-    Reserved,
-    Running,
-    Canceling,
-}
-
-/// The process that holds a lease.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LeaseOwner {
-    /// The worker's name.
-    pub worker: Box<str>,
-    pub host: Box<str>,
-    pub pid: u32,
-    /// For the built-in pool, the leader term in which the lease was granted.
-    pub leader_term: Option<LeaderTerm>,
-    /// Whether the job waits for a slot of this holder. Use [`Lease::is_prefetched`], which also covers older leases.
-    pub prefetched: bool,
-}
-
-extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched });
-
-/// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct LeaderTerm {
-    pub term: u64,
-    pub node: u64,
-    /// A random number that is chosen each time the process starts.
-    pub incarnation: u64,
 }
 
 /// The mutable state of one op of a live job.
@@ -226,15 +169,35 @@ pub struct JobShape {
     pub time_floor_s: u64,
     pub resources: ResourceRequests,
     pub tenant: Option<Arc<str>>,
+    /// Maintained by [`Job::update_loss_history`].
+    pub loss_history: LossHistory,
 }
 
 extended_layout!(JobShape {
     queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
-} adds { (resources, tenant) });
+} adds { (resources, tenant), loss_history });
 
 order_by!(
-    JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant
+    JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant,
+    loss_history
 );
+
+/// Whether workers were lost while they ran the current op. The op may be what crashed them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LossHistory {
+    #[default]
+    Clean,
+    Lost,
+    /// One more loss fails the job.
+    LastChance,
+}
+
+impl LossHistory {
+    /// Returns whether two jobs must run on different workers, because one could crash the other's last chance.
+    pub fn conflicts_with(self, other: Self) -> bool {
+        self.min(other) != Self::Clean && self.max(other) == Self::LastChance
+    }
+}
 
 /// A job's status as users see it, computed from its ops (docs/reference/jobs.md, API statuses).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

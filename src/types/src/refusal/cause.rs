@@ -161,6 +161,8 @@ pub enum StateCause {
     NeedsUpgrade {
         feature: Box<str>,
     },
+    /// The lease holder was told to stop the job, and the job's grace period is over.
+    GraceExpired,
 }
 
 /// Why a job cannot be claimed by its ID.
@@ -279,6 +281,7 @@ impl StateCause {
             | Self::TooManyIdempotencyNames
             | Self::TooManyEnvironments
             | Self::NeedsUpgrade { .. } => "busy",
+            Self::GraceExpired => "stale_lease",
             _ => "conflict",
         }
     }

@@ -218,6 +218,7 @@ texts!(StateCause {
     SpecTooLarge { max } => "a job's spec must have at most {max} bytes",
     JobTooLarge { max } => "spec, outputs and results of a job must have at most {max} bytes",
     NeedsUpgrade { feature } => "{feature} can be used once all members of the cluster run this version",
+    GraceExpired => "the grace period is over",
 });
 
 texts!(ClaimCause {

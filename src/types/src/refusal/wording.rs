@@ -239,6 +239,9 @@ fn describe_state(cause: &StateCause) -> String {
                 .to_owned()
         }
         StateCause::SpecTooLarge { max } => format!("a job's spec must have at most {max} bytes"),
+        StateCause::GraceExpired => {
+            "the job did not stop within its grace period, so its lease is not renewed; report its outcome".to_owned()
+        }
         StateCause::JobTooLarge { max } => format!("spec, outputs and results of a job must have at most {max} bytes"),
         StateCause::NeedsUpgrade { feature } => needs_upgrade_message(feature, ALL_MEMBERS_UPGRADED),
     }

@@ -137,16 +137,22 @@ pub struct RunPolicy {
     pub resource_group: Option<Arc<str>>,
     /// The job is put on hold once this many jobs of one of its groups have failed.
     pub max_fails: Option<u32>,
+    /// The time limits of the ops, by position. A command also has its limit in its arguments, for the runner.
+    pub time_limits_ms: BTreeMap<u32, u64>,
+    /// How long an op can take to stop. `None` uses [`GRACE_MS_DEFAULT`].
+    pub grace_ms: Option<u64>,
 }
 
 extended_layout!(RunPolicy {
     on_failure, rerun_on_loss, retries, lost_limit, backoff_base_ms, backoff_cap_ms, no_retry_after_ms, lease_ms,
     needs_override, [resource_group]
-} adds { max_fails });
+} adds { max_fails, time_limits_ms, grace_ms });
 
 pub const LEASE_MS_DEFAULT: u64 = 60_000;
 pub const LEASE_MS_MIN: u64 = 100;
 pub const LEASE_MS_MAX: u64 = 86_400_000;
+pub const GRACE_MS_DEFAULT: u64 = 5_000;
+pub const GRACE_MS_MAX: u64 = 86_400_000;
 pub const LOST_LIMIT_DEFAULT: u32 = 3;
 pub const BACKOFF_BASE_MS_DEFAULT: u64 = 30_000;
 pub const BACKOFF_CAP_MS_DEFAULT: u64 = 1_800_000;
@@ -166,13 +172,15 @@ impl RunPolicy {
             needs_override: needs_override::LEARNED,
             resource_group: None,
             max_fails: None,
+            time_limits_ms: BTreeMap::new(),
+            grace_ms: None,
         }
     }
 }
 
 order_by!(
     RunPolicy: on_failure, rerun_on_loss, retries, lost_limit, needs_override, resource_group, backoff_base_ms,
-    backoff_cap_ms, no_retry_after_ms, lease_ms, max_fails
+    backoff_cap_ms, no_retry_after_ms, lease_ms, max_fails, time_limits_ms, grace_ms
 );
 
 /// The target of a dependency, as specified by the submitter.

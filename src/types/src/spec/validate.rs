@@ -10,7 +10,8 @@ use crate::{
     feature_level::{FeatureLevel, Rules},
     ids::{NUMBER_LIMIT, Priority},
     job::{
-        Depends, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, StartTime, needs_override,
+        Depends, GRACE_MS_MAX, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, StartTime,
+        is_command, needs_override,
     },
     limits::{self, check_count, check_name, check_queue, check_range, check_text},
     refusal::{Constraint, Refusal, StateCause, Syntax},
@@ -50,10 +51,26 @@ impl Spec {
         require(rules.failure_hooks || self.policy.on_failure.command().is_none(), "on_failure_run")?;
         require(rules.group_outcomes || !awaits_outcome, "a dependency on the outcome of a group")?;
         require(rules.group_outcomes || self.policy.max_fails.is_none(), "max_fails")?;
+        require(rules.enforced_stops || self.policy.grace_ms.is_none(), "grace_s")?;
+        let limits_application = self.policy.time_limits_ms.keys().any(|op| !self.runs_command(*op));
+        require(rules.enforced_stops || !limits_application, "timeout_s for this kind")?;
         require(rules.tenants || self.tenant.is_none(), "tenant")?;
         require(rules.named_resources || self.resources.is_empty(), "resources")?;
         require(rules.rate_limits || self.rates.is_empty(), "a rate limit")?;
         require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
+    }
+
+    /// Drops the time limits of commands if an older member could not decode them. The runner still enforces them.
+    pub fn downgrade(spec: &mut Arc<Self>, rules: &Rules) {
+        if !rules.enforced_stops && !spec.policy.time_limits_ms.is_empty() {
+            let mut limits = spec.policy.time_limits_ms.clone();
+            limits.retain(|op, _| !spec.runs_command(*op));
+            Arc::make_mut(spec).policy.time_limits_ms = limits;
+        }
+    }
+
+    fn runs_command(&self, op: u32) -> bool {
+        self.ops.get(op as usize).is_some_and(|op| is_command(&op.kind))
     }
 
     /// Validates the spec under the newest rules.
@@ -199,6 +216,7 @@ impl RunPolicy {
         check_range("backoff.cap_ms", self.backoff_cap_ms, 0, limits::DELAY_MS_MAX)?;
         check_range("no_retry_after_ms", self.no_retry_after_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
         check_range("lease_ms", self.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
+        check_range("grace_s", self.grace_ms.unwrap_or(0), 0, GRACE_MS_MAX)?;
         check_range("needs_override", self.needs_override, needs_override::LEARNED, needs_override::OWN)?;
         self.resource_group.as_deref().map_or(Ok(()), |group| check_name("resource_group", group))
     }
@@ -243,7 +261,7 @@ impl LeaseAction {
                 check_range("delay_ms", delay_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
                 report.check()
             }
-            LeaseAction::Release { delay_ms, reason } => {
+            LeaseAction::Release { delay_ms, reason } | LeaseAction::ReleaseWithCause { delay_ms, reason, .. } => {
                 check_range("delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)?;
                 check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX)
             }

@@ -40,7 +40,9 @@ fn estimated_bytes(call: &LeaseCall) -> usize {
         LeaseAction::Success { result, report: finish_report, .. }
         | LeaseAction::SuccessKeepingJobs { result, report: finish_report, .. } => json(result) + report(finish_report),
         LeaseAction::Failure { report: finish_report, .. } => report(finish_report),
-        LeaseAction::Release { reason, .. } | LeaseAction::Bury { reason } => text(reason),
+        LeaseAction::Release { reason, .. }
+        | LeaseAction::ReleaseWithCause { reason, .. }
+        | LeaseAction::Bury { reason } => text(reason),
         // raftq's own workers make no such calls.
         LeaseAction::With(..) => 0,
     };

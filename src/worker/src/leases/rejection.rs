@@ -112,6 +112,7 @@ impl LeaseCall {
             LeaseAction::Bury { reason: Some(_) } => LeaseAction::Bury { reason: None },
             LeaseAction::Release { delay_ms, reason: Some(_) } => LeaseAction::Release { delay_ms, reason: None },
             LeaseAction::Release { reason: None, .. } => bury(refused),
+            LeaseAction::ReleaseWithCause { delay_ms, .. } => LeaseAction::Release { delay_ms, reason: None },
             touch @ LeaseAction::Touch { .. } => strip_touch(touch, refused)?,
             success @ (LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. }) => {
                 strip_success(success, &mut self.children, refused)

@@ -22,7 +22,11 @@ fn child_spec_json(line: &str) -> Option<Box<RawValue>> {
 
 pub fn to_lease_result(result: &LeaseResult) -> Result<LeaseState, LeaseRejection> {
     match &result.error {
-        None => Ok(LeaseState { cancel: cancel_signal(result), lease_ms: result.lease_ms.unwrap_or(0) }),
+        None => Ok(LeaseState {
+            cancel: cancel_signal(result),
+            lease_ms: result.lease_ms.unwrap_or(0),
+            ..LeaseState::default()
+        }),
         Some(error) => Err(to_rejection(error)),
     }
 }

@@ -9,7 +9,7 @@ use raftq_types::{
     applied::{CommandResponse, LeaseState},
     command::{Claim, FailureDetails, LeaseAction, LeaseActionModifier, LeaseItem, panic_record},
     ids::LeaseId,
-    job::{CancelSignal, Job, LeaseEnd, OpStatus},
+    job::{Job, LeaseEnd, StopRequest},
     limits,
     refusal::Refusal,
 };
@@ -19,7 +19,7 @@ use crate::{
         admin::limit,
         bury,
         lease::{
-            failure, release,
+            failure, release, stop,
             success::{self, SuccessReport},
             touch,
         },
@@ -46,7 +46,7 @@ pub fn apply_lease_calls(step: &mut ApplyContext, items: &[LeaseItem], wanted: O
 
 fn apply_lease_call(step: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseState, Refusal> {
     if removal::is_retry(step, item) {
-        return Ok(LeaseState { cancel: None, lease_ms: 0 });
+        return Ok(LeaseState::default());
     }
     let found = step.find_authorized(item.job)?;
     step.check_holder(found.job(), item.lease)?;
@@ -57,8 +57,23 @@ fn apply_lease_call(step: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseSt
     item.action.check()?;
     item.action.check_checkpoint(step.state.level())?;
     match caller {
-        LeaseCaller::Retry => Ok(LeaseState { cancel: None, lease_ms: 0 }),
-        LeaseCaller::Holder(state) => apply_action(step, named, &item.action).map(|()| state),
+        LeaseCaller::Retry => Ok(LeaseState::default()),
+        LeaseCaller::Holder => {
+            if item.action.ends_lease().is_none() {
+                stop::check_renewal(step, named)?;
+            }
+            let state = lease_state(step.live_job(item.job).expect("a job under a lease is live"));
+            apply_action(step, named, &item.action).map(|()| state)
+        }
+    }
+}
+
+fn lease_state(job: &Job) -> LeaseState {
+    let state = LeaseState { lease_ms: job.lease().map_or(0, |lease| lease.length_ms), ..LeaseState::default() };
+    match job.stop_request() {
+        Some(StopRequest::Canceled(signal)) => LeaseState { cancel: Some(signal), ..state },
+        Some(StopRequest::Timeout) => LeaseState { timed_out: true, ..state },
+        Some(StopRequest::Recall) | None => state,
     }
 }
 
@@ -80,9 +95,12 @@ fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAct
         }
         LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
             let failed = FailureDetails { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report };
-            failure::finish_with_failure(step, named, &failed);
+            failure::finish_with_failure(step, named, &failed, LeaseEnd::FinishedFailure);
         }
-        LeaseAction::Release { delay_ms, reason } => release::release(step, named, *delay_ms, reason.as_deref()),
+        LeaseAction::Release { delay_ms, reason } => release::release(step, named, None, *delay_ms, reason.as_deref()),
+        LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
+            release::release(step, named, Some(*cause), *delay_ms, reason.as_deref());
+        }
         LeaseAction::Bury { reason } => bury::bury_leased(step, named, reason.as_deref()),
         LeaseAction::With(action, LeaseActionModifier::Remove) => {
             let lease = step.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
@@ -104,45 +122,21 @@ fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAct
 }
 
 enum LeaseCaller {
-    Holder(LeaseState),
+    Holder,
     /// A retry of the call that terminated this lease.
     Retry,
 }
 
 fn classify_caller(job: &Job, lease: LeaseId, action: &LeaseAction) -> Result<LeaseCaller, Refusal> {
     let status = job.status();
-    if let Some(held) = job.lease().filter(|held| held.id == lease) {
-        return Ok(LeaseCaller::Holder(LeaseState { cancel: signal(job), lease_ms: held.length_ms }));
+    if job.lease().is_some_and(|held| held.id == lease) {
+        return Ok(LeaseCaller::Holder);
     }
-    if job.last_of(lease).is_some_and(|last| Some(last.ended_by) == ended_by(action)) {
+    if job.last_of(lease).is_some_and(|last| Some(last.ended_by) == action.ends_lease()) {
         return Ok(LeaseCaller::Retry);
     }
     match job.lease() {
         Some(held) => Err(Refusal::StaleLease { status, owner: Some(held.holder.worker.clone()) }),
         None => Err(Refusal::NotClaimed { status }),
-    }
-}
-
-fn signal(job: &Job) -> Option<CancelSignal> {
-    match &job.current_op().status {
-        OpStatus::Canceling(_, signal) => Some(*signal),
-        OpStatus::Queued
-        | OpStatus::Reserved(_)
-        | OpStatus::Running(_)
-        | OpStatus::Success
-        | OpStatus::Error
-        | OpStatus::Canceled => None,
-    }
-}
-
-/// Returns how the call terminates its lease, or `None` if the lease continues.
-fn ended_by(action: &LeaseAction) -> Option<LeaseEnd> {
-    match action {
-        LeaseAction::Start { .. } | LeaseAction::Touch { .. } => None,
-        LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } => Some(LeaseEnd::FinishedSuccess),
-        LeaseAction::Failure { .. } => Some(LeaseEnd::FinishedFailure),
-        LeaseAction::Release { .. } => Some(LeaseEnd::Released),
-        LeaseAction::Bury { .. } => Some(LeaseEnd::Buried),
-        LeaseAction::With(action, _) => ended_by(action),
     }
 }

@@ -9,7 +9,7 @@ use raftq_types::{
     command::{FinishReport, panic_record::BackgroundTask},
     fail_reason,
     ids::JobId,
-    job::{Lease, LeaseEnd, OpStatus},
+    job::{Job, Lease, LeaseEnd, OpStatus},
     limits,
 };
 
@@ -17,7 +17,7 @@ use crate::{
     commands::{
         admin::{limit, pause},
         autoarchive,
-        lease::release::is_canceling,
+        lease::{release::is_canceling, stop},
         legacy,
         placement::{reservation, unschedulable},
         submit::deferred_children,
@@ -104,12 +104,21 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
 }
 
 /// Expires a lease that its holder did not renew. A reserved job is requeued, and a started job is recorded as a lost
-/// attempt.
+/// attempt, unless its holder had been told to stop.
 ///
 /// A prefetched job may or may not have started, so its loss is recorded but not counted. If that job crashes its worker
 /// every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is counted.
 pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
-    let lease = step.change(AuthorizedJob::system(id), |job, writer| {
+    let lease = step.live_job(id).and_then(Job::lease).expect("only a leased job expires").id;
+    match stop::has_timed_out(step, id) {
+        true => stop::fail_as_timed_out(step, AuthorizedJob::system(id), LeaseEnd::Expired),
+        false => end_without_report(step, id),
+    }
+    step.emit(Effect::LeaseEnded { job: id, lease, expired: true });
+}
+
+fn end_without_report(step: &mut ApplyContext, id: JobId) {
+    step.change(AuthorizedJob::system(id), |job, writer| {
         let is_ahead = writer.rules.prefetch && job.lease().is_some_and(Lease::is_prefetched);
         if is_ahead && matches!(job.current_op().status, OpStatus::Running(_)) {
             job.take_back_start();
@@ -120,7 +129,9 @@ pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
         }
         let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
         if started {
-            attempt::record(job, writer, Some(fail_reason::LOST_CONTACT), &FinishReport::default());
+            let was_told = job.lease().is_some_and(|lease| lease.renewable_until.is_some());
+            let reason = if was_told { fail_reason::KILLED } else { fail_reason::LOST_CONTACT };
+            attempt::record(job, writer, Some(reason), &FinishReport::default());
         }
         let canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Expired, writer.clocks.wall);
@@ -129,9 +140,7 @@ pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
         } else if started {
             attempt::record_loss(job, writer);
         }
-        lease.id
     });
-    step.emit(Effect::LeaseEnded { job: id, lease, expired: true });
 }
 
 fn evict_single_use_keys(step: &mut ApplyContext, chunk: usize) {

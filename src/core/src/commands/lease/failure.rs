@@ -2,7 +2,7 @@
 //! (docs/reference/scheduling.md, Retries).
 
 use raftq_types::{
-    command::FailureDetails,
+    command::{FailureDetails, ReleaseCause},
     fail_reason,
     ids::OptionalWallMs,
     job::{Job, LeaseEnd, OpStatus},
@@ -13,7 +13,7 @@ use crate::{
     commands::{
         lease::{
             release::{self, LeaseRelease, is_canceling},
-            touch,
+            stop, touch,
         },
         placement::{learn, start_failure},
     },
@@ -66,7 +66,10 @@ impl RetryRule {
     }
 }
 
-pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed: &FailureDetails) {
+pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed: &FailureDetails, ended_by: LeaseEnd) {
+    // A holder that was told to stop reports whatever error the interruption caused.
+    let reason = if stop::has_timed_out(step, named.id()) { fail_reason::TIME } else { failed.reason };
+    let failed = &FailureDetails { reason, ..*failed };
     let mut rule = RetryRule::of(effective_reason(step, failed), failed.retryable);
     if matches!(failed.reason, fail_reason::RAM | fail_reason::TIME) {
         learn::record_usage(step, named.id(), failed.report);
@@ -82,13 +85,13 @@ pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed
         raised.apply(job);
         if rule.then == RetryAction::Release {
             let (delay_ms, report) = (failed.delay_ms.unwrap_or(0), failed.report);
-            let ending = LeaseRelease { ended_by: LeaseEnd::FinishedFailure, delay_ms, reason: failed.reason, report };
+            let ending = LeaseRelease { ended_by, cause: ReleaseCause::Interrupted, delay_ms, reason, report };
             return release::requeue(job, writer, &ending);
         }
         attempt::record(job, writer, Some(failed.reason), failed.report);
         let ran_ms = attempt::duration_ms(job, failed.report, writer.clocks.wall);
         let canceling = is_canceling(job);
-        let lease = job.end_lease(LeaseEnd::FinishedFailure, writer.clocks.wall);
+        let lease = job.end_lease(ended_by, writer.clocks.wall);
         if canceling {
             job.cancel_rest(writer.clocks.wall);
         } else if lease.cancel_after {

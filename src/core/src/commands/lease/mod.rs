@@ -4,5 +4,6 @@ pub mod batch;
 pub mod expire;
 pub mod failure;
 pub mod release;
+pub mod stop;
 pub mod success;
 pub mod touch;

@@ -1,37 +1,62 @@
 //! The `release` call, with which a lease holder returns a job without consuming a retry.
 
 use raftq_types::{
-    command::FinishReport,
+    command::{FinishReport, ReleaseCause},
     fail_reason,
+    ids::OptionalWallMs,
     job::{Job, LeaseEnd, OpStatus},
 };
 
-use crate::step::{ApplyContext, attempt, authorized_job::AuthorizedJob, counts, writer::JobRowWriter};
+use crate::{
+    commands::lease::stop,
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, counts, writer::JobRowWriter},
+};
 
 /// Describes how a lease terminates without a success or a failure.
 pub struct LeaseRelease<'a> {
     pub ended_by: LeaseEnd,
+    pub cause: ReleaseCause,
     pub delay_ms: u64,
     pub reason: &'a str,
     pub report: &'a FinishReport,
 }
 
-pub fn release(step: &mut ApplyContext, named: AuthorizedJob, delay_ms: u64, reason: Option<&str>) {
-    let (reason, report) = (reason.unwrap_or("released"), &FinishReport::default());
-    let ending = LeaseRelease { ended_by: LeaseEnd::Released, delay_ms, reason, report };
-    step.change(named, |job, writer| requeue(job, writer, &ending));
+/// Without a stated cause, the release of a started job is an interruption.
+pub fn release(
+    step: &mut ApplyContext,
+    named: AuthorizedJob,
+    stated: Option<ReleaseCause>,
+    delay_ms: u64,
+    reason: Option<&str>,
+) {
+    let cause = stated.unwrap_or(ReleaseCause::Interrupted);
+    if cause == ReleaseCause::Interrupted && stop::has_timed_out(step, named.id()) {
+        return stop::fail_as_timed_out(step, named, LeaseEnd::Released);
+    }
+    step.change(named, |job, writer| {
+        let is_killed = stated == Some(ReleaseCause::Interrupted) && is_canceling(job);
+        let reason = reason.unwrap_or(if is_killed { fail_reason::KILLED } else { "released" });
+        let report = &FinishReport::default();
+        requeue(job, writer, &LeaseRelease { ended_by: LeaseEnd::Released, cause, delay_ms, reason, report });
+    });
     counts::update(step, named.id(), |counts| counts.releases += 1);
 }
 
-/// Requeues or delays the job. A started job that must not run twice is treated as lost instead.
+/// Requeues or delays the job. An interrupted job that must not run twice is treated as lost instead.
 pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) {
+    let canceling = is_canceling(job);
+    if ending.cause == ReleaseCause::Unstarted && !matches!(job.current_op().status, OpStatus::Reserved(_)) {
+        job.take_back_start();
+        if job.ops.iter().all(|op| op.runs().attempts == 0 && op.runs().recorded == 0) {
+            job.started_at = OptionalWallMs::NONE;
+        }
+    }
     let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
-    let lost = started && !job.policy.rerun_on_loss;
+    let lost = started && ending.cause == ReleaseCause::Interrupted && !job.policy.rerun_on_loss;
     if started {
         let reason = if lost { fail_reason::LOST_CONTACT } else { ending.reason };
         attempt::record(job, writer, Some(reason), ending.report);
     }
-    let canceling = is_canceling(job);
     let lease = job.end_lease(ending.ended_by, writer.clocks.wall);
     if canceling || lease.cancel_after {
         job.cancel_rest(writer.clocks.wall);

@@ -10,17 +10,27 @@ use raftq_types::{
 };
 
 use crate::{
+    commands::lease::stop,
     rows::{Row, RowKey},
     step::{ApplyContext, attempt::append_log, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
 /// Moves a reserved op to running. For a running op, the call reports the start of a prefetched job, or updates the
-/// host and process ID.
+/// host and process ID. Below feature level 12, it then does not renew the lease.
 pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
     let job = step.live_job(named.id()).expect("a job under a lease is live");
     if matches!(job.current_op().status, OpStatus::Reserved(_)) {
         step.change(named, |job, writer| {
             job.start(writer.clocks.wall);
+            set_holder(job, host, pid);
+            renew(current_lease(job), writer.clocks.cluster);
+            stop::start_time_limit(job, writer.clocks.cluster);
+        });
+    } else if step.state.rules().offers {
+        step.change_silently(named, |job, writer| {
+            if current_lease(job).is_prefetched() {
+                stop::start_time_limit(job, writer.clocks.cluster);
+            }
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
         });

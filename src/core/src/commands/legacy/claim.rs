@@ -105,7 +105,7 @@ fn find_starved_job(step: &ApplyContext, context: &ClaimContext, queues: &[Arc<s
         return None;
     }
     let too_large = matching_classes(step, context, queues).filter(|class| !fits(step, context, class));
-    let candidates = too_large.filter_map(|class| reservation::candidate(step, class));
+    let candidates = too_large.filter_map(|class| step.moment().candidate(class));
     let is_starved = |job: &&Job| reservation::is_starved_on_worker(step, context, job);
     candidates.filter(is_starved).map(|job| step.state.rank(job)).min()
 }

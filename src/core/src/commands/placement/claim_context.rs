@@ -11,7 +11,10 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::admin::{fair, limit},
+    commands::{
+        admin::{fair, limit},
+        lease::stop,
+    },
     scheduler::placement::Capacity,
     step::{ApplyContext, authorized_job::AuthorizedJob},
 };
@@ -52,13 +55,16 @@ impl<'a> ClaimContext<'a> {
         limit::record_claim(step, &shape);
         fair::end_turn(step, &shape, lease_id);
         step.grant(AuthorizedJob::system(id), |job, writer| {
+            let starts = claim.start || (claim.start_rerunnable && job.survives_loss());
             if !writer.rules.lasting_exclusions {
                 job.wait = WaitState::default();
             }
             let length_ms = claim.lease_ms.unwrap_or(job.policy.lease_ms);
             let deadline = (!claim.pool).then(|| now.after(length_ms));
-            let lease = Lease { id: lease_id, holder, length_ms, deadline, log_next: 0, cancel_after: false };
-            job.grant(lease, claim.start, writer.clocks.wall);
+            job.grant(Lease::new(lease_id, holder, length_ms, deadline), starts, writer.clocks.wall);
+            if starts {
+                stop::start_time_limit(job, now);
+            }
             let attempts = job.current_op().runs().attempts;
             ClaimGrant { job: id, op: job.current() as u32, lease: lease_id, lease_ms: length_ms, attempts }
         })
@@ -72,5 +78,6 @@ pub fn can_prefetch(step: &ApplyContext, id: JobId) -> bool {
     let job = step.live_job(id).expect("a ready job is live");
     let needs_only_a_slot =
         job.limits().is_empty() && job.shape.resources.is_empty() && step.state.needs(job) == Needs::default();
-    needs_only_a_slot && job.policy.rerun_on_loss && job.policy.max_fails.is_none()
+    let can_rerun = if step.state.rules().recalls { job.survives_loss() } else { job.policy.rerun_on_loss };
+    needs_only_a_slot && can_rerun && job.policy.max_fails.is_none()
 }

@@ -18,26 +18,13 @@ use raftq_types::{
 use crate::{
     commands::placement::claim_context::ClaimContext,
     scheduler::{
-        placement::{Fit, claim_accepts},
+        placement::claim_accepts,
         search::{Search, Tentative},
+        starvation::{CANDIDATES_MAX, RESERVATION_MS},
     },
     state::{indexes::JobClass, ready::Rank},
     step::{ApplyContext, authorized_job::AuthorizedJob},
 };
-
-/// How long a job waits before capacity is reserved for it.
-const STARVATION_THRESHOLD_MS: u64 = 60_000;
-const RESERVATION_MS: u64 = 120_000;
-/// The cap on a job's wait time. The wait includes pauses and outages, and a worker must not be idle for days.
-const WAITED_MAX_MS: u64 = 86_400_000;
-/// The cap before feature level 8. With this cap, jobs that run longer than an hour can starve a large job.
-const LEGACY_WAITED_MAX_MS: u64 = 7_200_000;
-/// The maximum number of running jobs to examine per limit group.
-const HOLDERS_MAX: usize = 100;
-
-/// The number of classes that a claim examines for starvation. A starved job reaches this window as the jobs ahead of
-/// it run.
-const CANDIDATES_MAX: usize = 16;
 
 /// The state of a worker's reservation.
 pub enum ReservationStatus {
@@ -61,7 +48,8 @@ pub fn check_reservation(step: &mut ApplyContext, context: &ClaimContext, queues
         return ReservationStatus::None;
     }
     let is_free = step.state.first_full_limit(&job.shape, id).is_none();
-    if is_free && context.capacity.fits(step.state, job) {
+    if is_free && context.capacity.fits(step.state, job) && !step.state.must_avoid_neighbors(job, &context.claim.worker)
+    {
         return ReservationStatus::Fits(id);
     }
     if is_starved_on_worker(step, context, job) {
@@ -90,7 +78,7 @@ pub fn find_starved_job(step: &mut ApplyContext, context: &ClaimContext, queues:
         let result = Search { tentative: &examined, ..Search::new(step.state, context.claim, &idle) }.run(queues);
         step.state.repark(&result.misparked);
         let next = result.best.filter(|next| next.rank < last_held)?;
-        let job = candidate(step, &JobClass::of(&step.state.live[&next.head]));
+        let job = step.moment().candidate(&JobClass::of(&step.state.live[&next.head]));
         let is_starved =
             |job: &&Job| !context.capacity.fits(step.state, job) && is_starved_on_worker(step, context, job);
         if let Some(job) = job.filter(is_starved) {
@@ -104,21 +92,13 @@ pub fn find_starved_job(step: &mut ApplyContext, context: &ClaimContext, queues:
 /// Reserves limit group slots for a starved job that this claim could otherwise take.
 pub fn reserve_limit_slots(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) {
     step.state.refresh_ready();
-    let state = &*step.state;
-    let open = queues.iter().filter(|queue| !state.is_paused(queue));
-    let heads = open.flat_map(|queue| state.ready.constrained(queue).take(CANDIDATES_MAX));
-    let waiting = heads.map(|(_, id)| &*state.live[&id]).filter(|job| waited_ms(step, job) >= STARVATION_THRESHOLD_MS);
-    let fitting = waiting.filter(|job| state.place_on_claim(job, context.claim, &context.capacity) == Some(Fit::Fits));
-    let classes: Vec<JobClass> = fitting.map(JobClass::of).collect();
+    let classes = step.moment().waiting_for_limits(context.claim, &context.capacity, queues);
     reserve_limit_slots_among(step, &classes);
 }
 
 /// Reserves a slot in each limit group of the first job that lower-priority jobs block from those groups.
 pub fn reserve_limit_slots_among(step: &mut ApplyContext, classes: &[JobClass]) {
-    let limited = classes.iter().filter(|class| !class.shape.limits.is_empty());
-    let starved =
-        limited.filter_map(|class| candidate(step, class)).filter(|job| is_starved_in_limit_groups(step, job));
-    if let Some(first) = starved.map(|job| step.state.rank(job)).min() {
+    if let Some(first) = step.moment().first_starved_in_limit_groups(classes) {
         reserve(step, first.id, None);
     }
 }
@@ -126,7 +106,7 @@ pub fn reserve_limit_slots_among(step: &mut ApplyContext, classes: &[JobClass]) 
 /// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
 pub fn reserve(step: &mut ApplyContext, id: JobId, worker: Option<&str>) {
     let job = step.live_job(id).expect("a job in the index is live");
-    if !job.reservation().is_some_and(|next| is_fresh(step, next)) {
+    if !job.reservation().is_some_and(|next| step.moment().is_fresh(next)) {
         let next = CapacityReservation { worker: worker.map(Into::into), until: step.now().after(RESERVATION_MS) };
         set_reservation(step, id, Some(next));
     }
@@ -144,66 +124,7 @@ fn set_reservation(step: &mut ApplyContext, id: JobId, reservation: Option<Capac
     });
 }
 
-/// Returns the first job of this class that needs a reservation, if that job has waited long enough.
-pub fn candidate<'a>(step: &'a ApplyContext, class: &JobClass) -> Option<&'a Job> {
-    if !class.excluded.is_empty() {
-        return None;
-    }
-    let is_open = |job: &Job| job.reservation().is_none_or(|next| next.worker.is_none() && !is_fresh(step, next));
-    let is_free = |id: JobId| !step.state.faults.is_job_suspended(id) && step.live_job(id).is_some_and(is_open);
-    let (_, id) = step.state.indexes.first_ready(class, is_free)?;
-    step.live_job(id).filter(|job| waited_ms(step, job) >= STARVATION_THRESHOLD_MS)
-}
-
-fn is_fresh(step: &ApplyContext, next: &CapacityReservation) -> bool {
-    next.until > step.now().after(RESERVATION_MS / 2)
-}
-
-fn waited_ms(step: &ApplyContext, job: &Job) -> u64 {
-    step.wall().0.saturating_sub(job.changed_at.0)
-}
-
-/// Returns whether the job could run without the lower-priority jobs that this worker holds.
+/// Returns whether the job could run without the lower-priority jobs that the claim's worker holds.
 pub fn is_starved_on_worker(step: &ApplyContext, context: &ClaimContext, job: &Job) -> bool {
-    // A restarted worker still holds the leases of its previous process, whose resources it will never get back.
-    let is_too_small =
-        || step.state.worker_placement(job, &context.claim.worker).is_some_and(|it| it.fit == Fit::TooSmall);
-    if step.state.rules().unified_placement && is_too_small() {
-        return false;
-    }
-    let mut capacity = context.capacity.clone();
-    let held = step.state.indexes.held_by(&context.claim.worker).filter_map(|id| step.live_job(id));
-    held.filter(|held| is_starving(step, held, job)).for_each(|held| capacity.give(step.state, held));
-    step.state.first_full_limit(&job.shape, job.id).is_none() && capacity.fits(step.state, job)
-}
-
-fn is_starved_in_limit_groups(step: &ApplyContext, job: &Job) -> bool {
-    let indexes = &step.state.indexes;
-    let takes_place = |limit: &Arc<str>| {
-        let less_urgent = indexes.lower_priority_holders(limit, (job.priority(), job.id)).take(HOLDERS_MAX);
-        let mut holders = less_urgent.filter_map(|id| step.live_job(id));
-        holders.any(|held| is_starving(step, held, job) && !takes_turns_with(step, held, job))
-    };
-    let is_possible = |limit: &Arc<str>| {
-        step.state.limit(limit).max != Some(0) && indexes.reserved_for(limit).all(|other| other == job.id)
-    };
-    step.state.first_full_limit(&job.shape, job.id).is_some()
-        && job.limits().iter().all(is_possible)
-        && job.limits().iter().any(takes_place)
-}
-
-/// Returns whether `held` has a lower priority than `job` and has run for less than half of the time that `job` has
-/// waited.
-fn is_starving(step: &ApplyContext, held: &Job, job: &Job) -> bool {
-    let since = held.current_op().runs().reserved_at.time().unwrap_or(step.wall());
-    let most_ms = if step.state.rules().long_reservations { WAITED_MAX_MS } else { LEGACY_WAITED_MAX_MS };
-    let waited_ms = waited_ms(step, job).min(most_ms);
-    step.state.rank(held) > step.state.rank(job) && step.wall().0.saturating_sub(since.0) < waited_ms / 2
-}
-
-/// Returns whether `held` runs first only because it was its tenant's turn. The job gets the next slot at its own turn.
-fn takes_turns_with(step: &ApplyContext, held: &Job, job: &Job) -> bool {
-    step.state.is_fair(&job.shape.queue)
-        && (&held.shape.queue, held.priority()) == (&job.shape.queue, job.priority())
-        && job.limits().iter().all(|limit| held.limits().contains(limit) || !step.state.is_limit_closed(limit))
+    step.moment().is_starved_on_worker(&context.claim.worker, &context.capacity, job)
 }

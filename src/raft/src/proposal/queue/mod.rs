@@ -90,6 +90,11 @@ impl ProposalQueue {
         self.lock().is_overloaded()
     }
 
+    /// Whether the waiting submissions need more than one entry.
+    pub fn has_backlog(&self) -> bool {
+        self.lock().has_backlog()
+    }
+
     /// Returns once a request is waiting. Only the proposer may call this.
     pub async fn wait_for_request(&self) {
         while self.is_empty() {
@@ -105,10 +110,13 @@ impl ProposalQueue {
             requests: ENTRY_MAX.requests.saturating_sub(control.requests).max(SUBMISSION_SHARE.requests),
             bytes: ENTRY_MAX.bytes.saturating_sub(control.bytes).max(SUBMISSION_SHARE.bytes),
         };
-        let is_too_large = |next: &Proposal| control.bytes + share.bytes + next.encoded.len() > ENTRY_BYTES_LIMIT;
+        let is_too_large = |next: &Proposal| control.bytes + share.bytes + next.bytes() > ENTRY_BYTES_LIMIT;
         let taken = lanes.submissions.take_unless(share, is_too_large, &mut entry);
         let has_backlog = !lanes.submissions.proposals.is_empty();
         lanes.drain = lanes.drain.filter(|_| has_backlog).map(|drain| drain.add(taken.bytes));
+        let companions = entry.iter_mut().flat_map(|proposal| std::mem::take(&mut proposal.companions));
+        let companions: Vec<_> = companions.map(|companion| companion.0).filter(Proposal::try_mark_proposed).collect();
+        entry.extend(companions);
         entry
     }
 
@@ -137,12 +145,14 @@ impl ProposalQueue {
 }
 
 impl Lanes {
-    /// A backlog that fits into one entry is never an overload, however slow the cluster is.
-    fn is_overloaded(&self) -> bool {
+    fn has_backlog(&self) -> bool {
         let LaneQueue { proposals, bytes } = &self.submissions;
-        let fits_one_entry =
-            proposals.len() <= 1 || (proposals.len() <= ENTRY_MAX.requests && *bytes <= ENTRY_MAX.bytes);
-        !fits_one_entry && self.drain.is_some_and(|drain| drain.is_too_slow_for(*bytes))
+        proposals.len() > 1 && (proposals.len() > ENTRY_MAX.requests || *bytes > ENTRY_MAX.bytes)
+    }
+
+    /// Submissions that fit into one entry are never an overload, however slow the cluster is.
+    fn is_overloaded(&self) -> bool {
+        self.has_backlog() && self.drain.is_some_and(|drain| drain.is_too_slow_for(self.submissions.bytes))
     }
 }
 
@@ -151,7 +161,7 @@ impl LaneQueue {
         if self.proposals.len() >= WAITING_MAX {
             return Err(ProposeError::Busy);
         }
-        self.bytes += proposal.encoded.len();
+        self.bytes += proposal.bytes();
         self.proposals.push_back(proposal);
         Ok(())
     }
@@ -168,9 +178,9 @@ impl LaneQueue {
             && self.proposals.front().is_some_and(|next| entry.is_empty() || !must_wait(next))
             && let Some(proposal) = self.proposals.pop_front()
         {
-            self.bytes -= proposal.encoded.len();
-            if !proposal.reply.is_closed() && proposal.try_mark_proposed() {
-                taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.encoded.len() };
+            self.bytes -= proposal.bytes();
+            if proposal.try_mark_proposed() {
+                taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.bytes() };
                 entry.push(proposal);
             }
         }

@@ -2,7 +2,7 @@ use raftq_types::command::{Command, CommandRequest};
 use tokio::time::advance;
 
 use super::*;
-use crate::proposal::handle::{PendingResponse, REQUEST_BYTES_MAX};
+use crate::proposal::handle::{Companion, PendingResponse, REQUEST_BYTES_MAX};
 
 /// A queue and the callers that wait for it.
 #[derive(Default)]
@@ -23,6 +23,22 @@ impl Callers {
     fn next_entry(&self) -> Vec<String> {
         self.queue.take_entry().iter().map(|proposal| proposal.request.principal.to_string()).collect()
     }
+}
+
+#[test]
+fn companions_follow_all_submissions_of_their_entry() {
+    let mut callers = Callers::default();
+    let mut proposal = |name: &str| {
+        let request = CommandRequest { principal: name.into(), key: None, command: Command::Tick { hold_wall: false } };
+        let (proposal, response) = Proposal::new(request, vec![0; 10]);
+        callers.waiting.push(response);
+        proposal
+    };
+    let mut first = proposal("first");
+    first.companions.push(Companion(proposal("claim")));
+    callers.queue.push(Lane::Submission, first).unwrap();
+    callers.push(Lane::Submission, "second", 10).unwrap();
+    assert_eq!(callers.next_entry(), ["first", "second", "claim"]);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use raftq_api::{
     endpoints::{Endpoint, Route, SubmitJobs},
 };
 use raftq_common::encoding;
-use raftq_raft::{CommittedResponse, LeaderInfo, ProposeError, StateView};
+use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError, StateView};
 use raftq_types::{
     access::permissions::AccessAction,
     applied::CommandResponse,
@@ -170,6 +170,13 @@ async fn discard(mut body: axum::body::Body) {
     while discarded < DISCARDED_BYTES_MAX {
         let Some(Ok(frame)) = body.frame().await else { return };
         discarded += frame.data_ref().map_or(0, Bytes::len);
+    }
+}
+
+fn fail_if_rejected(committed: Result<CommittedResponse, ApiError>) -> Result<CommittedResponse, ApiError> {
+    match committed? {
+        CommittedResponse { answer: CommandResponse::Refused(refusal), .. } => Err(refusal.into()),
+        committed => Ok(committed),
     }
 }
 
@@ -328,10 +335,17 @@ impl ApiRequest {
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
-        self.propose_until(key, command, self.context.deadline).map(|committed| match committed? {
-            CommittedResponse { answer: CommandResponse::Refused(refusal), .. } => Err(refusal.into()),
-            committed => Ok(committed),
-        })
+        self.propose_until(key, command, self.context.deadline).map(fail_if_rejected)
+    }
+
+    /// Like [`Self::propose`], but appends the companions to the command's entry.
+    pub fn propose_with_companions(
+        &self,
+        command: Command,
+        companions: Vec<Companion>,
+    ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
+        let proposal = self.proposal(self.context.idempotency_key(&self.body), command);
+        self.send_proposal(proposal, companions, self.context.deadline).map(fail_if_rejected)
     }
 
     /// Like [`Self::propose_with_key`], but with an explicit deadline. A rejection is returned in the committed result,
@@ -342,11 +356,24 @@ impl ApiRequest {
         command: Command,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
+        self.send_proposal(self.proposal(key, command), Vec::new(), deadline)
+    }
+
+    /// Attaches this request's sender to a command.
+    pub fn proposal(&self, key: Option<IdempotencyKey>, command: Command) -> Proposal {
         let command = self.principal.attach_to(command, self.http.node.feature_level().rules());
-        let proposal = Proposal { principal: Arc::clone(&self.context.principal), key, command };
+        Proposal { principal: Arc::clone(&self.context.principal), key, command }
+    }
+
+    pub fn send_proposal(
+        &self,
+        proposal: Proposal,
+        companions: Vec<Companion>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
         let proposed = match self.should_use_peer_port() {
             true => Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed()),
-            false => Either::Right(self.http.node.propose(proposal, deadline)),
+            false => Either::Right(self.http.node.propose_with(proposal, companions, deadline)),
         };
         proposed
             .or_else(|error| self.proposal_error(error).map(Err))
@@ -382,7 +409,7 @@ impl ApiRequest {
         }
     }
 
-    async fn proposal_error(&self, error: ProposeError) -> ApiError {
+    pub async fn proposal_error(&self, error: ProposeError) -> ApiError {
         match error {
             ProposeError::NotLeader { leader: Some(leader) } => Box::pin(self.send_to_leader(leader.into())).await,
             ProposeError::NotLeader { leader: None } => self.http.no_leader_error(),

@@ -4,12 +4,15 @@
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
 use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobDetails, NeedsSpec, raw_value, to_amounts};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::{
+    State,
+    rows::{Row, RowKey, RowReader},
+};
 use raftq_raft::StateView;
 use raftq_types::{
     applied::ClaimGrant,
     ids::{JobId, WallMs},
-    job::{Job, Payload, Spec, StartTime},
+    job::{Job, LeasePhase, Payload, Spec, StartTime},
     refusal::Refusal,
 };
 
@@ -32,6 +35,15 @@ pub fn describe_grants(
     described.collect()
 }
 
+/// Returns the cluster time since the oldest of these leases began. A lease that has ended is infinitely old.
+pub fn oldest_lease_ms(state: &State, grants: &[Result<ClaimGrant, Refusal>]) -> u64 {
+    let age_ms = |grant: &ClaimGrant| {
+        let lease = state.job(grant.job)?.lease().filter(|lease| lease.id == grant.lease)?;
+        Some(state.position().clocks.cluster.after(lease.length_ms).0.saturating_sub(lease.deadline?.0))
+    };
+    grants.iter().flatten().map(|grant| age_ms(grant).unwrap_or(u64::MAX)).max().unwrap_or(0)
+}
+
 fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails) -> Option<ClaimedJob> {
     let stored = || Some(rows.get(&RowKey::Spec(claimed.job))?.into_spec()?.0);
     let spec = parts.spec.clone().or_else(stored)?;
@@ -41,6 +53,8 @@ fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails) -
         op: Some(claimed_op(claimed, &spec)?),
         lease: Some(claimed.lease),
         lease_ms: Some(claimed.lease_ms),
+        started: parts.job.lease().is_some_and(|lease| lease.id == claimed.lease)
+            && parts.job.lease_phase() != Some(LeasePhase::Reserved),
         error: None,
     })
 }
@@ -70,6 +84,7 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, s
         failures: parts.job.ops.get(claimed.op as usize).map(|op| op.runs().retries_used),
         retries: Some(parts.job.policy.retries),
         scheduled_at: Some(scheduled_at(rows, &parts.job, spec)),
+        grace_ms: parts.job.policy.grace_ms,
     }
 }
 
@@ -98,7 +113,15 @@ fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
         Payload::Text(text) => (None, Some(Body::Text(text.clone()))),
         Payload::Binary(bytes) => (None, Some(Body::Binary(bytes.to_vec()))),
     };
-    Some(ClaimedOp { index: claimed.op, kind: written.kind.clone(), args, body, attempts: claimed.attempts })
+    let timeout_ms = spec.policy.time_limits_ms.get(&claimed.op).copied();
+    Some(ClaimedOp {
+        index: claimed.op,
+        kind: written.kind.clone(),
+        args,
+        body,
+        attempts: claimed.attempts,
+        timeout_ms,
+    })
 }
 
 fn rejected_job(id: JobId, refusal: &Refusal) -> ClaimedJob {

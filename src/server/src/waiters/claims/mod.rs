@@ -1,8 +1,7 @@
-//! Claims that wait for work. Each queue serves them in the order of arrival.
+//! The offers: claims that wait for work. Each queue serves them in the order of arrival.
 //!
-//! A claim's first attempt always goes through the log, where it can also reserve capacity for a large job. After
-//! that, the leader checks its own state and proposes the claim again only if a runnable job fits. Jobs that cannot run
-//! therefore cost no log entries, however many workers are idle.
+//! The leader checks its own state, and proposes a claim only if a runnable job fits. Idle workers and jobs that cannot
+//! run therefore cost no log entries. A submission can also take a claim along in its own entry ([`sharing`]).
 //!
 //! ```text
 //!   register ─► FirstAttempt ─ empty ─► Idle ─ a job fits ─► Woken ─ granted or disconnected ─► dropped
@@ -20,17 +19,21 @@
 //! the same idempotency key get the same response, so when one of them may have taken jobs, the others are woken to
 //! fetch that response.
 
+mod sharing;
 #[cfg(test)]
 mod tests;
 
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use raftq_core::State;
-use raftq_types::command::{Claim, ClaimTarget};
+use raftq_types::command::{Claim, ClaimTarget, CommandRequest};
 use tokio::sync::Notify;
+
+pub use sharing::SharedAttempt;
 
 /// How many claims may wait on one node.
 const WAITING_MAX: usize = 20_000;
@@ -40,6 +43,26 @@ pub struct ClaimQueue {
     // Never held across an await, or while acquiring the state lock.
     inner: Mutex<WaitingClaims>,
     dispatch_due: Notify,
+}
+
+/// A claim that waits, and what is needed to propose it.
+pub struct Offer {
+    pub claim: Claim,
+    /// The claim with its sender and its idempotency key.
+    pub request: CommandRequest,
+    /// The time limit of each attempt.
+    pub timeout: Duration,
+}
+
+impl Offer {
+    fn key(&self) -> Option<KeyName> {
+        self.request.key.as_ref().map(|key| (Arc::clone(&key.name), key.number))
+    }
+
+    /// Whether the offer becomes stale when a job of the same worker frees resources.
+    pub fn lists_resources(&self) -> bool {
+        self.claim.free.is_some() || !self.claim.named_resources.is_empty()
+    }
 }
 
 /// A registered claim. Dropping it removes it from the queues that it waits for.
@@ -54,6 +77,8 @@ pub struct QueuedClaim<'a> {
 pub enum WakeReason {
     /// Jobs may be ready: propose the claim again.
     Retry,
+    /// The claim must respond now.
+    Withdrawn,
     /// This node is no longer the leader, or is shutting down.
     Closed,
 }
@@ -68,6 +93,7 @@ struct WaitingClaims {
     claims: HashMap<u64, WaitingClaim>,
     queues: HashMap<Arc<str>, QueueWaiters>,
     by_key: HashMap<KeyName, BTreeSet<u64>>,
+    by_worker: HashMap<Box<str>, BTreeSet<u64>>,
     /// The claims in [`Phase::Woken`].
     woken: BTreeSet<u64>,
     /// The queues that the next dispatch examines.
@@ -82,12 +108,22 @@ struct QueueWaiters {
 }
 
 struct WaitingClaim {
-    claim: Arc<Claim>,
-    key: Option<KeyName>,
+    offer: Arc<Offer>,
     notify: Arc<Notify>,
     phase: Phase,
     /// A claim with the same key may have taken jobs after this claim's current attempt.
     has_stale_attempt: bool,
+    /// The claim gets no further attempt.
+    is_withdrawn: bool,
+    /// The attempt that a submission has started for this claim.
+    shared: Option<SharedAttempt>,
+}
+
+impl WaitingClaim {
+    /// Returns whether the claim is idle and can be given a job.
+    fn is_open(&self) -> bool {
+        matches!(self.phase, Phase::Idle { .. }) && !self.is_withdrawn
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,21 +141,29 @@ enum Phase {
 
 impl ClaimQueue {
     /// Registers a claim before its first attempt. Returns `None` if too many claims are waiting.
-    pub fn register(&self, claim: Arc<Claim>, key: Option<KeyName>) -> Option<QueuedClaim<'_>> {
+    pub fn register(&self, offer: Arc<Offer>) -> Option<QueuedClaim<'_>> {
         let mut waiting = self.lock();
         if waiting.claims.len() >= WAITING_MAX {
             return None;
         }
         waiting.last_number += 1;
         let (number, notify) = (waiting.last_number, Arc::new(Notify::new()));
-        for queue in queues_of(&claim) {
+        for queue in queues_of(&offer.claim) {
             waiting.queues.entry(Arc::clone(queue)).or_default().claims.insert(number);
         }
-        if let Some(key) = &key {
-            waiting.by_key.entry(key.clone()).or_default().insert(number);
+        if let Some(key) = offer.key() {
+            waiting.by_key.entry(key).or_default().insert(number);
         }
+        waiting.by_worker.entry(offer.claim.worker.clone()).or_default().insert(number);
         let phase = Phase::FirstAttempt;
-        let entry = WaitingClaim { claim, key, notify: Arc::clone(&notify), phase, has_stale_attempt: false };
+        let entry = WaitingClaim {
+            offer,
+            notify: Arc::clone(&notify),
+            phase,
+            has_stale_attempt: false,
+            is_withdrawn: false,
+            shared: None,
+        };
         waiting.claims.insert(number, entry);
         Some(QueuedClaim { claims: self, number, notify })
     }
@@ -159,6 +203,20 @@ impl ClaimQueue {
         }
     }
 
+    /// Makes the selected claims of a worker respond, and returns their number. An attempt in flight still completes.
+    pub fn withdraw(&self, worker: &str, is_selected: impl Fn(&Offer) -> bool) -> usize {
+        let WaitingClaims { claims, by_worker, .. } = &mut *self.lock();
+        let mut withdrawn = 0;
+        for number in by_worker.get(worker).into_iter().flatten() {
+            if let Some(entry) = claims.get_mut(number).filter(|entry| is_selected(&entry.offer)) {
+                entry.is_withdrawn = true;
+                entry.notify.notify_one();
+                withdrawn += 1;
+            }
+        }
+        withdrawn
+    }
+
     /// Wakes all claims because this node is no longer the leader or is shutting down.
     pub fn close_all(&self) {
         let mut waiting = self.lock();
@@ -192,13 +250,29 @@ impl QueuedClaim<'_> {
     /// Waits until there may be work, or until the node stops serving claims.
     pub async fn woken(&self) -> WakeReason {
         loop {
-            let phase = self.claims.lock().claims[&self.number].phase;
+            let (phase, is_withdrawn) = self.with_entry(|entry| (entry.phase, entry.is_withdrawn));
             match phase {
+                _ if is_withdrawn => return WakeReason::Withdrawn,
                 Phase::Woken => return WakeReason::Retry,
                 Phase::Closed => return WakeReason::Closed,
                 Phase::FirstAttempt | Phase::Idle { .. } => self.notify.notified().await,
             }
         }
+    }
+
+    /// Returns the attempt that is already in flight, if a submission woke this claim.
+    pub fn take_shared_attempt(&self) -> Option<SharedAttempt> {
+        self.with_entry(|entry| entry.shared.take())
+    }
+
+    /// Prevents further attempts. Returns the attempt that a submission has started in the meantime, if any.
+    pub fn stop_waiting(&self) -> Option<SharedAttempt> {
+        self.with_entry(|entry| entry.is_withdrawn = true);
+        self.take_shared_attempt()
+    }
+
+    fn with_entry<T>(&self, access: impl FnOnce(&mut WaitingClaim) -> T) -> T {
+        access(self.claims.lock().claims.get_mut(&self.number).expect("a claim is registered until it is dropped"))
     }
 
     /// Records that the attempt at this log index found nothing. The claim keeps its position.
@@ -220,12 +294,15 @@ impl WaitingClaims {
         // Each queue has its own forecast, so a claim never waits for the attempt of a claim on unrelated queues.
         let mut forecast = state.forecast();
         for number in self.woken.intersection(&waiters.claims) {
-            forecast.expect(&self.claims[number].claim);
+            forecast.expect(&self.claims[number].offer.claim);
         }
         let mut to_wake = Vec::new();
-        let mut changed = waiters.claims.iter().filter(|number| waiters.has_changed_for(self.claims[*number].phase));
+        let mut changed = waiters.claims.iter().filter(|number| {
+            let entry = &self.claims[*number];
+            entry.is_open() && waiters.has_changed_for(entry.phase)
+        });
         while forecast.has_jobs(queue)
-            && let Some(number) = changed.find(|number| forecast.expect(&self.claims[*number].claim) > 0)
+            && let Some(number) = changed.find(|number| forecast.expect(&self.claims[*number].offer.claim) > 0)
         {
             to_wake.push(*number);
         }
@@ -252,7 +329,7 @@ impl WaitingClaims {
         }
         entry.phase = Phase::Idle { empty_at };
         let was_woken = self.woken.remove(&number);
-        for queue in queues_of(&entry.claim) {
+        for queue in queues_of(&entry.offer.claim) {
             if was_woken || self.queues[queue].has_changed_for(entry.phase) {
                 self.due.insert(Arc::clone(queue));
             }
@@ -265,7 +342,7 @@ impl WaitingClaims {
     fn remove(&mut self, number: u64) {
         let entry = self.claims.remove(&number).expect("a claim is registered until it is dropped");
         let was_woken = self.woken.remove(&number);
-        for queue in queues_of(&entry.claim) {
+        for queue in queues_of(&entry.offer.claim) {
             // A claim can list a queue twice.
             let Some(waiters) = self.queues.get_mut(queue) else { continue };
             waiters.claims.remove(&number);
@@ -275,7 +352,11 @@ impl WaitingClaims {
                 self.due.insert(Arc::clone(queue));
             }
         }
-        let Some(key) = entry.key else { return };
+        let worker = &entry.offer.claim.worker;
+        if self.by_worker.get_mut(worker).is_some_and(|numbers| numbers.remove(&number) && numbers.is_empty()) {
+            self.by_worker.remove(worker);
+        }
+        let Some(key) = entry.offer.key() else { return };
         let mut duplicates = self.by_key.remove(&key).unwrap_or_default();
         duplicates.remove(&number);
         // The attempt took jobs, or its outcome is unknown.

@@ -4,7 +4,7 @@ use futures::FutureExt;
 use raftq_core::testing::TestReplica;
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    command::{Command, Free, WorkerChange},
+    command::{Command, Free, IdempotencyKey, WorkerChange},
     job::{Json, Needs, OpSpec, Payload, Spec},
 };
 
@@ -53,7 +53,7 @@ impl<'a> Leader<'a> {
 
     /// Registers a claim whose first attempt finds nothing.
     fn wait_with_key(&mut self, claim: &Claim, key: Option<KeyName>) -> QueuedClaim<'a> {
-        let queued = self.claims.register(Arc::new(claim.clone()), key).unwrap();
+        let queued = self.claims.register(offer(claim, key)).unwrap();
         assert_eq!(self.attempt(claim), 0);
         queued.report_empty(self.index());
         queued
@@ -82,6 +82,12 @@ fn claim(worker: &str) -> Claim {
 
 fn claim_with_ram(worker: &str, ram_mb: u64) -> Claim {
     Claim { free: Some(Free { ram_mb: Some(ram_mb), ..Free::default() }), ..claim(worker) }
+}
+
+fn offer(claim: &Claim, key: Option<KeyName>) -> Arc<Offer> {
+    let key = key.map(|(name, number)| IdempotencyKey { name, number, digest: 0 });
+    let request = CommandRequest { principal: "tester".into(), key, command: Command::Claim(claim.clone()) };
+    Arc::new(Offer { claim: claim.clone(), request, timeout: Duration::from_secs(1) })
 }
 
 fn key() -> KeyName {
@@ -159,7 +165,7 @@ fn submit_during_first_attempt_wakes_claim_afterward() {
     for is_same_entry in [false, true] {
         let claims = ClaimQueue::default();
         let mut leader = Leader::new(&claims);
-        let queued = claims.register(Arc::new(claim("a")), None).unwrap();
+        let queued = claims.register(offer(&claim("a"), None)).unwrap();
         assert_eq!(leader.attempt(&claim("a")), 0);
         let empty_at = leader.index() + u64::from(is_same_entry);
         leader.submit("q", 0);
@@ -206,7 +212,7 @@ fn grant_wakes_claims_with_same_key() {
     let mut leader = Leader::new(&claims);
     let [first, duplicate] = [(); 2].map(|()| leader.wait_with_key(&claim("a"), Some(key())));
     let other = leader.wait(&claim("b"));
-    let in_flight = claims.register(Arc::new(claim("a")), Some(key())).unwrap();
+    let in_flight = claims.register(offer(&claim("a"), Some(key()))).unwrap();
     let empty_at = leader.index();
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &duplicate, &other]), [true, false, false]);
@@ -258,4 +264,16 @@ fn close_all_ends_every_claim_and_does_not_block_later_claims() {
     drop((in_flight, idle, later));
     let waiting = claims.lock();
     assert!(waiting.claims.is_empty() && waiting.queues.is_empty() && waiting.by_key.is_empty());
+}
+
+#[test]
+fn withdrawn_claim_responds_and_leaves_its_job_to_the_next_claim() {
+    let claims = ClaimQueue::default();
+    let mut leader = Leader::new(&claims);
+    let [first, second] = ["a", "b"].map(|worker| leader.wait(&claim(worker)));
+    assert_eq!(claims.withdraw("a", Offer::lists_resources), 0);
+    assert_eq!(claims.withdraw("a", |_| true), 1);
+    leader.submit("q", 0);
+    assert_eq!(leader.woken([&first, &second]), [false, true]);
+    assert_eq!(first.woken().now_or_never(), Some(WakeReason::Withdrawn));
 }

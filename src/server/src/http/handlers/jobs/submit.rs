@@ -62,6 +62,7 @@ async fn propose(call: &ApiRequest, mut submission: Submission) -> Result<Commit
 }
 
 async fn propose_now(call: &ApiRequest, submission: Submission) -> Result<CommittedResponse, ApiError> {
+    let companions = call.http.waiters.claims.companions_for(submission.jobs.iter().flatten(), &call.http.node);
     let command = match submission {
         Submission { jobs, atomic, once: true, earlier, .. } if supports_atomic_resubmit(call) => {
             Command::SubmitAgain { jobs, atomic, earlier }
@@ -69,7 +70,7 @@ async fn propose_now(call: &ApiRequest, submission: Submission) -> Result<Commit
         submission => submission.into_command(),
     };
     call.check_level(&command)?;
-    call.propose(command).await
+    call.propose_with_companions(command, companions).await
 }
 
 fn supports_atomic_resubmit(call: &ApiRequest) -> bool {

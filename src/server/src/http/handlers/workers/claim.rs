@@ -1,13 +1,16 @@
 //! POST /v1/claim: grants jobs to a worker, either immediately or when jobs become ready.
+//!
+//! A claim from queues enters the log only if it would change something. An empty response is a read instead, so the
+//! node first confirms that it has applied every committed entry.
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob};
-use raftq_raft::{CommittedResponse, Consistency};
+use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::WithdrawResponse};
+use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
-    command::{Claim, ClaimTarget, Command},
-    ids::JobId,
+    command::{ClaimTarget, Command, CommandRequest},
+    ids::{JobId, WallMs},
     refusal::Refusal,
 };
 use serde::Serialize;
@@ -17,13 +20,14 @@ use crate::{
     http::{
         error::ApiError,
         request::{
-            ApiRequest, params,
+            ApiRequest,
+            params::{self, NamePath},
             response::{JsonResponse, JsonResult},
             run_blocking,
         },
     },
     views::jobs::claimed,
-    waiters::{QueuedClaim, WakeReason},
+    waiters::{Offer, QueuedClaim, SharedAttempt, WakeReason},
 };
 
 /// Larger grants are serialized on a blocking thread. Each job can be megabytes in size, and must not delay heartbeats.
@@ -31,52 +35,78 @@ const INLINE_GRANTS_MAX: usize = 16;
 
 pub(crate) type Grants = Vec<Result<ClaimGrant, Refusal>>;
 
-/// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again when a job fits.
+/// The result of one attempt of a claim.
+struct Attempt {
+    began_at: Instant,
+    index: u64,
+    grants: Grants,
+}
+
 pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     params::reject_any(&call.context.path)?;
     let request: ClaimRequest = call.decode().await?;
-    let until = Instant::now() + Duration::from_millis(request.wait_ms);
-    let waits = request.wait_ms > 0;
+    let (arrived_at, wait) = (Instant::now(), Duration::from_millis(request.wait_ms));
     let claim = request.into_queue()?;
-    match (&claim.wanted, waits) {
-        (ClaimTarget::Queues(_), true) => {
-            call.release_read_buffer();
-            call.context.wait = until.saturating_duration_since(Instant::now());
-            wait_for_work(&call, Arc::new(claim), until).await
-        }
-        (ClaimTarget::Queues(_) | ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) | ClaimTarget::Ahead { .. }, _) => {
-            let command = Command::Claim(claim.clone());
-            call.check_level(&command)?;
-            let committed = call.propose(command).await?;
-            let (index, grants) = grants(committed)?;
-            reply(&call, &claim, index, grants).await
-        }
-    }
-}
-
-async fn wait_for_work(call: &ApiRequest, claim: Arc<Claim>, until: Instant) -> JsonResult<ClaimAnswer> {
-    // Register before the first attempt, so that jobs that become ready in between are noticed.
-    let key = call.context.idempotency_key(&call.body).map(|key| (key.name, key.number));
-    let waiting = call.http.waiters.claims.register(Arc::clone(&claim), key).ok_or_else(ApiError::busy)?;
-    let (index, grants) = loop {
-        let (index, grants) = propose(call, &claim).await?;
-        if !grants.is_empty() {
-            break (index, grants);
-        }
-        waiting.report_empty(index);
-        if call.http.waiters.is_shut_down() || !wait_until_ready(call, &waiting, until).await? {
-            break (index, grants);
-        }
+    let (named_ids, command) = (claim.wanted.ids().to_vec(), Command::Claim(claim.clone()));
+    call.check_level(&command)?;
+    let request = call.proposal(call.context.idempotency_key(&call.body), command);
+    let (attempt, waited_ms) = if !wait.is_zero() && matches!(claim.wanted, ClaimTarget::Queues(_)) {
+        call.release_read_buffer();
+        call.context.wait = wait;
+        let offer = Arc::new(Offer { claim, request, timeout: call.context.timeout });
+        let attempt = wait_for_work(&call, offer, arrived_at + wait).await?;
+        let waited_ms = waited_ms(&call, &attempt, arrived_at).await?;
+        (attempt, waited_ms)
+    } else {
+        (claim_now(&call, &request).await?, None)
     };
-    // The next claim need not wait until the response is built.
-    drop(waiting);
-    reply(call, &claim, index, grants).await
+    let capabilities = Capabilities::at(call.http.node.feature_level());
+    let answer = move |jobs| ClaimAnswer { jobs, waited_ms, capabilities };
+    reply_with(&call, attempt.index, named_ids, attempt.grants, answer).await
 }
 
-/// Waits until jobs may be ready. Returns false if the wait times out or the client stops sending.
-async fn wait_until_ready(call: &ApiRequest, waiting: &QueuedClaim<'_>, until: Instant) -> Result<bool, ApiError> {
-    match call.wait(until, waiting.woken()).await {
-        None => Ok(false),
+/// DELETE /v1/workers/{id}/offers. A user can withdraw only their own claims, because a claim can use any name.
+pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WithdrawResponse> {
+    call.leader_only().await?;
+    let withdrawn = call.http.waiters.claims.withdraw(&id, |offer| offer.request.principal == call.context.principal);
+    Ok(JsonResponse::json(&WithdrawResponse { withdrawn }))
+}
+
+async fn claim_now(call: &ApiRequest, request: &CommandRequest) -> Result<Attempt, ApiError> {
+    if skip_if_idle(call, request, &open_view(call, Consistency::Local).await?).is_some()
+        && let Some(empty) = skip_if_idle(call, request, &open_view(call, Consistency::Linearizable).await?)
+    {
+        return Ok(empty);
+    }
+    propose(call, request).await
+}
+
+async fn wait_for_work(call: &ApiRequest, offer: Arc<Offer>, until: Instant) -> Result<Attempt, ApiError> {
+    // Register before the first attempt, so that jobs that become ready in between are noticed.
+    let queued = call.http.waiters.claims.register(Arc::clone(&offer)).ok_or_else(ApiError::busy)?;
+    let request = &offer.request;
+    let mut attempt = match skip_if_idle(call, request, &open_view(call, Consistency::Local).await?) {
+        Some(empty) => empty,
+        None => propose(call, request).await?,
+    };
+    while attempt.grants.is_empty() {
+        queued.report_empty(attempt.index);
+        if call.http.waiters.is_shut_down() || !wait_until_ready(call, &queued, until).await? {
+            return Box::pin(end_wait(call, request, &queued)).await;
+        }
+        attempt = match queued.take_shared_attempt() {
+            Some(shared) => join(call, shared).await?,
+            None => propose(call, request).await?,
+        };
+    }
+    Ok(attempt)
+}
+
+/// Waits until jobs may be ready. Returns false if the wait times out, the claim is withdrawn or the client stops
+/// sending.
+async fn wait_until_ready(call: &ApiRequest, queued: &QueuedClaim<'_>, until: Instant) -> Result<bool, ApiError> {
+    match call.wait(until, queued.woken()).await {
+        None | Some(WakeReason::Withdrawn) => Ok(false),
         Some(WakeReason::Retry) => Ok(true),
         Some(WakeReason::Closed) if call.http.waiters.is_shut_down() => Err(ApiError::no_leader()),
         Some(WakeReason::Closed) => match call.http.other_leader() {
@@ -86,26 +116,74 @@ async fn wait_until_ready(call: &ApiRequest, waiting: &QueuedClaim<'_>, until: I
     }
 }
 
-/// Proposes one attempt. All attempts use the same idempotency key, because empty results are not stored and the first
-/// result with jobs is. Each attempt has the normal request timeout, so a waiting claim quickly detects a lost
-/// majority.
-async fn propose(call: &ApiRequest, claim: &Claim) -> Result<(u64, Grants), ApiError> {
-    let deadline = Instant::now() + call.context.timeout;
-    let committed =
-        call.propose_until(call.context.idempotency_key(&call.body), Command::Claim(claim.clone()), deadline).await?;
-    grants(committed)
-}
-
-fn grants(committed: CommittedResponse) -> Result<(u64, Grants), ApiError> {
-    match committed.answer {
-        CommandResponse::Claimed(grants) => Ok((committed.index, grants)),
-        CommandResponse::Refused(refusal) => Err(refusal.into()),
-        _ => Err(ApiError::unexpected_result()),
+/// Takes no new job, but returns any jobs that were already granted to this request or to an earlier try of it.
+async fn end_wait(call: &ApiRequest, request: &CommandRequest, queued: &QueuedClaim<'_>) -> Result<Attempt, ApiError> {
+    if let Some(shared) = queued.stop_waiting()
+        && let Some(attempt) = Some(join(call, shared).await?).filter(|attempt| !attempt.grants.is_empty())
+    {
+        return Ok(attempt);
+    }
+    let view = open_view(call, Consistency::Linearizable).await?;
+    match view.with_state(|reading| reading.state().may_have_response(reading, request)) {
+        true => propose(call, request).await,
+        false => Ok(Attempt::empty(view.min_index())),
     }
 }
 
-async fn reply(call: &ApiRequest, claim: &Claim, index: u64, grants: Grants) -> JsonResult<ClaimAnswer> {
-    reply_with(call, index, claim.wanted.ids().to_vec(), grants, |jobs| ClaimAnswer { jobs }).await
+async fn open_view(call: &ApiRequest, consistency: Consistency) -> Result<StateView, ApiError> {
+    Box::pin(call.http.view(consistency, 0, Instant::now() + call.context.timeout)).await
+}
+
+/// Returns an empty attempt if proposing the claim would change nothing. Only the leader can tell, and only after it
+/// has applied the entries of earlier terms.
+fn skip_if_idle(call: &ApiRequest, request: &CommandRequest, view: &StateView) -> Option<Attempt> {
+    let (term, wall) = (call.http.leadership().borrow().term, WallMs(call.http.node.clock().wall_ms()));
+    view.with_state(|reading| {
+        let is_current = call.http.is_leader() && reading.state().position().leader_term.term == term;
+        (is_current && reading.state().is_idle_claim(reading, request, wall)).then(|| Attempt::empty(reading.index()))
+    })
+}
+
+/// Proposes one attempt. All attempts use the same idempotency key, because empty results are not stored and the first
+/// result with jobs is. Each attempt has the normal request timeout.
+async fn propose(call: &ApiRequest, request: &CommandRequest) -> Result<Attempt, ApiError> {
+    let began_at = Instant::now();
+    let committed = call.send_proposal(request.clone(), Vec::new(), began_at + call.context.timeout).await?;
+    Attempt::from_response(began_at, committed)
+}
+
+async fn join(call: &ApiRequest, shared: SharedAttempt) -> Result<Attempt, ApiError> {
+    match shared.response.await {
+        Ok(committed) => Attempt::from_response(shared.began_at, committed),
+        // The submission was never proposed, so the claim has seen no entry.
+        Err(ProposeError::Deadline) => Ok(Attempt::empty(0)),
+        Err(error) => Err(call.proposal_error(error).await),
+    }
+}
+
+impl Attempt {
+    fn empty(index: u64) -> Self {
+        Self { began_at: Instant::now(), index, grants: Vec::new() }
+    }
+
+    fn from_response(began_at: Instant, committed: CommittedResponse) -> Result<Self, ApiError> {
+        match committed.answer {
+            CommandResponse::Claimed(grants) => Ok(Self { began_at, index: committed.index, grants }),
+            CommandResponse::Refused(refusal) => Err(refusal.into()),
+            _ => Err(ApiError::unexpected_result()),
+        }
+    }
+}
+
+/// Returns a lower bound for the time from the request's arrival to the start of its leases. A replayed response has
+/// leases that are older than the attempt.
+async fn waited_ms(call: &ApiRequest, attempt: &Attempt, arrived_at: Instant) -> Result<Option<u64>, ApiError> {
+    if attempt.grants.is_empty() {
+        return Ok(None);
+    }
+    let view = call.http.view(Consistency::Local, attempt.index, Instant::now() + call.context.timeout).await?;
+    let age_ms = view.with_state(|reading| claimed::oldest_lease_ms(reading.state(), &attempt.grants));
+    Ok(Some(((attempt.began_at - arrived_at).as_millis() as u64).saturating_sub(age_ms)))
 }
 
 /// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.

@@ -1,13 +1,14 @@
 //! POST /v1/leases: a batch of touches, finishes and other actions on leased jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::HeaderMap;
-use raftq_api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
+use raftq_api::{Capabilities, ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
 use raftq_types::{
     applied::CommandResponse,
     command::{self, Claim, Command},
     ids::{JobId, LeaseId},
+    job::Needs,
     refusal::Refusal,
 };
 
@@ -22,6 +23,7 @@ use crate::http::{
         response::JsonResult,
     },
 };
+use crate::waiters::Offer;
 
 /// Proposes the lease actions and the optional claim in a single log entry.
 pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
@@ -33,9 +35,14 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
     let named_ids = claim.as_ref().map(|claim| claim.wanted.ids().to_vec()).unwrap_or_default();
+    let relieved = workers_that_free_resources(&call, &items);
     let command = Command::Leases { items, claim };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
+    for worker in relieved {
+        let is_stale = |offer: &Offer| offer.lists_resources() && offer.request.principal == call.context.principal;
+        call.http.waiters.claims.withdraw(&worker, is_stale);
+    }
     let CommandResponse::Leases { results: done, claimed } = committed.answer else {
         return Err(ApiError::unexpected_result());
     };
@@ -51,7 +58,24 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
         }
     }
     let results = results.into_iter().map(Into::into).collect();
-    reply_with(&call, committed.index, named_ids, claimed, |jobs| LeasesAnswer { results, jobs }).await
+    let capabilities = Capabilities::at(call.http.node.feature_level());
+    reply_with(&call, committed.index, named_ids, claimed, move |jobs| LeasesAnswer { results, jobs, capabilities })
+        .await
+}
+
+/// Returns the holders of the jobs with resource requests whose leases these calls end. The offers of those workers
+/// list less than will be free, and released workers never withdraw an offer.
+fn workers_that_free_resources(call: &ApiRequest, items: &[command::LeaseItem]) -> BTreeSet<Box<str>> {
+    if call.http.waiters.claims.count() == 0 {
+        return BTreeSet::new();
+    }
+    call.http.node.with_state(|reading| {
+        let state = reading.state();
+        let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
+        let jobs = ending.filter_map(|item| state.job(item.job));
+        let with_resources = jobs.filter(|job| state.needs(job) != Needs::default() || !job.shape.resources.is_empty());
+        with_resources.filter_map(|job| Some(job.lease()?.holder.worker.clone())).collect()
+    })
 }
 
 /// The decoded request body.

@@ -1,9 +1,10 @@
-//! Routes for workers. The submodules serve claims, lease calls and demand. This file serves the worker registry:
-//! GET /v1/workers, PUT and DELETE /v1/workers/{id}, and the routes that pause, resume and evict a worker.
+//! Routes for workers. The submodules serve claims, lease calls, stop requests and demand. This file serves the worker
+//! registry: GET /v1/workers, PUT and DELETE /v1/workers/{id}, and the routes that pause, resume and evict a worker.
 
 pub mod claim;
 pub mod demand;
 pub mod leases;
+pub mod stops;
 
 use raftq_api::{
     EvictRequest, EvictResponse, Nothing, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse,

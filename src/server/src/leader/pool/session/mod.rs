@@ -220,6 +220,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             start: true,
             free: Some(free_capacity.to_claim_resources(None)),
             named_resources,
+            start_rerunnable: false,
             largest_first: false,
         }
     }
@@ -322,6 +323,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             Effect::Stop { lease, signal, .. } => self.holder.stop(*lease, *signal),
             Effect::LeaseEnded { lease, .. } => self.holder.handle_lease_lost(*lease),
             Effect::Posted { .. }
+            | Effect::Recall { .. }
             | Effect::Changed { .. }
             | Effect::Removed { .. }
             | Effect::GivenUp { .. }

@@ -1,0 +1,67 @@
+//! Enforces time limits and cancellations (docs/reference/worker-protocol.md, Time limits and grace periods).
+//!
+//! The cluster cannot stop a worker's code, and revoking a lease early could make two attempts overlap. It therefore
+//! tells the holder to stop, and later declines to renew the lease. Both decisions are made when the holder calls, so
+//! a holder that vanishes without being told is simply lost.
+
+use raftq_types::{
+    command::{FailureDetails, FinishReport},
+    fail_reason,
+    ids::{ClusterMs, JobId},
+    job::{CancelSignal, GRACE_MS_DEFAULT, Job, LeaseEnd, OpStatus, StopRequest, TimeLimit},
+    refusal::{Refusal, StateCause},
+};
+
+use crate::{
+    commands::lease::{failure, touch::current_lease},
+    step::{ApplyContext, authorized_job::AuthorizedJob},
+};
+
+/// Starts the clock of the op's time limit. The pool enforces its limits itself, because its leases do not expire.
+pub fn start_time_limit(job: &mut Job, now: ClusterMs) {
+    let limit_ms = job.policy.time_limits_ms.get(&(job.current() as u32)).copied();
+    let lease = current_lease(job);
+    if lease.holder.leader_term.is_none() {
+        lease.time_limit = limit_ms.map(|limit_ms| TimeLimit::At(now.after(limit_ms)));
+    }
+}
+
+/// Rejects a renewal after the grace period. The first renewal whose result says to stop begins that period.
+pub fn check_renewal(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
+    let (now, job) = (step.now(), step.live_job(named.id()).expect("a job under a lease is live"));
+    let lease = job.lease().expect("the caller holds the lease");
+    if !step.state.rules().enforced_stops || lease.holder.leader_term.is_some() {
+        return Ok(());
+    }
+    if lease.renewable_until.is_some_and(|until| until < now) {
+        return Err(StateCause::GraceExpired.into());
+    }
+    let is_overdue = matches!(lease.time_limit, Some(TimeLimit::At(at)) if at <= now) && !lease.is_prefetched();
+    let grace_ms = match job.current_op().status {
+        OpStatus::Canceling(_, CancelSignal::Kill) => 0,
+        OpStatus::Canceling(..) => job.policy.grace_ms.unwrap_or(GRACE_MS_DEFAULT),
+        _ if is_overdue => job.policy.grace_ms.unwrap_or(GRACE_MS_DEFAULT),
+        _ => return Ok(()),
+    };
+    let until = lease.renewable_until.unwrap_or(ClusterMs::NEVER).min(now.after(grace_ms));
+    step.change_silently(named, |job, _| {
+        let lease = current_lease(job);
+        lease.renewable_until = Some(until);
+        if is_overdue {
+            lease.time_limit = Some(TimeLimit::Exceeded);
+        }
+    });
+    Ok(())
+}
+
+/// Returns whether the holder was told that the op has exceeded its time limit, and the job is not being canceled.
+pub fn has_timed_out(step: &ApplyContext, id: JobId) -> bool {
+    step.live_job(id).and_then(Job::stop_request) == Some(StopRequest::Timeout)
+}
+
+/// Fails an attempt that has timed out and whose holder reported no failure of its own.
+pub fn fail_as_timed_out(step: &mut ApplyContext, named: AuthorizedJob, ended_by: LeaseEnd) {
+    let report = FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
+    let failed = FailureDetails { reason: fail_reason::TIME, retryable: None, delay_ms: None, report: &report };
+    failure::finish_with_failure(step, named, &failed, ended_by);
+}

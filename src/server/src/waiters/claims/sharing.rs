@@ -1,0 +1,65 @@
+//! Appends waiting claims to the log entry of a submission, so that a job starts after one commit instead of two.
+//!
+//! The job does not exist yet, so the choice of claims is a guess. A wrong guess costs only an empty attempt in an
+//! entry that is written anyway, and the regular dispatch then finds the right claim.
+
+use std::sync::Arc;
+
+use futures::{FutureExt, future::BoxFuture};
+use raftq_raft::{CommittedResponse, Companion, Node, ProposeError};
+use raftq_types::{
+    command::Claim,
+    job::{Spec, StartTime},
+};
+use tokio::time::Instant;
+
+use super::{ClaimQueue, WaitingClaims};
+
+/// The maximum number of claims that accompany one submission.
+const COMPANIONS_MAX: usize = 16;
+/// How many of a queue's oldest claims are compared with a job.
+const CANDIDATES_MAX: usize = 64;
+
+/// An attempt of a claim that shares the entry of a submission.
+pub struct SharedAttempt {
+    /// When the attempt began. Its entry is stamped later.
+    pub began_at: Instant,
+    pub response: BoxFuture<'static, Result<CommittedResponse, ProposeError>>,
+}
+
+impl ClaimQueue {
+    /// Wakes the oldest claims that would probably receive these jobs, and returns their attempts for the caller to
+    /// propose with the jobs.
+    pub fn companions_for<'a>(&self, jobs: impl Iterator<Item = &'a Arc<Spec>>, node: &Node) -> Vec<Companion> {
+        let (mut waiting, mut companions) = (self.lock(), Vec::new());
+        let mut ready = jobs.filter(|spec| spec.when == StartTime::Now && spec.awaited().next().is_none());
+        while companions.len() < COMPANIONS_MAX
+            && let Some(number) = ready.next().and_then(|spec| waiting.oldest_claim_for(spec))
+        {
+            let entry = waiting.claims.get_mut(&number).expect("the indexes list only registered claims");
+            let began_at = Instant::now();
+            let prepared = node.prepare_companion(entry.offer.request.clone(), began_at + entry.offer.timeout);
+            let Some((companion, response)) = prepared else { break };
+            entry.shared = Some(SharedAttempt { began_at, response: response.boxed() });
+            companions.push(companion);
+            // The claim probably takes the following jobs too.
+            ready.by_ref().take(entry.offer.claim.max.saturating_sub(1) as usize).for_each(drop);
+            waiting.wake(number);
+        }
+        companions
+    }
+}
+
+impl WaitingClaims {
+    fn oldest_claim_for(&self, spec: &Spec) -> Option<u64> {
+        let mut oldest = self.queues.get(&spec.queue)?.claims.iter().take(CANDIDATES_MAX).copied();
+        oldest.find(|number| self.claims[number].is_open() && may_take(&self.claims[number].offer.claim, spec))
+    }
+}
+
+fn may_take(claim: &Claim, spec: &Spec) -> bool {
+    let accepts = |kinds: &Vec<Arc<str>>| spec.ops.first().is_some_and(|op| kinds.contains(&op.kind));
+    claim.kinds.as_ref().is_none_or(accepts)
+        && claim.free.unwrap_or_default().fits(&spec.needs.unwrap_or_default())
+        && claim.named_resources.fits(&spec.resources)
+}
