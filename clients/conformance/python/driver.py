@@ -7,6 +7,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from queue import SimpleQueue
 from typing import Any
@@ -15,7 +16,8 @@ import raftq
 
 Json = dict[str, Any]
 
-KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block")
+KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit")
+EXIT_STATUS = 70
 
 output_lock = threading.Lock()
 work_requests: SimpleQueue[Json] = SimpleQueue()
@@ -24,7 +26,8 @@ workers: SimpleQueue[raftq.Worker] = SimpleQueue()
 
 def emit(message: Json) -> None:
     with output_lock:
-        print(json.dumps(message), flush=True)
+        # A single write keeps the lines of several processes apart.
+        print(json.dumps(message) + "\n", end="", flush=True)
 
 
 @functools.cache
@@ -68,6 +71,8 @@ def call(client: raftq.Client, request: Json) -> Json:
             client.job(request["job"]).cancel(kill=True)
         case "schedule":
             client.request("PUT", f"/v1/schedules/{request['name']}", {"cron": request["cron"], "spec": request["job"]})
+        case "simulate":
+            return simulate(request["job"])
         case "work":
             work_requests.put(request)
         case "stop":
@@ -75,6 +80,22 @@ def call(client: raftq.Client, request: Json) -> Json:
             # Only the signal starts the grace period, after which the client interrupts the main thread.
             os.kill(os.getpid(), signal.SIGTERM)
     return {}
+
+
+def simulate(spec: Json) -> Json:
+    runs = 0
+
+    def count_run(task: raftq.Task) -> object:
+        nonlocal runs
+        runs += 1
+        return run_handler(task)
+
+    client = raftq.Client()
+    with client.testing(handlers=dict.fromkeys(KINDS, count_run)):
+        job = client.submit(**spec)
+        with suppress(raftq.JobFailed):
+            job.wait()
+        return {"status": job.status, "reason": job.fields["fail_reason"], "runs": runs}
 
 
 def respond(client: raftq.Client, request: Json) -> None:
@@ -95,10 +116,17 @@ def read_requests() -> None:
 
 def hold(task: raftq.Task) -> None:
     while not os.path.exists(task.args["path"]):
-        if task.canceled or task.lost:
-            emit({"event": "interrupted", "job": task.id, "cause": "canceled" if task.canceled else "lost"})
+        if task.stop_cause:
             raise InterruptedError
         time.sleep(0.01)
+
+
+def block(task: raftq.Task) -> None:
+    while True:
+        with suppress(SystemExit):
+            while not os.path.exists(task.args["path"]):
+                time.sleep(0.01)
+            return
 
 
 def run_handler(task: raftq.Task) -> object:
@@ -109,8 +137,10 @@ def run_handler(task: raftq.Task) -> object:
             raise raftq.Fail("error", task.args["message"], retryable=not task.args["permanent"])
         case "crash":
             raise ZeroDivisionError
-        case "snooze":
-            task.release(delay=task.args["delay_ms"] / 1000)
+        case "exit":
+            os._exit(EXIT_STATUS)
+        case "snooze" if task.attempt <= task.args.get("times", task.attempt):
+            raise raftq.Snooze(task.args["delay_ms"] / 1000)
         case "hold":
             hold(task)
         case "report":
@@ -118,33 +148,40 @@ def run_handler(task: raftq.Task) -> object:
             task.log(task.args["log"])
             hold(task)
         case "block":
-            while not os.path.exists(task.args["path"]):
-                time.sleep(0.01)
+            block(task)
     return None
 
 
-def handle(task: raftq.Task) -> object:
+def report_events(task: raftq.Task) -> Iterator[None]:
     emit({"event": "started", "job": task.id, "attempt": task.attempt, "lease": task.lease, "meta": task.job["meta"]})
-    result = run_handler(task)
+    try:
+        yield
+    except (InterruptedError, SystemExit):
+        emit({"event": "interrupted", "job": task.id, "cause": task.stop_cause})
+        raise
     emit({"event": "ended", "job": task.id})
-    return result
 
 
 def work(request: Json) -> None:
     """Runs the worker. This must be the main thread, because the worker installs signal handlers."""
     worker = client_for(None).worker(request["queue"], KINDS, request["slots"], grace=request["grace_ms"] / 1000)
+    worker.around(report_events)
     try:
         with suppress(SystemExit), worker:
             workers.put(worker)
-            worker.run(handle)
+            worker.run(run_handler)
     except raftq.Error as error:
         emit({"event": "stopped", "error": describe_error(error)})
     else:
         emit({"event": "stopped"})
 
 
-if __name__ == "__main__":
+def serve(run_worker: Callable[[Json], None]) -> None:
     # An idle worker can stop, and restore this handler, before the signal from `stop` arrives.
     signal.signal(signal.SIGTERM, lambda _number, _frame: None)
     threading.Thread(target=read_requests, daemon=True).start()
-    work(work_requests.get())
+    run_worker(work_requests.get())
+
+
+if __name__ == "__main__":
+    serve(work)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -28,12 +30,21 @@ def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str,
         "buried by the function": act.using(on_failure="error").delay("bury"),
         "success after retry": quick.using(retries=1).delay("flaky"),
         "snooze at most once": act.using(rerun_on_loss=False).delay("snooze"),
+        "failure after snoozes": quick.using(retries=1).delay("snooze and fail"),
+        "release at most once": act.using(rerun_on_loss=False).delay("release"),
+        "return at the time limit": quick.using(timeout_s=0.01, retries=1).delay("watch"),
+        "coroutine at the time limit": act.using(timeout_s=0.01).delay("sleep"),
     }
     found: dict[str, Any] = {}
     for name, pending in calls.items():
         with contextlib.suppress(raftq.JobFailed):
             pending.get(60)
-        found[name] = (pending.job.status, pending.job.suspended, pending.job.fields["fail_reason"])
+        found[name] = (
+            pending.job.status,
+            pending.job.suspended,
+            pending.job.fields["fail_reason"],
+            pending.job.fields["ops"][-1]["attempts"],
+        )
     keyed = act.using(idempotency_key="order", on_failure="error")
     first = keyed.delay("fail")
     with pytest.raises(raftq.JobFailed):
@@ -52,14 +63,22 @@ def test_fake_and_node_agree(node: Node) -> None:
     client = raftq.Client("127.0.0.1:1")
 
     @client.task("act")
-    def act(how: str) -> None:
+    def act(how: str) -> object:
         task = raftq.current_task()
         if how == "bury":
             task.bury("by the function")
-        elif how == "snooze":
+        elif how.startswith("snooze") and task.attempt <= 2:
             raise raftq.Snooze(0)
-        elif how == "fail" or task.attempt == 1:
+        elif how == "release":
+            task.release()
+        elif how == "watch":
+            while not task.stop_cause:
+                time.sleep(0.005)
+        elif how == "sleep":
+            return asyncio.sleep(600)
+        elif how.endswith("fail") or task.attempt == 1:
             raise ValueError
+        return None
 
     with client.testing():
         simulated = outcomes(client, act)
@@ -72,7 +91,6 @@ def test_fake_and_node_agree(node: Node) -> None:
     [
         {"delay_ms": 1000},
         {"limits": ["smtp:1"]},
-        {"timeout_s": 1},
         {"depends": [(1, ["success"])]},
         {"depends": [("group:g", [])]},
     ],
@@ -84,6 +102,32 @@ def test_ignored_option_warns_at_caller(options: dict[str, Any]) -> None:
     with client.testing(), pytest.warns(IgnoredOptionWarning, match=f"ignores the option {next(iter(options))}") as caught:
         assert function.delay().get() == 1
     assert [warning.filename for warning in caught] == [__file__]
+
+
+def test_job_that_always_snoozes_stays_queued_until_kicked_or_awaited() -> None:
+    def snooze(_: raftq.Task) -> None:
+        raise raftq.Snooze(3600)
+
+    client = raftq.Client("127.0.0.1:1")
+    with client.testing(handlers={"snooze": snooze}):
+        job = client.submit(kind="snooze", rerun_on_loss=False).refresh()
+        assert (job.status, job.fields["ops"][0]["attempts"]) == ("queued", 1)
+        assert job.kick().fields["ops"][0]["attempts"] == 2
+        with pytest.raises(RuntimeError, match="is queued"):
+            job.wait()
+
+
+def test_group_wait_in_test_mode_reruns_snoozed_members() -> None:
+    client = raftq.Client("127.0.0.1:1")
+
+    @client.task("patient")
+    def patient(number: int) -> int:
+        if raftq.current_task().attempt == 1:
+            raise raftq.Snooze(3600)
+        return number
+
+    with client.testing():
+        assert patient.map([1, 2]).results(60) == [1, 2]
 
 
 def test_ignored_setting_warns() -> None:

@@ -27,6 +27,7 @@ FILES = [
     "submit.py",
     "aio.py",
     "sweep.py",
+    "training.py",
     "loop.py",
     "half.py",
     "tracing.py",

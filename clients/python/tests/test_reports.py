@@ -20,6 +20,7 @@ class Queue:
     def __init__(self, mock: Mock, jobs: int, lease_ms: int = 60_000) -> None:
         self.left = list(range(1, jobs + 1))
         self.lease_ms = lease_ms
+        self.is_first_claim_empty = False
         self.refusals: list[Any] = []
         self.start_refusals: list[tuple[int, Any]] = []
         self.claim_refusal: tuple[int, Any] | None = None
@@ -30,7 +31,8 @@ class Queue:
         if request.path == "/v1/claim":
             if not self.left:
                 time.sleep(0.05)
-            return self.claim_refusal or (200, {"jobs": self.claim(request.body)})
+            is_empty = self.is_first_claim_empty and "wait_ms" not in request.body
+            return self.claim_refusal or (200, {"jobs": [] if is_empty else self.claim(request.body)})
         if request.path != "/v1/leases":
             return 200, {"jobs": [], "next": None}
         items = request.body["items"]
@@ -84,8 +86,10 @@ def test_success_after_lost_response_and_full_disk_stays_a_success(mock: Mock) -
 
 def test_job_is_started_once_there_is_space_again(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
+    queue.is_first_claim_empty = True
     queue.start_refusals = [refusal("no_space", 507)]
     work(mock)
+    assert not queue.start_refusals
     assert queue.ends() == [(1, "success")]
 
 
@@ -100,6 +104,7 @@ def test_tasks_that_came_together_are_reported_together(mock: Mock, monkeypatch:
     monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_GAP_S", 600)
     monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 600)
     queue = Queue(mock, jobs=3)
+    queue.is_first_claim_empty = True
     with raftq.Client(mock.address, timeout=5).worker("q", slots=3) as worker:
         for task in [next(worker) for _ in range(3)]:
             task.succeed()
@@ -125,16 +130,16 @@ def test_stale_lease_is_not_reported_again(mock: Mock) -> None:
     assert queue.ends() == [(1, "success"), (2, "success")]
 
 
-def test_lease_that_no_touch_could_keep_is_lost(mock: Mock) -> None:
+@pytest.mark.parametrize(("has_seen_loss", "outcome"), [(False, "success"), (True, "release")])
+def test_outcome_after_local_expiry_is_sent_unless_work_was_cut_short(mock: Mock, has_seen_loss: bool, outcome: str) -> None:
     queue = Queue(mock, jobs=1, lease_ms=LEASE_S * 1000)
     queue.refusals = [refusal("no_space", 507)] * 100
-    with raftq.Client(mock.address, timeout=0.2).worker("q") as worker:
+    with raftq.Client(mock.address, timeout=60).worker("q") as worker:
         task = next(worker)
-        assert not task.lost
-        time.sleep(LEASE_S)
-        assert task.lost
+        eventually(lambda: task.lost if has_seen_loss else task.is_lost)
+        queue.refusals.clear()
         task.succeed()
-    assert queue.ends() == []
+    assert queue.ends() == [(1, outcome)]
 
 
 def test_worker_ends_though_a_task_tells_something_after_its_end(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:

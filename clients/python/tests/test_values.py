@@ -267,7 +267,7 @@ def test_plain_kind_with_unsupported_use_raises(client: raftq.Client) -> None:
         client.task("pair", kind="pair")(lambda first, second: None)
     with pytest.raises(ValueError, match="invalid kind 'exec'"):
         client.task("exec", kind="exec")(lambda payload: None)
-    with pytest.raises(TypeError, match="cannot set timeout_s for one call"):
-        mail.using(timeout_s=1)
+    with pytest.raises(TypeError, match="cannot set remove for one call"):
+        mail.using(remove=True)
     with pytest.raises(ValueError, match="cannot chain"):
         client.chain(mail.spec(1), mail)

@@ -20,7 +20,7 @@ MOVED_MODULES = {
     "raftq.attempts": "raftq._transport.retry",
     "raftq.call": "raftq._transport.request",
     "raftq.calls": "raftq._endpoints",
-    "raftq.cancels": "raftq.worker.cancel_poller",
+    "raftq.cancels": "raftq.worker.stop_watcher",
     "raftq.channel": "raftq.worker.prefork.channel",
     "raftq.child": "raftq.worker.prefork.child",
     "raftq.clock": "raftq._transport.clock",
@@ -51,6 +51,7 @@ MOVED_MODULES = {
     "raftq.task": "raftq.worker.task",
     "raftq.taskflow.follower": "raftq.taskflow.watcher",
     "raftq.wire": "raftq._transport.http11",
+    "raftq.worker.cancel_poller": "raftq.worker.stop_watcher",
 }
 
 #: The current names for each former module-level name. If there are several, a module contains only one of them.
@@ -60,7 +61,8 @@ RENAMED = {
     "Attempts": ["RetryState", "FakeExecution"],
     "Broken": ["TransportFailure"],
     "Call": ["Request", "Invocation"],
-    "Cancels": ["CancelPoller"],
+    "CancelPoller": ["StopWatcher"],
+    "Cancels": ["StopWatcher"],
     "Child": ["ChildProcess", "ChildRunner"],
     "Closed": ["SessionClosed"],
     "Events": ["EventStream"],
@@ -96,6 +98,7 @@ RENAMED = {
     "Workers": ["WorkerDirectory"],
     "Wrong": ["LoadError"],
     "AT_REST": ["SETTLED"],
+    "BUSY_POLL_S": ["WITHDRAW_INTERVAL_S"],
     "COMMON": ["GENERIC_KIND"],
     "DYING_S": ["EXIT_WAIT_S"],
     "ENDED": ["EXPIRED"],
@@ -124,6 +127,7 @@ RENAMED = {
     "attempt": ["run_guarded"],
     "body_of": ["decode_body"],
     "calls": ["endpoints"],
+    "canceling": ["stops"],
     "chained": ["build_chain"],
     "checked": ["validate"],
     "define": ["sync_in_background"],
@@ -209,6 +213,7 @@ RELOCATED = {
     "raftq.functions.schedules.NotFound": "raftq.errors.NotFound",
     "raftq.functions.schedules.to_json": "raftq._transport.request.to_json",
     "raftq.worker.Fail": "raftq.worker.task.Fail",
+    "raftq.worker.Forbidden": "raftq.errors.Forbidden",
     "raftq.worker._handled": "raftq.worker.task.invoke_handler",
     "raftq.worker.event_loop.log": "raftq.worker.log",
     "raftq.worker.prefork.child.DYING_S": "raftq.worker.prefork.orphans.EXIT_WAIT_S",
@@ -224,6 +229,8 @@ RELOCATED = {
     "raftq.worker.prefork.dispatcher.TOO_DEEP": "raftq.worker.slots.TOO_DEEP",
     "raftq.worker.prefork.execution.Lend": "raftq.worker.slots.Lend",
     "raftq.worker.prefork.pool.LENT_MAX": "raftq.worker.slots.LENT_MAX",
+    "raftq.worker.stop_watcher.Forbidden": "raftq.errors.Forbidden",
+    "raftq.worker.stop_watcher.Unauthorized": "raftq.errors.Unauthorized",
 }
 
 #: The former and current names of methods and attributes, by class.

@@ -29,6 +29,15 @@ class Submitted(tuple[int, bool]):
     result: Mapping[str, Any] = {}
 
 
+class Grants(list[Fields]):
+    """The jobs in a response to a claim, each with a lease."""
+
+    #: How long the claim waited before the leases began.
+    waited_s = 0.0
+    #: The features of docs/reference/worker-protocol.md that the cluster supports.
+    capabilities: tuple[str, ...] = ()
+
+
 class BulkResult(NamedTuple):
     """The totals of an action on a selection of jobs."""
 
@@ -120,12 +129,6 @@ def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int
         return sum(not row.get("missing") for row in response["jobs"]), response["next"]
 
     return get("/v1/jobs", read, {**query, "fields": "id", "limit": PAGE, "after": after or query.get("after")})
-
-
-def canceling(worker: str) -> Request[list[int]]:
-    """Lists this worker's jobs that have a pending cancellation, using the node's local state."""
-    path = f"/v1/jobs?worker={segment(worker)}&status=canceling&fields=id&limit={PAGE}"
-    return Request("GET", path, None, lambda response: [row["id"] for row in response["jobs"]], 0, True)
 
 
 def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fields]:
@@ -297,17 +300,32 @@ def custom_request(method: str, path: str, body: object, query: Mapping[str, Any
     return write(method, path, {} if body is None else body, identity)
 
 
-def _granted(response: Any) -> list[Fields]:
-    jobs: list[Fields] = response["jobs"]
-    return jobs
+def stops(worker: str, since: int, wait_ms: int) -> Request[tuple[int, dict[tuple[int, int], Any]]]:
+    """Waits for a worker's stop requests to change. The result contains their version, and the requests by job and lease."""
+
+    def read(response: Fields) -> tuple[int, dict[tuple[int, int], Any]]:
+        return response["version"], {(stop["job"], stop["lease"]): stop for stop in response["stops"]}
+
+    return get(f"/v1/workers/{segment(worker)}/stops", read, {"since": since, "wait_ms": wait_ms}, wait_ms / 1000)
 
 
-def claim(request: Mapping[str, Any]) -> Request[list[Fields]]:
+def withdraw_offers(worker: str) -> Request[Any]:
+    return write("DELETE", f"/v1/workers/{segment(worker)}/offers", {}, identity)
+
+
+def _granted(response: Any) -> Grants:
+    grants = Grants(response["jobs"])
+    grants.waited_s = (response.get("waited_ms") or 0) / 1000
+    grants.capabilities = tuple(name for name, is_on in (response.get("capabilities") or {}).items() if is_on)
+    return grants
+
+
+def claim(request: Mapping[str, Any]) -> Request[Grants]:
     """Claims jobs, each with a lease."""
     return write("POST", "/v1/claim", request, _granted, request.get("wait_ms", 0) / 1000)
 
 
-def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], list[Fields]]]:
+def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], Grants]]:
     """Sends JSON-encoded lease calls and an optional claim. The result contains the call results and the claimed jobs."""
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
     # Child jobs must be accepted even while submissions are closed, because their parent's work is already done.
@@ -316,7 +334,7 @@ def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list
         "POST",
         "/v1/leases",
         body,
-        lambda response: (response["results"], response["jobs"]),
+        lambda response: (response["results"], _granted(response)),
         0,
         False,
         headers,

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 STABLE_SCHEDULES_LEVEL = 11
 # How long to use a fallback before checking whether the cluster has been upgraded.
 RECHECK_S = 60.0
-# An outcome is still worth reporting without these fields.
-OPTIONAL_LEASE_FIELDS = ("delay_limit", "signal")
+# An outcome is still worth reporting without these fields. A capability can disappear if an older node becomes the leader.
+OPTIONAL_LEASE_FIELDS = ("delay_limit", "signal", "cause")
 #: The value of `suspended` for each beginning of a sentence in `held_by`.
 SUSPENSIONS = {"buried;": "failed", "put aside": "on_hold", "buried until": "unschedulable"}
 
@@ -83,10 +83,10 @@ def register_worker(client: Client, name: str, entry: Mapping[str, Any]) -> None
 
 
 def without_optional_fields(item: bytes) -> bytes | None:
-    """Returns a rejected lease call without the fields that need feature level 11, or `None` if the call has no such field."""
+    """Returns a rejected lease call without its first optional field, or `None` if the call has no such field."""
     call = json.loads(item)
-    remaining = {name: value for name, value in call.items() if name not in OPTIONAL_LEASE_FIELDS}
-    return None if len(remaining) == len(call) else to_json(remaining)
+    dropped = next((name for name in OPTIONAL_LEASE_FIELDS if name in call), None)
+    return None if dropped is None else to_json({name: value for name, value in call.items() if name != dropped})
 
 
 def keeps_schedule_intervals(client: Client) -> bool:

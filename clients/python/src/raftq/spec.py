@@ -64,6 +64,7 @@ class Options(TypedDict, total=False):
     lost_limit: int
     rerun_on_loss: bool
     lease_ms: int | timedelta
+    grace_s: float
     keep_output: bool
     meta: dict[str, Any]
     comment: str

@@ -56,6 +56,8 @@ def _report(client: Client, backend: Any, job: Task) -> Iterator[None]:
     task_started.send(type(backend), task_result=result)
     try:
         yield
+        if job.stop.noticed not in (None, "canceled") and not job.ended:
+            return  # The task stopped partway, so it has no result.
         job.result = _return_value(client, job.result)
     except Snooze:
         raise

@@ -24,6 +24,7 @@ JOB_OPTIONS = (
     "rerun_on_loss",
     "lease_ms",
     "timeout_s",
+    "grace_s",
     "limits",
     "groups",
     "tenant",

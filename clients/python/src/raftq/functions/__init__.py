@@ -180,10 +180,17 @@ class Function(Generic[P, T]):
     def _plain_spec(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         self._check(args, kwargs)
         spec = {**self._job_options(), "args": plain_kind.payload_of(self._values, self._signature, args, kwargs)}
+        # The worker knows the decorator's limit, and an older cluster would reject the field.
+        if self._overrides("timeout_s"):
+            spec["timeout_s"] = self.options["timeout_s"]
         if self.options.get("unique_call") or self.options.get("on_conflict"):
             call = {"function": spec["kind"], "args": [spec["args"]], "kwargs": {}}
             spec.setdefault("unique", function_options.key_of(None, call))
         return spec
+
+    def _overrides(self, name: str) -> bool:
+        """Returns whether `using` has set an option."""
+        return self._origin is not None and (name in self._origin[1] or self._origin[0]._overrides(name))  # noqa: SLF001
 
     def _job_options(self) -> dict[str, Any]:
         return {name: value for name, value in self.options.items() if name not in (*function_options.CLIENT_OPTIONS, *FIELDS)}
@@ -445,7 +452,8 @@ class FunctionRegistry:
             return self._defer_unknown(task, name)
         function_options.reject_expired(call, task.job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
-        watch = new_watch(task, function_options.time_limit(call, function.options.get("timeout_s"))) if new_watch else None
+        task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))
+        watch = new_watch(task) if new_watch else None
         before = _running.set(task)
         try:
             self.pipeline.run(functools.partial(_invoke, function, call), task, watch)

@@ -99,9 +99,9 @@ def arguments(call: Invocation, task: Task) -> list[Any]:
     return [task.job["results"][-1], *args] if call.get("takes_result") else args
 
 
-def time_limit(call: Invocation, declared: float | None) -> float:
-    """Returns the time limit in seconds, from the invocation or else from the decorator."""
-    limit = call.get("timeout_s", declared)
+def time_limit(task: Task, call: Invocation, declared: float | None) -> float:
+    """Returns the invocation's time limit in seconds. The decorator's limit applies if the job has no limit either."""
+    limit = call.get("timeout_s", declared if task.claimed["op"].get("timeout_ms") is None else None)
     return limit if isinstance(limit, (int, float)) else math.inf
 
 

@@ -13,7 +13,7 @@ from .values import FunctionValues
 #: The kinds that `raftq worker` and the built-in pool run.
 BUILT_IN = ("exec", "sleep")
 #: The options that only the envelope of an invocation can carry from the submitter to the worker.
-PER_CALL = ("timeout_s", "remove")
+PER_CALL = ("remove",)
 
 
 def validate(options: Mapping[str, Any], signature: inspect.Signature | None) -> None:

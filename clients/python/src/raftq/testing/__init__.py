@@ -3,6 +3,8 @@
 The fake supports submitting, awaiting and fetching jobs. Arguments and results pass through JSON, as they do in production.
 The fake also applies conflict policies, `max_fails` and dependencies on the outcomes of groups. Delays, limits, resources,
 schedules and other dependencies are recorded but have no effect, and cause an `IgnoredOptionWarning`. To test those, use `Node`.
+
+A snoozed or released job stays queued until the test waits for it or kicks it. Time limits use the real clock.
 """
 
 from __future__ import annotations
@@ -44,6 +46,9 @@ DEFAULTS: Fields = {
     "retries": 0,
     "version": 1,
 }
+# How often one wait reruns a snoozed job. The limit keeps a job that always snoozes from hanging the test.
+RESUMES_MAX = 100
+CAPABILITIES = ("attempt_facts", "release_causes")
 
 
 class FakeCluster:
@@ -64,6 +69,8 @@ class FakeCluster:
         self._specs: dict[int, Fields] = {}
         #: The jobs that wait for the outcome of a group, by ID.
         self._blocked: dict[int, Fields] = {}
+        #: The IDs of the queued jobs that a handler has snoozed or released.
+        self.released: set[int] = set()
         self._by_key: dict[str, tuple[Any, Fields]] = {}
         self._lock = threading.Lock()
         self._make = make
@@ -121,7 +128,7 @@ class FakeCluster:
 
     def submit(self, spec: Fields, *, once: bool = False) -> Fields:
         """Records a job, and runs the job if running is enabled."""
-        ops = spec.get("ops") or [{name: spec[name] for name in ("kind", "args", "body") if name in spec}]
+        ops = spec.get("ops") or [{name: spec[name] for name in ("kind", "args", "body", "timeout_s") if name in spec}]
         ops = [{"kind": "body", "result": None, "attempts": 0, "history": [], **op} for op in ops]
         fields = {**DEFAULTS, **spec, "ops": ops, "log": [], "wait_reasons": [], "scheduled_at": _start_time(spec)}
         fields["on_failure"] = spec.get("on_failure") or ("error" if len(ops) > 1 else "bury")
@@ -135,6 +142,7 @@ class FakeCluster:
                 _replace_spec(holder, self._specs[holder["id"]], fields)
             if outcome != "existing":
                 self._specs[holder["id"]] = spec
+                self.released.discard(holder["id"])
         if outcome != "existing":
             self._start(holder)
         return {"ok": True, "id": holder["id"], "existed": outcome != "created", "outcome": outcome}
@@ -167,7 +175,7 @@ class FakeCluster:
         return {"changed": changed, "refused": 0, "refusals": [], "skipped_on_hold": len(skipped), "next": None}
 
     def _kick(self, jobs: list[Fields]) -> int:
-        kicked = [fields for fields in jobs if fields["status"] in ("buried", "error", "canceled")]
+        kicked = [job for job in jobs if job["status"] in ("buried", "error", "canceled") or job["id"] in self.released]
         for fields in kicked:
             fields.update(status="queued", fail_reason=None, suspended=None, held_by=[])
         for fields in kicked:
@@ -186,6 +194,14 @@ class FakeCluster:
             if ready["status"] == "queued":
                 self._execute(ready)
 
+    def _resume(self, jobs: list[Fields]) -> None:
+        """Reruns the snoozed jobs among `jobs`, as if their delays had passed."""
+        for fields in jobs:
+            for _ in range(RESUMES_MAX):
+                if fields["id"] not in self.released:
+                    break
+                self._start(fields)
+
     def _take_unblocked(self) -> Fields | None:
         with self._lock:
             for fields in self._blocked.values():
@@ -198,7 +214,10 @@ class FakeCluster:
         handlers = [self._handler(op) for op in fields["ops"]]
         if not self._run or None in handlers:
             return
-        ignored.warn_of_options(fields, self._functions)
+        ignored.warn_of_options(fields)
+        if fields["id"] not in self.released:
+            fields["failures"] = 0
+        self.released.discard(fields["id"])
         # Jobs run during their submission, so the failures that would have put this job on hold have already happened.
         if fields.get("max_fails") and "held_by" not in fields and groups.has_too_many_failures(fields, self._stored):
             fields.update(status="buried", suspended="on_hold", held_by=["on hold"])
@@ -210,7 +229,14 @@ class FakeCluster:
     def _handler(self, op: Fields) -> Handler | None:
         if op["kind"] in self._handlers:
             return partial(Pipeline().run, self._handlers[op["kind"]])
-        return None if self._functions.find(op["kind"], op.get("args")) is None else self._functions.run
+        return None if self._functions.find(op["kind"], op.get("args")) is None else self._run_function
+
+    def _run_function(self, task: Task) -> object:
+        result = self._functions.run_in_thread(task)
+        # A worker would have interrupted a function that is still running at its time limit.
+        if not task.ended and task.stop.cause == "timeout":
+            task.interrupt()
+        return result
 
     def _list_jobs(self, query: dict[str, list[str]]) -> Fields:
         """Returns a single page. A worker's list is always empty, because jobs run without workers."""
@@ -232,8 +258,12 @@ class FakeCluster:
         return groups.describe(name, members)
 
     def _awaited_group(self, name: str, query: str) -> Fields:
+        if "wait_ms" not in parse_qs(query):
+            return self._group_response(name)
+        snoozed = [job for job in groups.members(self._stored, name) if job["id"] in self.released]
+        self._resume(snoozed)
         group = self._group_response(name)
-        if "wait_ms" in parse_qs(query):
+        if not snoozed or any(job["id"] in self.released for job in snoozed):
             raise RuntimeError(f"group {name} has waiting jobs, and nothing runs them in this test")
         return group
 
@@ -247,6 +277,7 @@ class FakeCluster:
             raise NotFound(f"there is no job {number}")
         fields = self.jobs[number - 1].fields
         if what == ["wait"]:
+            self._resume([fields])
             if fields["status"] not in SETTLED:
                 raise RuntimeError(f"job {number} is {fields['status']}, and nothing runs it in this test")
             return {"job": fields}
@@ -293,19 +324,14 @@ class FakeExecution:
         self._fields = fields
         self._op = op
         self._outcome: Fields = {}
-        #: The last attempt number after which a failure is retried.
-        self._retries_end = 0
 
     def run(self, handle: Handler) -> bool:
         """Runs the op, retrying without backoff. Returns whether the op succeeded."""
-        self._retries_end = self._op["attempts"] + self._fields.get("retries", 0)
-        first_attempt = self._op["attempts"] + 1
         while self._fields["status"] == "queued":
             self._op["attempts"] += 1
             ops = self._fields["ops"]
             self._fields["results"] = [op["result"] for op in ops[: ops.index(self._op)]]
-            self._fields["failures"] = self._op["attempts"] - first_attempt
-            task = Task({"job": self._fields, "op": self._op, "lease": self._op["attempts"], "lease_ms": 0}, math.inf, self)
+            task = Task(self._grant(), math.inf, self)
             with task:
                 task.result = invoke_handler(handle, task)
             self._end(self._outcome)
@@ -315,10 +341,15 @@ class FakeExecution:
             return False
         self._op["status"] = "success"
         if self._op is not self._fields["ops"][-1]:
-            self._fields["status"] = "queued"
+            self._fields.update(status="queued", failures=0)
         elif self._outcome.get("remove"):
             self._cluster.removed.add(self._fields["id"])
         return True
+
+    def _grant(self) -> Fields:
+        limit_s = self._op.get("timeout_s")
+        op = {**self._op, "timeout_ms": None if limit_s is None else limit_s * 1000}
+        return {"job": self._fields, "op": op, "lease": op["attempts"], "lease_ms": 0, "capabilities": CAPABILITIES}
 
     def _end(self, reported: Fields) -> None:
         """Applies an attempt's outcome to the job, as the cluster would."""
@@ -328,13 +359,17 @@ class FakeExecution:
             for spec in reported.get("jobs", ()):
                 self._cluster.submit(spec)
         elif reported["do"] == "release":
-            if not self._fields["rerun_on_loss"]:  # The job has started, so a cluster treats it as lost.
+            if reported["cause"] == "interrupted" and not self._fields["rerun_on_loss"]:
                 self._end({"do": "finish", "fail_reason": "lost_contact", "retryable": False})
+            else:
+                self._cluster.released.add(self._fields["id"])
         else:
             reason = self._fields["fail_reason"] = reported.get("fail_reason") or "buried"
             self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
             is_last = reported["do"] == "bury" or not reported.get("retryable", True)
-            if is_last or self._op["attempts"] > self._retries_end:
+            if not is_last and self._fields["failures"] < self._fields["retries"]:
+                self._fields["failures"] += 1
+            else:
                 is_error = self._fields["on_failure"] == "error" and reported["do"] != "bury"
                 self._fields["status"] = "error" if is_error else "buried"
                 if self._fields["status"] == "buried":
@@ -354,4 +389,4 @@ class FakeExecution:
                 self._fields[name] = value
 
     def look(self, task: Task) -> None:
-        """Does nothing, because fake jobs are never canceled."""
+        """Does nothing, because a task tracks its own time limit and fake jobs are never canceled."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import warnings
 from typing import Any
 
-from ..functions import FunctionRegistry
 from ..functions.options import caller_level
 from .groups import is_outcome_dependency
 
@@ -19,13 +18,11 @@ class IgnoredOptionWarning(UserWarning):
     """A test used an option that has no effect in `Client.testing`."""
 
 
-def warn_of_options(job: Fields, functions: FunctionRegistry) -> None:
+def warn_of_options(job: Fields) -> None:
     """Warns about a job that is about to run."""
     ignored = [name for name in OPTIONS if job.get(name)]
     if any(op.get("depends") for op in job["ops"]) or not all(map(is_outcome_dependency, job.get("depends") or ())):
         ignored.append("depends")
-    if any(_has_time_limit(op, functions) for op in job["ops"]):
-        ignored.append("timeout_s")
     for name in ignored:
         warn(f"the option {name}")
 
@@ -33,10 +30,3 @@ def warn_of_options(job: Fields, functions: FunctionRegistry) -> None:
 def warn(what: str) -> None:
     message = f"test mode ignores {what}; use raftq.testing.Node to test its effect"
     warnings.warn(message, IgnoredOptionWarning, stacklevel=caller_level())
-
-
-def _has_time_limit(op: Fields, functions: FunctionRegistry) -> bool:
-    function = functions.find(op["kind"], op.get("args"))
-    if function is None:
-        return False
-    return "timeout_s" in function.options or ("kind" not in function.options and "timeout_s" in op["args"])

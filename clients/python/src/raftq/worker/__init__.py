@@ -1,8 +1,9 @@
 """Claims jobs and delivers them to the program as tasks.
 
-POST /v1/claim (long poll) ──► ready ──► program ──► LeaseKeeper, which reports outcomes and claims more jobs
-          ▲                                              │
-          └────────────── slots that remain empty ◄──────┘
+OfferSender (long poll) ──► ready ──► program ──► LeaseKeeper, which reports outcomes and claims more jobs
+       ▲                                 ▲             │
+       │                            StopWatcher        │
+       └────────────── slots that remain empty ◄───────┘
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ import math
 import os
 import socket
 import threading
+import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
@@ -24,15 +26,16 @@ from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
-from ..errors import ApiError, Error, Forbidden
-from .cancel_poller import CancelPoller
+from ..errors import ApiError, Error
 from .heartbeat import Heartbeat
 from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
 from .lender import Lender
 from .middleware import A, Pipeline
+from .offers import WAIT_MS, WITHDRAW_INTERVAL_S, OfferSender
 from .resources import Gpus, ResourceLedger, Resources
 from .signals import Stopped, StopSignals
 from .slots import SlotThreads
+from .stop_watcher import StopWatcher
 from .task import Task, invoke_handler, is_generator_function
 
 if TYPE_CHECKING:
@@ -42,10 +45,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# The long-poll duration: short enough to detect a frozen leader quickly, and long enough to add negligible load.
-WAIT_MS = 10_000
-# The interval between the claims of a busy worker with limited resources. A long poll would keep offering outdated amounts.
-BUSY_POLL_S = 0.5
+# The longest that a stopping worker waits for the responses to its claims. Even a claim that nobody withdraws returns sooner.
+LAST_CLAIM_S = WAIT_MS / 1000 + 2
 # A loop that waits this long for a task may have failed to complete its earlier tasks.
 STALL_WARNING_S = 10.0
 # The server's limit for one claim.
@@ -87,20 +88,19 @@ class Worker:
         if not 1 <= slots <= SLOTS_MAX:
             raise ValueError(f"invalid slots {slots}: expected 1 to {SLOTS_MAX}")
         self._resources = ResourceLedger(gpus, resources)
-        #: Set when a finished task may have freed resources.
-        self._freed = threading.Event()
         host = socket.gethostname()
         self.name = name or f"{host}-{os.getpid()}-{uuid.uuid4().hex[:6]}"
         self.slots = slots
         self.grace = grace
         #: Whether the worker has stopped claiming jobs.
         self.stopping = False
+        #: Whether the worker has stopped, and will deliver no further tasks.
+        self.is_drained = False
         self._client = client
         self._claim: dict[str, Any] = {
             "worker": {"id": self.name, "host": host, "pid": os.getpid()},
             "queues": [queues] if isinstance(queues, str) else list(queues),
             "kinds": [kinds] if isinstance(kinds, str) else list(kinds),
-            "start": True,
         }
         if lease is not None:
             self._claim["lease_ms"] = int(lease * 1000)
@@ -110,26 +110,31 @@ class Worker:
         self.ring: Callable[[], None] = lambda: None
         #: Counts of free slots for the next long poll, followed by `None` after a stop.
         self._free: SimpleQueue[int | None] = SimpleQueue()
-        self._session = client.session()
+        self._offers = OfferSender(client, self.name)
         self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._on_slots_freed)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
         self._rejection: ApiError | None = None
         self._stopped_at = math.inf
-        #: Whether a claim was aborted in flight.
-        self._claim_interrupted = False
+        #: Gives up on the last claims of a stopping worker if the cluster doesn't respond.
+        self._last_claim_timer = threading.Timer(min(client.timeout, LAST_CLAIM_S), self._abort_claims)
+        self._last_claim_timer.daemon = True
+        #: Acquired, and never released, by the first caller that stops the worker.
+        self._first_stop = threading.Lock()
         self._has_warned = False
         self._heartbeat = Heartbeat(client)
         #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
-        self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None)
-        self._cancel_poller = CancelPoller(client.session(), self.name, lambda: self._lease_keeper.held)
+        self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None, self._signal_shutdown)
+        self._stop_watcher = StopWatcher(
+            client.session(), self.name, partial(self._supports, "stop_requests"), self._lease_keeper.renew
+        )
         self._pipeline = Pipeline()
         #: Fills the slots of tasks that are waiting for other jobs.
         self.lender = Lender(self, client.session(), self._claim["queues"])
 
     def __enter__(self) -> Self:
         self._signals.install()
-        self._session.look_up_nodes()
+        self._offers.session.look_up_nodes()
         self._heartbeat.enter(
             self.name,
             kind="python",
@@ -144,7 +149,7 @@ class Worker:
             self._free.put(self.slots)
         self._lease_keeper.start()
         self._claims.start()
-        self._cancel_poller.start()
+        self._stop_watcher.start()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -154,7 +159,8 @@ class Worker:
         return self
 
     def __next__(self) -> Task:
-        task = self._take()
+        while (task := self._take()) is not None and (task.is_canceled or task.is_lost):
+            task.requeue("unstarted")
         if task is None:
             self._ready.put(None)  # Wake the other iterating threads.
             if self._rejection is not None:
@@ -220,17 +226,24 @@ class Worker:
         """Claims a job for a lent slot and delivers its task. Returns `None` if the job can't be claimed."""
         request = {name: value for name, value in self._claim.items() if name != "queues"}
         with self._exclusive_claim():
-            sent = now()
-            try:
-                jobs = self._send_claim(session, {**request, "ids": [job_id]})
-            except SessionClosed:
-                self._claim_interrupted = True
-                raise
-            tasks = self._accept(jobs, sent)
+            if self.stopping:
+                return None
+            offer, sent = self._resources.offer(), now()
+            grants = session.call(endpoints.claim({**request, "ids": [job_id], "start": True, **offer.fields}), math.inf)
+            offer.assign(grants)
+            tasks = self._accept(grants, sent, has_started=True)
         for task in tasks:
             task.is_borrowed = True
-        self._deliver(tasks)
+        self._admit(tasks)
         return next(iter(tasks), None)
+
+    @property
+    def returns_unstarted_tasks(self) -> bool:
+        """Whether the worker is stopping, and can release a job without using an attempt.
+
+        An older cluster would count that release as an interruption, so the worker runs the tasks that it still receives.
+        """
+        return self.stopping and self._supports("release_causes")
 
     def open_slot(self) -> None:
         """Increases the number of concurrent tasks by one."""
@@ -258,18 +271,33 @@ class Worker:
         self._stop_claiming()
 
     def _stop_claiming(self) -> None:
+        if not self._first_stop.acquire(blocking=False):
+            return
         self.stopping = True
-        self._session.close()
+        self._offers.stop()
         self.lender.stop()
         self._free.put(None)
-        self._freed.set()
         self._release_ready()
+        if self._claims.ident is not None:
+            self._last_claim_timer.start()
+        if self._claims.ident is None or self._supports("release_causes"):
+            self._drain()
+
+    def _abort_claims(self) -> None:
+        self._offers.session.close()
+        self.lender.abort()
+
+    def _drain(self) -> None:
+        """Ends the loops over this worker."""
+        self.is_drained = True
+        self._ready.put(None)
+        self.ring()
 
     def close(self) -> None:
         """Stops the worker, and waits until the cluster has recorded the outcomes.
 
-        Tasks in other threads have `grace` seconds from the stop to finish. Python can't kill a thread, so the jobs that are
-        still running after that are released when this process exits.
+        Tasks in other threads have `grace` seconds from the stop to finish, and are then told to stop. Python can't kill a
+        thread, so the jobs that are still running after their own grace period are released when this process exits.
         """
         try:
             try:
@@ -277,6 +305,7 @@ class Worker:
             except Stopped:
                 self._signals.disarm()  # The interrupt raced with the last task, and the worker is closing anyway.
             self.stop()
+            self._drain()  # Nothing would run a task that arrives now.
             if self._claims.ident is not None:
                 self._finish()
         finally:
@@ -285,11 +314,15 @@ class Worker:
     def _finish(self) -> None:
         self._claims.join()
         self.lender.join()
+        self._last_claim_timer.cancel()
+        self._abort_claims()
         self._release_ready()
-        self._cancel_poller.close()
         self._heartbeat.close()
-        self._release_interrupted_claim()
-        running, unheard = self._lease_keeper.close(self._stopped_at + self.grace, self._client.timeout)
+        self._wait_for_tasks(lambda _: now() < self.ends_at)
+        self._signal_shutdown()
+        self._wait_for_tasks(lambda task: task.stop.is_in_grace)
+        self._stop_watcher.close()
+        running, unheard = self._lease_keeper.close(0, self._client.timeout)
         if running:
             log.warning("jobs that are still running will be released when this process exits: %s", [task.id for task in running])
             from .release_on_exit import release_after_exit  # noqa: PLC0415  Avoids an import cycle through the client.
@@ -298,66 +331,73 @@ class Worker:
         if unheard:
             log.warning("cannot report the outcomes of these jobs, so they will run again: %s", [task.id for task in unheard])
 
+    def _wait_for_tasks(self, has_time: Callable[[Task], bool]) -> None:
+        while any(has_time(task) and not task.is_revoked for task in self._stop_watcher.tasks):
+            time.sleep(0.01)
+
+    def _signal_shutdown(self) -> float:
+        """Tells the running tasks to stop. Returns the remaining grace period of those that check `stop_cause`."""
+        stops = [task.stop for task in self._stop_watcher.tasks]
+        for stop in stops:
+            stop.request("shutdown")
+        return max([0, *(stop.interrupt_at - now() for stop in stops)])
+
     def _release_ready(self) -> None:
         for task in self.take_ready():
-            task.release()
-        self._ready.put(None)
-        self.ring()
+            task.requeue("unstarted")
+        if self.is_drained:
+            self._ready.put(None)
+
+    def _supports(self, capability: str) -> bool:
+        return capability in (self._lease_keeper.capabilities or ())
 
     def _claim_all(self) -> None:
-        while slots := self._free_slots():
-            tasks: list[Task] = []
-            self._freed.clear()
-            is_busy = self._resources.is_busy
-            request = {**self._claim, "start": False, "max": slots, "wait_ms": 0 if is_busy else WAIT_MS}
-            try:
-                with self._exclusive_claim():
-                    if reserved := self._send_claim(self._session, request):
-                        sent, jobs = self._started(reserved)
-                        tasks = self._accept(jobs, sent)
-            except SessionClosed:
-                self._claim_interrupted = True
-                return
-            except Error as error:
-                if isinstance(error, ApiError) and error.code not in TRANSIENT_CODES:
-                    self._rejection = error
-                    # The token may have expired. Running tasks can finish without a deadline.
-                    return self._stop_claiming()
+        try:
+            with suppress(SessionClosed):
+                while slots := self._free_slots():
+                    self._fill(self._claim_for(slots), slots)
+            if not self.is_drained:
+                self._lease_keeper.flush(min(self._client.timeout, LAST_CLAIM_S))  # A lease call can still bring a task.
+        finally:
+            self._drain()
+
+    def _claim_for(self, slots: int) -> list[Task]:
+        request = {**self._claim, "max": slots}
+        if self._lease_keeper.capabilities is None:
+            request["start"] = True
+        else:
+            request["wait_ms"] = WAIT_MS
+            if self._supports("offers"):
+                request["start_rerunnable"] = True
+        try:
+            with self._exclusive_claim():
+                offer, sent = self._resources.offer(), now()
+                grants = self._offers.send(request, offer)
+                self._lease_keeper.capabilities = grants.capabilities
+                offer.assign(grants)
+                return self._accept(grants, sent, has_started="start" in request)
+        except Error as error:
+            if isinstance(error, ApiError) and error.code not in TRANSIENT_CODES:
+                self._rejection = error
+                self._stop_claiming()  # The token may have expired. Running tasks can finish without a deadline.
+            else:
                 log.warning("cannot claim jobs, retrying: %s", error)
-                self._session.pause(PAUSE_S)
-            self._fill(tasks, slots)
-            if is_busy and not tasks:
-                self._freed.wait(BUSY_POLL_S)
+                self._offers.session.pause(PAUSE_S)
+        return []
 
-    def _exclusive_claim(self) -> AbstractContextManager[object]:
-        """Prevents two claims from offering the same resources. A long poll never blocks a lent slot, which implies a task."""
-        return self._resources.lock if self._resources.is_limited else nullcontext()
-
-    def _send_claim(self, session: Session, request: dict[str, Any]) -> list[dict[str, Any]]:
-        offer = self._resources.offer()
-        granted = session.call(endpoints.claim({**request, **offer.fields}), math.inf)
-        offer.assign(granted)
-        return granted
-
-    def _started(self, reserved: list[dict[str, Any]]) -> tuple[float, list[dict[str, Any]]]:
-        """Starts the jobs that a long poll reserved, so that their leases run from now instead of from the start of the poll.
-
-        If this process was frozen and another worker has claimed the jobs, no attempt is consumed.
-        """
-        items = [to_json({"job": one["job"]["id"], "lease": one["lease"], "do": "start"}) for one in reserved]
-        ends = now() + min(one["lease_ms"] for one in reserved) / 1000
-        while True:
-            sent = now()
-            try:
-                results, _ = self._session.call(endpoints.leases(items), math.inf)
-                started = [one for one, result in zip(reserved, results) if result["ok"]]
-                for one in started:
-                    one["op"]["attempts"] += 1  # The reservation didn't include this attempt.
-                return sent, started
-            except ApiError as error:
-                if error.code not in TRANSIENT_CODES or now() + PAUSE_S > ends:
-                    raise
-            self._session.pause(PAUSE_S)
+    @contextmanager
+    def _exclusive_claim(self) -> Iterator[None]:
+        """Prevents two claims from offering the same resources, by withdrawing a claim that is waiting."""
+        if not self._resources.is_limited:
+            yield
+            return
+        self._offers.withdraw()
+        while not self._resources.lock.acquire(timeout=WITHDRAW_INTERVAL_S):
+            self._offers.withdraw()
+        try:
+            yield
+        finally:
+            self._resources.lock.release()
 
     def _free_slots(self) -> int:
         """Waits for a free slot and returns the number of free slots, or 0 after a stop."""
@@ -374,53 +414,51 @@ class Worker:
         """Returns the non-blocking claim to attach to a batch of lease calls, which can't wait for an exclusive claim."""
         if self.stopping or self._resources.is_limited:
             return None
-        return to_json({**self._claim, "max": slots, **self._resources.capacity.fields})
+        return to_json({**self._claim, "start": True, "max": slots, **self._resources.capacity.fields})
 
-    def _on_slots_freed(self, jobs: list[dict[str, Any]], sent: float, slots: int) -> None:
-        self._fill(self._accept(jobs, sent), slots)
-        self._freed.set()
+    def _on_slots_freed(self, grants: endpoints.Grants, sent: float, slots: int) -> None:
+        self._fill(self._accept(grants, sent, has_started=True) if grants else [], slots)
+        self._offers.withdraw_if_outdated()
 
     def _fill(self, tasks: list[Task], slots: int) -> None:
-        self._deliver(tasks)
+        self._admit(tasks)
         if slots > len(tasks):
             self._free.put(slots - len(tasks))
 
-    def _accept(self, jobs: list[dict[str, Any]], sent: float) -> list[Task]:
-        """Creates a task for each claimed job whose lease is still valid."""
-        tasks = [Task(claimed, sent, self._lease_keeper) for claimed in jobs if claimed.get("ok", True)]
-        for task in tasks:
-            if task.lost:
-                log.warning("cannot start job %s: its lease expired while this process was frozen or disconnected", task.id)
-        tasks = [task for task in tasks if not task.gone]
+    def _accept(self, grants: endpoints.Grants, sent: float, *, has_started: bool) -> list[Task]:
+        """Creates a task for each granted job. `has_started` means that the claim started all of its jobs."""
+        jobs = [claimed for claimed in grants if claimed.get("ok", True)]
+        for claimed in jobs:
+            claimed.update(capabilities=grants.capabilities, started=has_started or claimed.get("started", False))
+        tasks = [Task(claimed, sent + grants.waited_s, self._lease_keeper) for claimed in jobs]
         self._resources.track(tasks)
         return tasks
 
+    def _admit(self, tasks: list[Task]) -> None:
+        """Delivers the tasks that have started and still have half of their lease, and sends `start` for the others."""
+        ready: list[Task] = []
+        pending: list[Task] = []
+        for task in tasks:
+            is_fresh = now() <= (task.began + task.ends) / 2
+            (ready if task.claimed["started"] and is_fresh else pending).append(task)
+        if ready:
+            self._deliver(ready)
+        if self.stopping:
+            for task in pending:
+                task.requeue("unstarted")
+        elif pending:
+            self._lease_keeper.begin(pending, self._deliver)
+
     def _deliver(self, tasks: list[Task]) -> None:
+        if self.is_drained or self.returns_unstarted_tasks:
+            for task in tasks:
+                task.requeue("unstarted")
+            return
         for task in tasks:
             self._lease_keeper.hold(task)
+        self._stop_watcher.watch(tasks)
+        for task in tasks:
             self._ready.put(task)
         self.ring()
-        if self.stopping:
+        if self.is_drained or self.returns_unstarted_tasks:  # The worker stopped in the meantime.
             self._release_ready()
-
-    def _release_interrupted_claim(self) -> None:
-        """Releases any jobs that an aborted claim was granted."""
-        if not self._claim_interrupted:
-            return
-        try:
-            rows, _ = self._client.call(endpoints.page({"worker": self.name, "fields": "id,ops"}))
-            held = {task.lease for task in self._lease_keeper.held}
-            # Another process may use the same worker name.
-            ours = {"worker": self.name, "host": self._claim["worker"]["host"], "pid": os.getpid()}
-            items = [
-                to_json({"job": row["id"], "lease": op["lease"], "do": "release"})
-                for row in rows
-                for op in row["ops"]
-                if op.get("lease") and op["lease"] not in held and ours.items() <= op.items()
-            ]
-            if items:
-                self._client.call(endpoints.leases(items))
-        except Forbidden as error:
-            log.info("cannot look for jobs that were claimed during shutdown: %s", error)
-        except Error as error:
-            log.warning("cannot release jobs that were claimed during shutdown, so their leases must expire: %s", error)

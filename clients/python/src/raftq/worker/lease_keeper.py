@@ -6,7 +6,7 @@
 
 Only this thread modifies the set of leases, so no locks are needed. One request is in flight at a time, and is retried with the
 same idempotency key until a response arrives. Calls that accumulate during a request form the next batch, so batches grow with
-the load.
+the load. An outcome has no deadline: it is sent even if the lease has run out locally, because leases don't expire in an outage.
 """
 
 from __future__ import annotations
@@ -66,6 +66,14 @@ class LeaseCall(NamedTuple):
     ends: bool
     #: The number of slots that the call frees.
     slots: int
+    #: For a `start`, receives the task once it can run.
+    on_started: Callable[[list[Task]], None] | None = None
+
+
+class _Renewal(NamedTuple):
+    """A request to renew a lease immediately."""
+
+    task: Task
 
 
 class LeaseKeeper:
@@ -75,14 +83,18 @@ class LeaseKeeper:
         self,
         session: Session,
         claim: Callable[[int], bytes | None],
-        granted: Callable[[list[dict[str, Any]], float, int], None],
+        granted: Callable[[endpoints.Grants, float, int], None],
     ) -> None:
         self._session = session
         #: Returns the claim for a number of free slots, or `None` if the worker wants no more jobs.
         self._claim = claim
         #: Receives the claimed jobs, the time at which the claim was sent, and the number of freed slots.
         self._granted = granted
-        #: Contains tasks to hold or drop, calls to send, renewal times, and `None` to wake the thread.
+        #: What the cluster supports according to its latest response, or `None` before the first response.
+        self.capabilities: tuple[str, ...] | None = None
+        #: The events to set once the outbox is empty.
+        self._flushes: list[threading.Event] = []
+        #: Contains tasks to hold or drop, calls to send, renewals or their times, flush events, and `None` to wake the thread.
         self._inbox: SimpleQueue[Any] = SimpleQueue()
         self._held: dict[int, Task] = {}
         self._outbox: deque[LeaseCall] = deque()
@@ -103,6 +115,20 @@ class LeaseKeeper:
     def hold(self, task: Task) -> None:
         """Starts renewing the lease of `task`."""
         self._inbox.put(task)
+
+    def begin(self, tasks: list[Task], on_started: Callable[[list[Task]], None]) -> None:
+        """Sends `start` for the tasks, and passes on those that can run. The slots of the others are freed."""
+        self._inbox.put([LeaseCall(task, task.item('"do":"start"'), False, 0, on_started) for task in tasks])
+
+    def renew(self, task: Task) -> None:
+        """Renews the lease of `task` immediately."""
+        self._inbox.put(_Renewal(task))
+
+    def flush(self, timeout: float) -> None:
+        """Waits until the responses to all earlier calls have been handled."""
+        flushed = threading.Event()
+        self._inbox.put(flushed)
+        flushed.wait(timeout)
 
     def drop(self, task: Task) -> None:
         """Stops renewing the lease of `task`."""
@@ -126,7 +152,7 @@ class LeaseKeeper:
     def news(self, task: Task) -> None:
         """Schedules an early renewal to send the pending updates of `task`."""
         soon = max(now(), task.told_at + UPDATE_INTERVAL_S)
-        if task.touch_at > soon:
+        if task.touch_at > soon and not task.gone:
             task.touch_at = soon
             self._inbox.put(soon)
 
@@ -156,10 +182,12 @@ class LeaseKeeper:
         return running, self.held
 
     def _run(self) -> None:
-        while self._held or not self._closing or not self._inbox.empty():
+        while self._held or self._outbox or not self._closing or not self._inbox.empty():
             try:
                 self._collect()
                 self._send()
+                while self._flushes and not self._outbox:
+                    self._flushes.pop().set()
             except SessionClosed:
                 return
             except Error as error:
@@ -186,30 +214,43 @@ class LeaseKeeper:
 
     def _take(self, message: Any) -> None:
         if isinstance(message, LeaseCall):
-            if message.ends and message.task.began == self._claimed_at:
-                self._cohort -= 1
-            if message.task.gone:
-                self._held.pop(message.task.lease, None)
-                self._granted([], 0, message.slots)
-            else:
-                self._outbox.append(message)
+            self._take_call(message)
+        elif isinstance(message, list):
+            self._outbox.extend(message)
+        elif isinstance(message, _Renewal):
+            if not (message.task.ended or message.task.left or message.task.is_lost):
+                self._outbox.append(LeaseCall(message.task, message.task.touch(), False, 0))
+        elif isinstance(message, threading.Event):
+            self._flushes.append(message)
         elif isinstance(message, float):
             self._next_touch = min(self._next_touch, message)
         elif isinstance(message, Task) and message.left:
             self._held.pop(message.lease, None)
-        elif isinstance(message, Task) and not message.gone:
+        elif isinstance(message, Task) and not message.is_revoked:
             self._held[message.lease] = message
             if message.began != self._claimed_at:
                 self._claimed_at, self._cohort_at, self._cohort = message.began, now(), 0
             self._cohort += 1
             self._next_touch = min(self._next_touch, message.touch_at)
 
+    def _take_call(self, call: LeaseCall) -> None:
+        task = call.task
+        if call.ends and task.began == self._claimed_at:
+            self._cohort -= 1
+        if task.is_revoked:
+            self._held.pop(task.lease, None)
+            self._granted(endpoints.Grants(), 0, call.slots)
+        else:
+            self._held[task.lease] = task
+            self._outbox.append(call)
+
     def _touch_due(self) -> None:
         current = now()
         self._next_touch = math.inf
-        for task in [task for task in self._held.values() if not task.ended]:
-            if task.lost:
-                self._lose(task, "its lease expired before it could be renewed")
+        for task in [task for task in self._held.values() if not task.ended and task.touch_at < math.inf]:
+            if task.is_lost:
+                log.warning("job %s must stop: its lease expired before it could be renewed", task.id)
+                task.touch_at = math.inf
             elif task.touch_at <= current:
                 self._outbox.append(LeaseCall(task, task.touch(), False, 0))
             else:
@@ -226,7 +267,9 @@ class LeaseKeeper:
             results, jobs = self._session.call(endpoints.leases([call.item for call in batch], claim), math.inf)
         except ApiError as error:
             if error.code not in TRANSIENT_CODES and len(batch) == 1 and not claim:
-                self._on_response(batch, [{"ok": False, "error": {"code": error.code, "message": error.message}}], [], sent)
+                self._on_response(
+                    batch, [{"ok": False, "error": {"code": error.code, "message": error.message}}], endpoints.Grants(), sent
+                )
                 return
             self._outbox.extendleft(reversed(batch))
             if error.code in TRANSIENT_CODES:
@@ -236,6 +279,7 @@ class LeaseKeeper:
             self._outbox.extendleft(reversed(batch))
             raise
         else:
+            self.capabilities = jobs.capabilities
             self._on_response(batch, results, jobs, sent)
 
     def _next_batch(self) -> list[LeaseCall]:
@@ -247,23 +291,47 @@ class LeaseKeeper:
             size += len(batch[-1].item)
         return batch
 
-    def _on_response(self, batch: list[LeaseCall], results: list[Any], jobs: list[Any], sent: float) -> None:
+    def _on_response(self, batch: list[LeaseCall], results: list[Any], jobs: endpoints.Grants, sent: float) -> None:
         self._isolated = max(self._isolated - 1, 0)
         for call, result in zip(batch, results):
-            if not result["ok"]:
+            if not result["ok"] and call.on_started is not None:
+                self._on_start_rejected(call.task, result["error"])
+            elif not result["ok"]:
                 self._on_rejected(call, result["error"])
             elif call.ends:
                 self._held.pop(call.task.lease, None)
             else:
-                call.task.is_canceled |= result["cancel"] != "none"
-                call.task.renewed(sent, result["lease_ms"])
-                self._next_touch = min(self._next_touch, call.task.touch_at)
-        free = sum(call.slots for call in batch)
-        if free:
-            self._granted(jobs, sent, free)
+                self._on_renewed(call, result, sent)
+        if any(call.ends for call in batch):
+            self._granted(jobs, sent, sum(call.slots for call in batch))
+
+    def _on_renewed(self, call: LeaseCall, result: dict[str, Any], sent: float) -> None:
+        task = call.task
+        task.stop.apply(result)
+        task.renewed(sent, result["lease_ms"])
+        if call.on_started is None:
+            if task.has_news:
+                self.news(task)  # These updates arrived during the request.
+            self._next_touch = min(self._next_touch, task.touch_at)
+        elif now() >= task.ends:
+            self._outbox.append(call)  # The response took so long that the job may no longer belong to this worker.
+        else:
+            if not task.claimed.get("started"):
+                task.claimed["started"] = True
+                task.claimed["op"]["attempts"] += 1  # The reservation didn't include this attempt.
+            call.on_started([task])
+
+    def _on_start_rejected(self, task: Task, error: dict[str, Any]) -> None:
+        log.warning("cannot start job %s: %s", task.id, error["message"])
+        task.is_revoked = task.ended = True
+        self._granted(endpoints.Grants(), 0, 0 if task.is_borrowed else 1)
 
     def _on_rejected(self, call: LeaseCall, error: dict[str, Any]) -> None:
         task = call.task
+        if error["code"] == "stale_lease" and not call.ends and task.stop.cause is not None:
+            # After the grace period, the cluster rejects renewals but still accepts an outcome.
+            task.gone, task.touch_at = True, math.inf
+            return None
         if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
         simpler = _legacy.without_optional_fields(call.item) if call.ends else None
@@ -289,5 +357,5 @@ class LeaseKeeper:
 
     def _lose(self, task: Task, why: str) -> None:
         log.warning("job %s is lost: %s", task.id, why)
-        task.gone = True
+        task.gone = task.is_revoked = True
         self._held.pop(task.lease, None)

@@ -67,6 +67,7 @@ class Lender:
         self._slots: list[_LentSlot] = []
         self._lock = threading.Lock()
         self._changed = threading.Event()
+        self._is_stopped = False
         self._thread = threading.Thread(target=self._run, name="raftq lender", daemon=True)
 
     def new_loan(self, prepare: Lend = nullcontext) -> SlotLoan:
@@ -81,9 +82,13 @@ class Lender:
         return loan
 
     def stop(self) -> None:
-        """Aborts the request in flight, and stops claiming."""
-        self._session.close()
+        """Stops claiming. The request in flight continues, because its response can contain a job."""
+        self._is_stopped = True
         self._changed.set()
+
+    def abort(self) -> None:
+        """Aborts the request in flight."""
+        self._session.close()
 
     def join(self) -> None:
         """Waits for the thread to exit after `stop`."""
@@ -111,8 +116,10 @@ class Lender:
 
     def _run(self) -> None:
         interval = POLL_MIN_S
-        while not self._session.is_closed:
+        while True:
             self._changed.clear()
+            if self._is_stopped:
+                return
             try:
                 has_claimed = self._fill_slots()
             except SessionClosed:

@@ -30,7 +30,7 @@ END_S = 0.5
 
 def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
     """Starts the helper process that releases the jobs of `tasks`."""
-    items = [task.item('"do":"release"').decode() for task in tasks]
+    items = [task.release_item("interrupted").decode() for task in tasks]
     package = str(Path(__file__).parents[2])
     path = os.pathsep.join(filter(None, [package, os.environ.get("PYTHONPATH")]))
     environment = {**os.environ, "PYTHONPATH": path, "RAFTQ_CA": client.ca or ""}

@@ -39,6 +39,13 @@ class Offer:
         self._amounts = amounts
         #: The free share of each GPU, by device ID.
         self._devices = devices
+        #: The tasks that were using the other resources.
+        self.users: list[Task] = []
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether more resources have become free."""
+        return any(task.ended for task in self.users)
 
     @property
     def fields(self) -> dict[str, Any]:
@@ -93,20 +100,20 @@ class ResourceLedger:
 
     @property
     def is_busy(self) -> bool:
-        """Whether any tracked task is unfinished."""
+        """Whether any task is using resources."""
         return any(not task.ended for task in self._tasks)
 
     def offer(self) -> Offer:
         """Returns the free resources. A task that has lost its lease keeps its resources until its code has stopped."""
         offer = self.capacity
-        self._tasks = [task for task in self._tasks if not task.ended]
-        for task in self._tasks:
+        offer.users = [task for task in self._tasks if not task.ended]
+        for task in offer.users:
             offer.subtract(task.claimed)
         return offer
 
     def track(self, tasks: Iterable[Task]) -> None:
         if self.is_limited:
-            self._tasks = [*self._tasks, *tasks]
+            self._tasks = [task for task in (*self._tasks, *tasks) if not task.ended and task.resources]
 
 
 def check_resource(name: str, amount: object) -> None:

@@ -10,6 +10,9 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Any
 
+# No signal has this number.
+_EXPIRED = 0
+
 
 class Stopped(SystemExit):
     """The worker was told to stop, and the grace period has expired."""
@@ -21,10 +24,18 @@ class StopSignals:
     A signal handler can run between any two instructions of the main thread, so the handler acquires no locks and only notifies a
     helper thread. A program that runs its worker outside the main thread must handle signals itself.
 
-    If `hurry` is given, it is called instead of raising `Stopped`.
+    If `hurry` is given, it is called instead of raising `Stopped`. Otherwise `warn` first tells the tasks to stop, and returns
+    how many seconds they have to do so.
     """
 
-    def __init__(self, stop: Callable[[], None], grace: float, hurry: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self,
+        stop: Callable[[], None],
+        grace: float,
+        hurry: Callable[[], None] | None = None,
+        warn: Callable[[], float] = lambda: 0,
+    ) -> None:
+        self._warn = warn
         self._stop = stop
         self._grace = grace
         self._hurry = hurry
@@ -69,15 +80,23 @@ class StopSignals:
         if self._inbox.get() is None:
             return
         self._stop()
-        try:
-            if self._inbox.get(timeout=self._grace) is None:
-                return
-        except Empty:
-            pass
+        message = self._receive(self._grace)
+        if message is None:
+            return
         if self._hurry is not None:
             return self._hurry()
+        seconds = self._warn()
+        if message == _EXPIRED and self._receive(seconds) is None:
+            return
         self._interrupts = True
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+    def _receive(self, timeout: float) -> int | None:
+        """Returns the next signal's number, `None` after `disarm`, or `_EXPIRED`."""
+        try:
+            return self._inbox.get(timeout=timeout)
+        except Empty:
+            return _EXPIRED
 
 
 #: Callbacks that detach a newly forked process from the worker.

@@ -164,4 +164,4 @@ def run_guarded(execute: Callable[[Task], None], task: Task) -> None:
     except Exception:
         log.exception("cannot run job %s, so it will be requeued", task.id)
         if not task.ended:
-            task.release(delay=1)
+            task.requeue("interrupted", 1)

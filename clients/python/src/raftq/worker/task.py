@@ -14,13 +14,14 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta, timezone
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Protocol, Union
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 
 from .. import _results
 from .._transport.clock import now
 from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
 from .signals import Stopped
+from .stop_state import StopCause, StopState
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -51,6 +52,7 @@ DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `dela
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
 #: The name of the limit group to delay along with a job, or `True` for all of the job's limit groups.
 DelayLimit = Union[str, bool]
+ReleaseCause = Literal["unstarted", "snoozed", "interrupted"]
 
 
 class Fail(Exception):
@@ -91,6 +93,10 @@ class Snooze(Exception):
         super().__init__(self.delay)
 
 
+class Interrupted(Exception):
+    """The worker stopped the task's code partway."""
+
+
 class LeaseHolder(Protocol):
     """Holds a task's lease and reports to the cluster on behalf of the task."""
 
@@ -101,7 +107,7 @@ class LeaseHolder(Protocol):
         """Signals that `task` has pending updates."""
 
     def look(self, task: Task) -> None:
-        """Signals that user code is checking `canceled` or `lost`."""
+        """Signals that user code is checking whether it must stop."""
 
 
 class Task:
@@ -119,7 +125,6 @@ class Task:
         "_holder",
         "_news",
         "began",
-        "checks_canceled",
         "claimed",
         "ended",
         "ends",
@@ -127,18 +132,19 @@ class Task:
         "has_warned",
         "id",
         "is_borrowed",
-        "is_canceled",
         "is_removed",
+        "is_revoked",
         "lease",
         "left",
         "result",
         "retry_on",
+        "stop",
         "told_at",
         "touch_at",
     )
 
     def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder) -> None:
-        #: The job's entry in the claim response.
+        #: The job's entry in the claim response, to which the worker adds `gpus` and the cluster's `capabilities`.
         self.claimed = claimed
         self._holder = holder
         self.id: int = claimed["job"]["id"]
@@ -148,12 +154,13 @@ class Task:
         self.result: Any = None
         #: Whether the outcome has been passed to the lease holder.
         self.ended = False
+        #: Whether the lease has run out locally or a renewal was rejected, so that the work must stop.
         self.gone = False
+        #: Whether the cluster has ended the lease, so that it would also reject an outcome.
+        self.is_revoked = False
+        self.stop = StopState(claimed)
         #: Whether a warning about an update after the outcome was logged.
         self.has_warned = False
-        self.is_canceled = False
-        #: Whether user code has read `canceled`, and can therefore stop voluntarily.
-        self.checks_canceled = False
         #: Whether the task runs in a lent slot, which a regular claim must not refill.
         self.is_borrowed = False
         #: Whether a success deletes the job.
@@ -234,21 +241,43 @@ class Task:
         return job
 
     @property
+    def stop_cause(self) -> StopCause | None:
+        """Why the work must stop: `canceled`, `timeout`, `shutdown` or `lost`. `None` while the work can continue.
+
+        Once you have seen a cause, returning means that you stopped partway. Unless the lease is lost, you can still call
+        `succeed` to report finished work.
+        """
+        self.stop.watched = frozenset(("canceled", "timeout", "shutdown"))
+        self._holder.look(self)
+        cause = self.stop.cause or ("lost" if self.is_lost else None)
+        self.stop.noticed = self.stop.noticed or cause
+        return cause
+
+    @property
     def canceled(self) -> bool:
         """Whether the job was canceled. If so, stop working gracefully."""
-        self.checks_canceled = True
+        self.stop.watched |= {"canceled"}
         self._holder.look(self)
         return self.is_canceled
 
     @property
     def lost(self) -> bool:
         """Whether the lease was lost. If so, stop immediately: another worker can run the job, and the outcome is discarded."""
+        self.stop.watched |= {"canceled"}
         self._holder.look(self)
-        return self.is_lost
+        if not self.is_lost:
+            return False
+        self.stop.noticed = "lost"
+        return True
+
+    @property
+    def is_canceled(self) -> bool:
+        """Like `canceled`, but for the worker's own use."""
+        return self.stop.cause == "canceled"
 
     @property
     def is_lost(self) -> bool:
-        """Like `lost`, but doesn't signal that the function checks its flags and will therefore stop voluntarily."""
+        """Like `lost`, but for the worker's own use."""
         if not self.ended and now() >= self.ends:
             self.gone = True
         return self.gone
@@ -282,6 +311,8 @@ class Task:
 
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
+        if self.stop.noticed == "lost":
+            return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
         specs = [serialize_spec(spec) for spec in jobs]
         if result is None and not specs and not remove:
             return self._send(SUCCESS)
@@ -303,20 +334,46 @@ class Task:
         signal: int | None = None,
     ) -> None:
         """Fails the task; see `Fail`. `signal` is the number of the signal that terminated the job's process."""
+        if self.stop.cause == "timeout" or self.stop.noticed in ("shutdown", "lost"):
+            return self.interrupt(str(error))
         fields = {"do": "finish", "outcome": "failure", "fail_reason": _printable(reason) or "failed"}
         fields["error"] = _shorten(str(error), ERROR_BYTES_MAX)
         more: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
             more["delay_ms"] = _ms(delay)
-        if signal is not None:
+        if signal is not None and self._supports("attempt_facts"):
             more["signal"] = signal
         self._end({**fields, **more, **_delay_limit_field(delay_limit, delay)})
 
-    def release(self, delay: float = 0, priority: Priority | None = None, *, delay_limit: DelayLimit = False) -> None:
-        """Requeues the job without using a retry, optionally with a delay or a new priority. For `delay_limit`, see `Snooze`."""
-        self._end(
-            {"do": "release", "delay_ms": _ms(delay), **_priority_field(priority), **_delay_limit_field(delay_limit, delay)}
-        )
+    def release(self, delay: float | None = None, priority: Priority | None = None, *, delay_limit: DelayLimit = False) -> None:
+        """Requeues the job without using a retry, optionally with a new priority.
+
+        With a `delay`, this is a `Snooze`. Otherwise it is an interruption, which fails a job that must not run twice.
+        """
+        fields = {**_priority_field(priority), **_delay_limit_field(delay_limit, delay or 0)}
+        self.requeue("interrupted" if delay is None else "snoozed", delay or 0, fields)
+
+    def requeue(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> None:
+        """Releases the job, unless it has run and exceeded its time limit."""
+        if cause != "unstarted" and self.stop.cause == "timeout":
+            return self.interrupt()
+        self.send(self.release_item(cause, delay, fields))
+
+    def interrupt(self, details: str = "") -> None:
+        """Reports that the work was stopped partway."""
+        if self.stop.cause != "timeout":
+            return self.requeue("interrupted")
+        limit = f" of {self.stop.limit_s:g} s" if math.isfinite(self.stop.limit_s) else ""
+        error = _shorten(f"the job took longer than its timeout_s{limit}\n{details}", ERROR_BYTES_MAX)
+        self._end({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error})
+
+    def release_item(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> bytes:
+        """Encodes a release."""
+        stated = {"cause": cause} if self._supports("release_causes") else {}
+        return self.item(to_json({"do": "release", "delay_ms": _ms(delay), **stated, **(fields or {})})[1:-1].decode())
+
+    def _supports(self, capability: str) -> bool:
+        return capability in self.claimed.get("capabilities", ())
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job on hold until a user kicks it, optionally with a new priority."""
@@ -330,10 +387,10 @@ class Task:
         if self.ended:
             if error is not None and not ends:
                 log.warning("job %s had already finished before this error: %r", self.id, error, exc_info=error)
-        elif error is None:
+        elif error is None and self.stop.noticed in (None, "canceled"):
             self._succeed()
-        elif ends:
-            self.release()
+        elif error is None or ends or isinstance(error, Interrupted):
+            self.interrupt()
         elif isinstance(error, Snooze):
             self.release(error.delay, delay_limit=error.delay_limit)
         else:
@@ -363,6 +420,8 @@ class Task:
         """Extends the lease from `sent`, the send time of the renewal. The cluster starts later, so this deadline is safe."""
         self.ends = sent + lease_ms / 1000
         self.touch_at = sent + lease_ms / 3000
+        if sent < self.stop.limit_at < self.touch_at:
+            self.touch_at = self.stop.limit_at  # That renewal starts the grace period in the cluster.
 
     def item(self, fields: str) -> bytes:
         """Encodes a lease call. `fields` contains JSON-encoded members."""
@@ -411,7 +470,7 @@ class Task:
         """Completes the task with a JSON-encoded lease call."""
         if self.ended:
             raise RuntimeError(f"cannot complete job {self.id}: it already has an outcome")
-        if self.is_lost:
+        if self.is_revoked:
             log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
         self.ended = True
         self._holder.end(self, item)

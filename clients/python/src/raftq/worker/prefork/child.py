@@ -54,7 +54,10 @@ class ChildRunner:
         self._functions = functions
         self._process = os.getpid()
         self._task: Task | None = None
-        self._polls_cancellation = False
+        #: The causes for which the worker knows that the function stops voluntarily.
+        self._watched: frozenset[str] = frozenset()
+        #: Whether a signal arrived before the task did.
+        self._has_early_signal = False
         #: The task's outcome, which the worker reports after the function returns.
         self._item = ""
         #: A function's threads can send updates concurrently.
@@ -91,11 +94,13 @@ class ChildRunner:
     def _run(self, claimed: dict[str, Any]) -> None:
         # The worker enforces the lease deadline.
         task = Task(claimed, math.inf, self)
-        self._polls_cancellation = False
+        self._watched = frozenset()
         self._item = where = ""
         try:
             self._task = task
             with task:
+                if self._has_early_signal:
+                    self._handle_messages()
                 task.result = self._call(task)
         except Stopped as stopped:
             where = format_traceback(stopped)
@@ -126,10 +131,10 @@ class ChildRunner:
             self._notify("news", task.lease, name, text)
 
     def look(self, task: Task) -> None:
-        if task is self._task and not self._polls_cancellation:
-            # A function that checks for cancellation is given time to return voluntarily.
-            self._polls_cancellation = True
-            self._notify("looks", task.lease)
+        if task is self._task and self._watched != task.stop.watched:
+            # A function that checks whether it must stop is given time to return voluntarily.
+            self._watched = task.stop.watched
+            self._notify("looks", task.lease, *self._watched)
 
     @contextmanager
     def _lent(self) -> Iterator[None]:
@@ -180,13 +185,17 @@ class ChildRunner:
     def _handle_messages(self) -> None:
         """Handles the messages that the worker sends while a function runs."""
         task = self._task
+        self._has_early_signal = task is None
         if task is None:
             return
         while message := self._deferring_signals(self._channel.receive, 0):
-            verb, lease = message
+            verb, lease, *payload = message
             if lease != task.lease:
                 continue
-            task.is_canceled |= verb == "cancel"
+            if payload == ["lost"]:
+                task.gone = True
+            elif payload or verb == "cancel":  # A worker that started before an upgrade sends no cause.
+                task.stop.request(payload[0] if payload else "canceled")
             if verb == "stop" and not task.ended:
                 self._notify("heard", lease)
                 raise Stopped("the worker stopped this function")

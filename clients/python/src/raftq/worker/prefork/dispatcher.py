@@ -72,8 +72,10 @@ class Dispatcher:
 
     def _run(self) -> None:
         with self._wake_receiver, self._wake_sender:
-            while self._executions or self._background or self._prepared or self._waiting or not self._worker.stopping:
+            is_drained = False
+            while self._executions or self._background or self._prepared or self._waiting or not is_drained:
                 self._wait()
+                is_drained = self._worker.is_drained  # Read before `_take`, which then sees the last task.
                 for execution in [execution for execution in self._executions.values() if execution.is_over]:
                     self._end(execution)
                 self._take()
@@ -107,8 +109,9 @@ class Dispatcher:
             run_guarded(self._begin, self._waiting.popleft())
 
     def _begin(self, task: Task) -> None:
-        if self._worker.stopping:
-            return task.release()
+        # Only a stopping worker gets here without an idle child.
+        if self._worker.returns_unstarted_tasks or not self._pool.idle or task.is_canceled or task.is_lost:
+            return task.requeue("unstarted")
         limit_s = self._pool.limit_s(task)
         child = self._pool.take_idle(task.claimed.get("gpus"))
         if child.gpus != task.claimed.get("gpus"):
@@ -123,7 +126,7 @@ class Dispatcher:
         self._pool.retire([child])
         replacement = self._pool.start_for(self._worker, task.gpus)
         if replacement is None:
-            task.release()
+            task.requeue("unstarted")
         else:
             self._prepared.append((task, replacement))
 

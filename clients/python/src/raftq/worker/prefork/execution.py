@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ..._transport.clock import now
 from ..lifespan import SHUTDOWN_S
 from ..slots import SlotLoan
+from ..stop_state import DEFAULT_GRACE_S, StopCause
 from .channel import UnreadMessage
 
 if TYPE_CHECKING:
@@ -22,9 +23,9 @@ log = logging.getLogger("raftq")
 
 # How often a running function is checked.
 POLL_INTERVAL_S = 0.2
-# An interrupted function has `CLEAN_UP_S` to clean up. A function that doesn't acknowledge the interrupt in time, because it
-# holds the GIL, is killed.
-CLEAN_UP_S = 5.0
+# Unless its job has its own grace period, an interrupted function has `CLEAN_UP_S` to clean up, and a function that doesn't
+# acknowledge the interrupt in time, because it holds the GIL, is killed.
+CLEAN_UP_S = DEFAULT_GRACE_S
 ACKNOWLEDGE_S = 0.3
 LEASE_MARGIN_S = 1.0
 
@@ -33,8 +34,8 @@ class Execution:
     """A task that is running in `child`.
 
     A function must stop when its job is canceled, its time limit expires, the worker stops or the lease is lost. The function is
-    first interrupted with an exception so that it can clean up, and is killed if it continues. A function that has checked
-    `task.canceled` first gets time to return voluntarily.
+    first interrupted with an exception so that it can clean up, and is killed if it continues. A function that checks for the
+    cause first gets the grace period to return voluntarily.
     """
 
     def __init__(
@@ -50,14 +51,15 @@ class Execution:
         self.child = child
         self._worker = worker
         self._allow = allow
-        self._limit_s = limit_s
-        self._began = now()
-        #: Why the function must stop, and when to interrupt and kill it.
-        self._reason = ""
-        self._interrupt_at = self._kill_at = math.inf
+        task.stop.limit(limit_s)
+        #: Why the function must stop, as far as the child has been told.
+        self._reason: StopCause | None = None
+        self._interrupted_at = self._lost_at = math.inf
+        #: Whether the function has received the interrupt.
+        self._has_heard = False
+        self._has_sent = False
         #: When to call `check` next.
-        self.check_at = self._next_check(self._began)
-        self._polls_cancellation = self._has_sent = False
+        self.check_at = self._next_check(now())
         #: The outcome that the function reported, and the traceback of an interruption.
         self._item = ""
         self._where = ""
@@ -133,14 +135,12 @@ class Execution:
     def report(self, code: int = 0) -> None:
         """Reports the task's outcome. `code` is the child's exit code, if the child exited."""
         task = self.task
-        if task.lost:
-            task.release()  # The lease is gone, so this call only frees the slot.
-        elif self._reason == "time":
-            task.fail("time", f"the function took longer than its timeout_s of {self._limit_s:g} s\n{self._where}")
-        elif self._item:
+        # A function that catches the interrupt and returns has still not finished its work.
+        was_cut_short = self._has_heard and self._reason in ("timeout", "lost")
+        if self._item and not was_cut_short:
             task.send(self._item.encode())
-        elif self._reason or self._worker.stopping:
-            task.release()
+        elif self._reason or self._worker.stopping or task.is_lost:
+            task.interrupt(self._where)
         elif code < 0:
             # Most real-time signals have no name.
             name = next((known.name for known in signal.Signals if known == -code), f"signal {-code}")
@@ -156,9 +156,9 @@ class Execution:
         if verb == "news":
             self.task.tell(*payload)
         elif verb == "looks":
-            self._polls_cancellation = True
-        elif verb == "heard" and self._reason != "lost":
-            self._kill_at = now() + CLEAN_UP_S
+            self.task.stop.watched = frozenset(payload)
+        elif verb == "heard":
+            self._has_heard = True
         elif verb == "waits":
             try:
                 self._loan.begin()
@@ -180,39 +180,40 @@ class Execution:
             self.is_over = True
             return
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
-        reason = self._stop_reason(current)
-        if reason == "lost" != self._reason or not self._reason:
-            self._begin_stop(reason, current)
-        if current >= self._interrupt_at:
-            self._interrupt_at = math.inf
-            self._kill_at = current + (self._lease_margin_s / 3 if self._reason == "lost" else ACKNOWLEDGE_S)
-            self.child.tell("stop", self.task)
+        told, self._reason = self._reason, self._stop_reason(current)
+        if self._reason and current >= self._interrupt_at:
+            self._interrupted_at = current
+            self.child.tell("stop", self.task, self._reason)
+        elif self._reason != told:
+            self.child.tell("cancel", self.task, self._reason)
         self.check_at = self._next_check(current)
 
     def _next_check(self, current: float) -> float:
-        if self._reason:
-            return min(current + POLL_INTERVAL_S, self._interrupt_at, self._kill_at)
-        return min(current + POLL_INTERVAL_S, self._began + self._limit_s, self.task.ends - self._lease_margin_s)
+        lease_at = self.task.ends - self._lease_margin_s if self._lost_at == math.inf else math.inf
+        return min(current + POLL_INTERVAL_S, self._interrupt_at, self._kill_at, lease_at)
 
-    def _stop_reason(self, current: float) -> str:
-        """Returns why the function must stop, or an empty string if it can continue."""
+    def _stop_reason(self, current: float) -> StopCause | None:
         task = self.task
         if task.gone or current >= task.ends - self._lease_margin_s:
-            return "lost"
-        if task.is_canceled:
-            return "canceled"
-        if current >= self._began + self._limit_s:
-            return "time"
-        return "stopped" if current >= self._worker.ends_at else ""
+            self._lost_at = min(self._lost_at, current)
+        if current >= self._worker.ends_at:
+            task.stop.request("shutdown")
+        return "lost" if self._lost_at < math.inf else task.stop.cause
+
+    @property
+    def _interrupt_at(self) -> float:
+        return math.inf if self._interrupted_at < math.inf else min(self._lost_at, self.task.stop.interrupt_at)
+
+    @property
+    def _kill_at(self) -> float:
+        stop = self.task.stop
+        if stop.grace_s is None:
+            deadline = self._interrupted_at + (CLEAN_UP_S if self._has_heard else ACKNOWLEDGE_S)
+        else:
+            deadline = max(stop.grace_ends, self._interrupted_at + ACKNOWLEDGE_S)
+        return min(deadline, self._lost_at + self._lease_margin_s / 3)
 
     @property
     def _lease_margin_s(self) -> float:
         """The time before the lease expires that is reserved for stopping the function."""
-        return min(LEASE_MARGIN_S, (self.task.ends - self.task.touch_at) / 4)
-
-    def _begin_stop(self, reason: str, current: float) -> None:
-        self._reason = reason
-        if reason == "canceled":
-            self.child.tell("cancel", self.task)
-        if reason:
-            self._interrupt_at = current + (CLEAN_UP_S if reason == "canceled" and self._polls_cancellation else 0)
+        return min(LEASE_MARGIN_S, float(self.task.claimed["lease_ms"]) / 6000)

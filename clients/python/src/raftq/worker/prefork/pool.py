@@ -91,10 +91,10 @@ class ChildProcess:
         """Returns a descriptor that is readable when the child has sent a message or exited."""
         return self._socket.fileno()
 
-    def tell(self, verb: str, task: Task) -> None:
+    def tell(self, verb: str, task: Task, *payload: object) -> None:
         """Sends a message about the running task, and signals the child to read the message."""
         with suppress(OSError):
-            self.send(verb, task.lease)
+            self.send(verb, task.lease, *payload)
             os.kill(self.id, signal.SIGTERM)
 
     def retire(self) -> None:
@@ -279,11 +279,11 @@ class ProcessPool:
         self.start_with_retry(worker)
 
     def limit_s(self, task: Task) -> float:
-        """Returns the function's time limit, from the invocation or else from the decorator."""
+        """Returns the function's own time limit, which applies in addition to the job's limit."""
         if task.kind in self.found["kind_limits"]:
-            return time_limit({}, self.found["kind_limits"][task.kind])
+            return time_limit(task, {}, self.found["kind_limits"][task.kind])
         call = task.args if isinstance(task.args, dict) else {}
-        return time_limit(call, self.found["limits"].get(str(call.get("function"))))
+        return time_limit(task, call, self.found["limits"].get(str(call.get("function"))))
 
     def needs_recycling(self, child: ChildProcess) -> bool:
         child.jobs += 1

@@ -1,0 +1,79 @@
+"""Records why and by when a task must stop. Threads, coroutines, child processes and the test mode all follow this state."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Any, Literal
+
+from .._transport.clock import now
+
+StopCause = Literal["canceled", "timeout", "shutdown", "lost"]
+
+# The grace period of a job without `grace_s`.
+DEFAULT_GRACE_S = 5.0
+
+
+class StopState:
+    """A task's time limit and grace period, and the request to stop it. The task itself tracks a lost lease."""
+
+    __slots__ = ("_cause", "grace_ends", "grace_s", "is_interruptible", "limit_at", "limit_s", "noticed", "watched")
+
+    def __init__(self, claimed: Mapping[str, Any]) -> None:
+        self._cause: StopCause | None = None
+        grace_ms, timeout_ms = claimed["job"].get("grace_ms"), claimed["op"].get("timeout_ms")
+        #: The job's own grace period, if any.
+        self.grace_s: float | None = None if grace_ms is None else grace_ms / 1000
+        self.grace_ends = self.limit_s = self.limit_at = math.inf
+        #: The causes that user code checks for, and for which it can therefore stop voluntarily.
+        self.watched: frozenset[str] = frozenset()
+        #: The cause that user code has been told about.
+        self.noticed: StopCause | None = None
+        #: Whether the code can be stopped even though it runs in another thread, because it is a coroutine.
+        self.is_interruptible = False
+        if timeout_ms is not None:
+            self.limit(timeout_ms / 1000)
+
+    def limit(self, seconds: float) -> None:
+        """Limits the remaining run time, unless the task already has an earlier deadline."""
+        deadline = now() + seconds
+        if deadline < self.limit_at:
+            self.limit_s, self.limit_at = seconds, deadline
+
+    @property
+    def cause(self) -> StopCause | None:
+        if self._cause is None and now() >= self.limit_at:
+            self.request("timeout")
+        return self._cause
+
+    def request(self, cause: StopCause) -> None:
+        """Starts the grace period. The first cause remains, except that a cancellation replaces any other cause."""
+        self.grace_ends = min(self.grace_ends, now() + (DEFAULT_GRACE_S if self.grace_s is None else self.grace_s))
+        if self._cause is None or cause == "canceled":
+            self._cause = cause
+
+    def apply(self, entry: Mapping[str, Any]) -> bool:
+        """Applies a stop request or the result of a lease call. Returns whether the entry tells the task to stop."""
+        cancel = entry.get("cancel")
+        # Older clusters send only `cancel`.
+        cause: Any = entry.get("stop") or ("canceled" if cancel in ("term", "kill") else None)
+        if cause not in ("canceled", "timeout"):
+            return False
+        if cancel == "kill":
+            self.grace_s = 0
+        self.request(cause)
+        return True
+
+    @property
+    def interrupt_at(self) -> float:
+        """When to interrupt the code. Code that checks for the cause can first use the grace period to return."""
+        cause = self.cause
+        if cause is None:
+            return self.limit_at
+        return self.grace_ends if cause in self.watched else -math.inf
+
+    @property
+    def is_in_grace(self) -> bool:
+        """Whether an exiting worker should still wait for the task's thread."""
+        can_use_grace = self.grace_s is not None or self.is_interruptible or self.cause in self.watched
+        return can_use_grace and now() < self.grace_ends

@@ -1,0 +1,172 @@
+"""Offers, stop causes, time limits and grace periods, where the conformance suite can't observe them."""
+
+from __future__ import annotations
+
+import json
+import math
+import pathlib
+import signal
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from conftest import Run, eventually, until
+
+import raftq
+from raftq.worker.stop_state import StopCause
+
+FUNCTIONS = """
+import ctypes, pathlib, time
+import raftq
+
+client = raftq.Client()
+
+@client.task(kind="save", timeout_s=600)
+def save():
+    task = raftq.current_task()
+    while not task.stop_cause:
+        task.progress("watching")
+        time.sleep(0.05)
+    task.checkpoint(task.stop_cause)
+
+@client.task(kind="native")
+def native():
+    raftq.current_task().progress("began")
+    try:
+        ctypes.PyDLL(None).system(b"sleep 2")  # Holds the GIL for longer than a function has to acknowledge an interrupt.
+        time.sleep(600)
+    finally:
+        pathlib.Path("cleaned").touch()
+"""
+
+MODES = pytest.mark.parametrize("mode", [(), ("--threads",), ("--threads", "--slots", "2")], ids=["process", "main", "thread"])
+
+
+@pytest.fixture
+def start_worker(run: Run, tmp_path: pathlib.Path, queue: str) -> Run:
+    (tmp_path / "stoppable.py").write_text(FUNCTIONS)
+    return lambda *options: run("-m", "raftq", "worker", "stoppable", "-q", queue, "--slots", "1", "--grace", "0", *options)
+
+
+def reported(cause: StopCause | None, handle: Callable[[raftq.Task], object]) -> str:
+    """Runs a handler in a task that must stop, and summarizes the lease call."""
+    holder = Mock()
+    grant = {"job": {"id": 1}, "op": {}, "lease": 1, "lease_ms": 1000, "capabilities": ["release_causes"]}
+    with raftq.Task(grant, math.inf, holder) as task:
+        if cause == "lost":
+            task.gone = True
+        elif cause is not None:
+            task.stop.request(cause)
+        handle(task)
+    call = json.loads(holder.end.call_args.args[1])
+    return str(call.get("cause") or call.get("fail_reason") or call["outcome"])
+
+
+@pytest.mark.parametrize(
+    ("cause", "expected"),
+    [
+        (None, ["success", "success", "success", "ZeroDivisionError", "ZeroDivisionError", "snoozed", "interrupted"]),
+        ("timeout", ["success", "time", "success", "time", "time", "time", "time"]),
+        ("shutdown", ["success", "interrupted", "success", "ZeroDivisionError", "interrupted", "snoozed", "interrupted"]),
+        ("lost", ["success", "interrupted", "interrupted", "ZeroDivisionError", "interrupted", "snoozed", "interrupted"]),
+    ],
+)
+def test_outcome_depends_on_whether_handler_saw_stop_cause(cause: StopCause | None, expected: list[str]) -> None:
+    handlers: list[Callable[[Any], object]] = [
+        lambda _: None,
+        lambda task: task.stop_cause,
+        lambda task: (task.stop_cause, task.succeed()),
+        lambda _: 1 / 0,
+        lambda task: (task.stop_cause, 1 / 0),
+        lambda task: task.release(0),
+        lambda task: task.release(),
+    ]
+    assert [reported(cause, handle) for handle in handlers] == expected
+
+
+def test_spec_has_time_limit_only_if_call_of_plain_kind_sets_it() -> None:
+    mail = raftq.Client("127.0.0.1:1").task("mail", kind="mail", timeout_s=5)(lambda: None)
+    assert mail.spec() == {"kind": "mail", "args": None}
+    assert mail.using(timeout_s=9).using(grace_s=2).spec() == {"kind": "mail", "args": None, "timeout_s": 9, "grace_s": 2}
+
+
+@MODES
+def test_function_that_checks_stop_cause_saves_state_on_shutdown(
+    start_worker: Run, client: raftq.Client, queue: str, mode: tuple[str, ...]
+) -> None:
+    job = client.submit(queue=queue, kind="save")
+    worker = start_worker(*mode)
+    until(job, progress="watching")
+    worker.send_signal(signal.SIGTERM)
+    assert worker.wait(30) == 0
+    assert (job.refresh().status, job.fields["checkpoint"], job.fields["lost"]) == ("queued", "shutdown", 0)
+
+
+@MODES
+def test_time_limit_of_job_stops_function(start_worker: Run, client: raftq.Client, queue: str, mode: tuple[str, ...]) -> None:
+    job = client.submit(queue=queue, kind="save", timeout_s=0.5)
+    start_worker(*mode)
+    with pytest.raises(raftq.JobFailed) as raised:
+        job.wait(60)
+    assert (raised.value.reason, job.fields["lost"]) == ("time", 0)
+
+
+def test_own_grace_period_protects_native_code(
+    start_worker: Run, client: raftq.Client, queue: str, tmp_path: pathlib.Path
+) -> None:
+    job = client.submit(queue=queue, kind="native", grace_s=600)
+    start_worker()
+    until(job, progress="began")
+    until(job.cancel(kill=True), status="canceled")
+    assert (tmp_path / "cleaned").exists()
+
+
+def test_prefetched_task_that_is_canceled_never_reaches_loop(client: raftq.Client, queue: str) -> None:
+    first, canceled, last = client.submit_all([{"queue": queue, "body": "x"}] * 3)
+    with client.worker(queue, slots=3) as worker:
+        with next(worker) as task:
+            assert task.id == first.id
+            canceled.cancel(kill=True)
+            eventually(lambda: any(held.is_canceled for held in worker.held))
+        with next(worker) as task:
+            assert task.id == last.id
+    assert canceled.refresh().status == "canceled"
+
+
+def test_stop_returns_prefetched_at_most_once_jobs_unused(client: raftq.Client, queue: str) -> None:
+    jobs = client.submit_all([{"queue": queue, "body": "x", "rerun_on_loss": False}] * 3)
+    with client.worker(queue, slots=3) as worker, next(worker):
+        pass
+    assert [(job.refresh().status, job.fields["attempts"]) for job in jobs] == [("success", 1), ("queued", 0), ("queued", 0)]
+
+
+@pytest.fixture
+def _long_offers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes an offer outlast the waits of a test, so that only a withdrawal can end it."""
+    monkeypatch.setattr("raftq.worker.WAIT_MS", 60_000)
+
+
+@pytest.mark.usefixtures("_long_offers")
+def test_resources_of_revoked_task_are_offered_again(client: raftq.Client, queue: str) -> None:
+    _, second = client.submit_all([{"queue": queue, "body": "x", "resources": {"license": 1}}] * 2)
+    with client.worker(queue, slots=2, resources={"license": 1}) as worker:
+        # The worker sends no outcome for a revoked task, so the leader doesn't end the offer by itself.
+        with next(worker) as task:
+            client.request("POST", "/v1/leases", {"items": [{"job": task.id, "lease": task.lease, "do": "bury"}]})
+            task.progress("brings the next touch forward")
+            eventually(lambda: task.lost)
+        until(second, 30, status="running")
+        next(worker).succeed()
+
+
+@pytest.mark.usefixtures("_long_offers")
+def test_claim_for_lent_slot_withdraws_offer_of_same_resources(client: raftq.Client, queue: str) -> None:
+    job = client.submit(queue=f"{queue}-other", body="x")
+    with client.worker(queue, resources={"license": 1}) as worker:
+        eventually(lambda: getattr(worker._offers._open, "waits", False))
+        with ThreadPoolExecutor() as pool:
+            assert pool.submit(worker.claim_by_id, client.session(), job.id).result(30)
+        next(worker).succeed()
+    assert job.refresh().status == "success"
