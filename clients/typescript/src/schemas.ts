@@ -118,6 +118,14 @@ export type Cancel = {
   reason?: Text;
 };
 
+export type Capabilities = {
+  attempt_facts: boolean;
+  offers: boolean;
+  prefetch: boolean;
+  release_causes: boolean;
+  stop_requests: boolean;
+};
+
 export type ChangedAuth = {
   mode: AuthMode;
 };
@@ -148,12 +156,15 @@ export type Claim = {
   queues?: QueueName[];
   resource_groups?: string[];
   start?: boolean;
+  start_rerunnable?: boolean;
   wait_ms?: number;
   worker: Claimer;
 };
 
 export type ClaimAnswer = {
+  capabilities?: Capabilities;
   jobs: Grant[];
+  waited_ms?: number;
 };
 
 export type Claimer = {
@@ -240,6 +251,7 @@ export type Edit = {
   depends?: Depends[] | null;
   env?: Record<string, string | null> | null;
   env_file?: string | null;
+  grace_s?: number | null;
   groups?: Name[] | null;
   keep_output?: boolean | null;
   kind?: Name | null;
@@ -429,6 +441,7 @@ export type Grant = {
   lease_ms?: number;
   ok?: boolean;
   op?: GrantedOp;
+  started?: boolean;
 };
 
 export type GrantedJob = {
@@ -437,6 +450,7 @@ export type GrantedJob = {
   checkpoint: unknown;
   environment?: Record<string, string>;
   failures?: number;
+  grace_ms?: number;
   groups: string[];
   keep_output?: boolean;
   meta: unknown;
@@ -456,6 +470,7 @@ export type GrantedOp = {
   body?: Body;
   index: number;
   kind: string;
+  timeout_ms?: number;
 };
 
 export type Group = {
@@ -525,6 +540,7 @@ export type Job = {
   exit_code?: number | null;
   fail_reason?: string | null;
   failed_at?: number | null;
+  grace_s?: number | null;
   groups?: string[];
   held_by?: string[];
   keep_output?: boolean;
@@ -616,6 +632,7 @@ export type JobOp = {
   signal?: number | null;
   started_at: number | null;
   status: Status;
+  timeout_s?: number;
   worker?: string;
 };
 
@@ -636,6 +653,7 @@ export type Learned = {
 
 export type LeaseItem = {
   atomic_children?: boolean;
+  cause?: ReleaseCause;
   checkpoint?: unknown;
   cpu_ms?: number;
   delay_limit?: DelayLimit;
@@ -680,6 +698,7 @@ export type LeaseResult = {
   error?: ErrorBody;
   lease_ms?: number;
   ok: boolean;
+  stop?: string;
 };
 
 export type Leases = {
@@ -688,6 +707,7 @@ export type Leases = {
 };
 
 export type LeasesAnswer = {
+  capabilities?: Capabilities;
   jobs: Grant[];
   results: LeaseResult[];
 };
@@ -950,6 +970,8 @@ export type RefusedRequests = {
   };
 };
 
+export type ReleaseCause = "unstarted" | "snoozed" | "interrupted";
+
 export type RemovedMember = {
   id: number;
   output_left?: string;
@@ -1142,6 +1164,7 @@ export type Spec = {
   env?: Record<string, string>;
   env_file?: string;
   environment?: Record<string, string>;
+  grace_s?: number;
   groups?: Name[];
   keep_output?: boolean;
   kind?: Name;
@@ -1207,6 +1230,18 @@ export type Stats = {
 };
 
 export type Status = "queued" | "delayed" | "blocked" | "buried" | "reserved" | "running" | "canceling" | "success" | "error" | "canceled";
+
+export type Stop = {
+  cancel: "none" | "term" | "kill";
+  job: number;
+  lease: number;
+  stop: string;
+};
+
+export type StopList = {
+  stops: Stop[];
+  version: number;
+};
 
 export type Submission = Spec | Batch;
 
@@ -1354,6 +1389,10 @@ export type Why = {
   version: number;
   wait_reasons?: WaitReason[];
   why: string[];
+};
+
+export type Withdrawn = {
+  withdrawn: number;
 };
 
 export type Worker = {
