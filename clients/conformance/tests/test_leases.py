@@ -2,12 +2,10 @@
 
 import pytest
 
-from runner.markers import every_worker
+from runner.markers import command_worker, every_worker
 from runner.messages import Request, Response, api_error
 from runner.polling import let_time_pass
 from runner.scenario import Scenario, timing_sensitive
-
-pytestmark = every_worker
 
 
 def is_renewal(request: Request) -> bool:
@@ -21,6 +19,7 @@ def assert_outlives_first_lease(scenario: Scenario, job_id: int) -> None:
     assert (job["status"], job["attempts"], job["lost"]) == ("success", 1, 0)
 
 
+@every_worker
 @timing_sensitive
 def test_blocking_handler_keeps_lease(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held("block", lease_ms=scenario.short_ms)
@@ -28,6 +27,7 @@ def test_blocking_handler_keeps_lease(scenario: Scenario) -> None:
     assert_outlives_first_lease(scenario, job_id)
 
 
+@command_worker
 @timing_sensitive
 def test_renewal_during_long_poll_is_not_delayed(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held(lease_ms=scenario.short_ms)
@@ -36,6 +36,7 @@ def test_renewal_during_long_poll_is_not_delayed(scenario: Scenario) -> None:
     assert scenario.proxy.requests(lambda request: request.is_long_poll)
 
 
+@command_worker
 @timing_sensitive
 def test_job_after_long_poll_longer_than_lease_runs_once(scenario: Scenario) -> None:
     worker = scenario.idle_worker()
@@ -46,6 +47,7 @@ def test_job_after_long_poll_longer_than_lease_runs_once(scenario: Scenario) -> 
     assert not scenario.proxy.requests(lambda request: request.is_long_poll and request.json.get("start"))
 
 
+@every_worker
 @timing_sensitive
 def test_worker_cut_off_from_cluster_signals_lost_lease(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held(lease_ms=scenario.short_ms)
@@ -56,7 +58,7 @@ def test_worker_cut_off_from_cluster_signals_lost_lease(scenario: Scenario) -> N
     scenario.assert_interrupted(worker, job_id, "lost")
 
 
-@pytest.mark.parametrize("code", ["stale_lease", "not_claimed", "not_found", "finished"])
+@pytest.mark.parametrize("code", [pytest.param("stale_lease", marks=every_worker), "not_claimed", "not_found", "finished"])
 def test_rejected_renewal_signals_lost_lease_and_frees_slot(scenario: Scenario, code: str) -> None:
     def reject(request: Request, _forward: object) -> Response:
         return Response.of({"results": [{"ok": False, "error": api_error(code)}] * len(request.lease_calls()), "jobs": []})

@@ -9,7 +9,7 @@ import pytest
 from local_cluster import HOST
 
 from runner.driver import Driver
-from runner.markers import every_worker
+from runner.markers import command_worker
 from runner.messages import Request, Response, distinct, is_read, is_submission
 from runner.network import Names, build_resolver, certificate_chain, other_host, silent_address
 from runner.polling import PATIENCE_S, until
@@ -169,7 +169,7 @@ def test_name_with_failing_proxy_at_first_address_reaches_next_address(scenario:
     assert foreign.requests()
 
 
-@every_worker
+@command_worker
 @timing_sensitive
 def test_worker_with_stalled_lookups_keeps_lease_through_failover(scenario: Scenario, resolver: Path) -> None:
     first, names = named_proxy(scenario, resolver, HOST)

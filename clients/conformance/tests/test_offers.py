@@ -67,6 +67,24 @@ def test_grant_with_less_than_half_of_lease_left_is_renewed_by_start_call(scenar
     assert scenario.proxy.lease_calls("start")
 
 
+@pytest.mark.only("worker")
+@timing_sensitive
+def test_offer_ends_when_finished_job_frees_resources(scenario: Scenario) -> None:
+    def open_offers() -> list[Request]:
+        return scenario.proxy.requests(lambda request: is_offer(request) and request.is_open)
+
+    worker = scenario.idle_worker(slots=2)
+    ram_mb = scenario.proxy.requests(is_offer)[0].json["free"]["ram_mb"] * 2 // 3
+    worker.wait_for_event("started", job=scenario.enqueue_held(needs={"ram_mb": ram_mb}))
+    waiting = scenario.enqueue(needs={"ram_mb": ram_mb})
+    offer = until("a small offer", lambda: [offer for offer in open_offers() if offer.json["free"]["ram_mb"] < ram_mb])[-1]
+    scenario.release()
+    assert scenario.finished_job(waiting)["status"] == "success"
+    until("the small offer to end", lambda: not offer.is_open)
+    assert offer.succeeded
+    assert offer.response.json().get("waited_ms", 0) < offer.json["wait_ms"]
+
+
 def test_stop_with_overtaken_offer_repeats_withdrawal_and_unregisters(scenario: Scenario) -> None:
     gate = scenario.proxy.hold(is_offer)
     worker = scenario.idle_worker(slots=4)

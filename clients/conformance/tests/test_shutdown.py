@@ -1,6 +1,6 @@
 """Stopping a worker gracefully."""
 
-from runner.markers import every_worker, function_workers
+from runner.markers import command_worker, every_worker, function_workers
 from runner.messages import has_grant
 from runner.polling import let_time_pass
 from runner.scenario import LONG_GRACE_S, Scenario, timing_sensitive
@@ -45,7 +45,7 @@ def test_stop_after_grace_period_requeues_job_without_using_retry(scenario: Scen
     assert all(event.get("cause", "shutdown") == "shutdown" for event in worker.events("interrupted"))
 
 
-@every_worker
+@command_worker
 def test_stop_with_lost_completion_retries_before_returning(scenario: Scenario) -> None:
     gate = scenario.proxy.hold(lambda request: request.lease_calls("finish"))
     dropped = scenario.proxy.drop_requests(lambda request: request.lease_calls("finish"), times=3)

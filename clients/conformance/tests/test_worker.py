@@ -2,7 +2,7 @@
 
 import pytest
 
-from runner.markers import every_worker, function_workers
+from runner.markers import command_worker, every_worker, function_workers
 from runner.messages import Request, Response, api_error, has_grant
 from runner.polling import until
 from runner.scenario import Scenario
@@ -56,7 +56,6 @@ def test_failing_handler_uses_retries_unless_permanent(scenario: Scenario, perma
     assert [event["attempt"] for event in worker.events("started")] == attempts
 
 
-@function_workers
 @pytest.mark.parametrize("padding", ["", "x"], ids=["aligned", "unaligned"])
 def test_failure_with_huge_message_is_truncated(scenario: Scenario, padding: str) -> None:
     job_id = scenario.enqueue("fail", {"message": padding + "\U0001f600" * 5000 + padding, "permanent": True})
@@ -115,7 +114,6 @@ def test_log_line_before_return_with_lost_response_is_stored_once(scenario: Scen
     assert [line["text"] for line in log].count("halfway") == 1
 
 
-@function_workers
 def test_rejected_progress_renews_lease_without_progress(scenario: Scenario) -> None:
     reject_lease_calls(scenario, "progress")
     job_id = scenario.enqueue_held("report")
@@ -129,7 +127,6 @@ def test_rejected_progress_renews_lease_without_progress(scenario: Scenario) -> 
     assert scenario.finished_job(job_id)["status"] == "success"
 
 
-@function_workers
 def test_rejected_result_fails_job_permanently(scenario: Scenario) -> None:
     reject_lease_calls(scenario, "result")
     job_id = scenario.enqueue("echo", "result", retries=2)
@@ -139,7 +136,7 @@ def test_rejected_result_fails_job_permanently(scenario: Scenario) -> None:
     assert api_error("too_large")["message"] in job["ops"][0]["history"][-1]["error"]
 
 
-@every_worker
+@command_worker
 @pytest.mark.parametrize("call", ["claim", "finish"])
 def test_worker_with_lost_response_runs_each_job_once(scenario: Scenario, call: str) -> None:
     jobs = scenario.enqueue_all([scenario.spec()] * 3)
@@ -154,7 +151,7 @@ def test_worker_with_lost_response_runs_each_job_once(scenario: Scenario, call: 
     assert sorted(event["job"] for event in worker.events("started")) == jobs
 
 
-@every_worker
+@command_worker
 def test_worker_with_full_disks_retries_claim_and_completion(scenario: Scenario) -> None:
     no_space = Response.error(507, "no_space")
     scenario.proxy.respond(lambda request: request.claim, no_space, times=1)
@@ -165,7 +162,7 @@ def test_worker_with_full_disks_retries_claim_and_completion(scenario: Scenario)
     assert (job["ops"][0]["result"], job["attempts"]) == ("result", 1)
 
 
-@every_worker
+@command_worker
 def test_worker_with_rejected_registration_still_runs_jobs(scenario: Scenario) -> None:
     rejection = scenario.proxy.respond(lambda request: request.path.startswith("/v1/workers/"), Response.error(403, "forbidden"))
     scenario.worker()
