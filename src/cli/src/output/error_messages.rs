@@ -19,12 +19,13 @@ enum Unit {
 }
 
 /// Fields whose flags have other names.
-const FLAGS: [(&str, &str, Unit); 14] = [
+const FLAGS: [(&str, &str, Unit); 15] = [
     ("needs.cores", "cores", Unit::Plain),
     ("needs.ram_mb", "ram", Unit::Megabytes),
     ("needs.disk_mb", "disk", Unit::Megabytes),
     ("needs.time_s", "time", Unit::Seconds),
     ("timeout_s", "time-limit", Unit::Seconds),
+    ("grace_s", "grace", Unit::Seconds),
     ("sleep", "sleep", Unit::Seconds),
     ("max_ram_mb", "ram-limit", Unit::Megabytes),
     ("backoff.base_ms", "backoff", Unit::Milliseconds),

@@ -267,7 +267,10 @@ fn memory(job: &JobRecord) -> Option<String> {
 
 /// Returns the limit that all of the job's ops share, or `None` if their limits differ.
 fn limit(job: &JobRecord, name: &str) -> Option<Value> {
-    let mut limits = job.ops.iter().map(|op| op.args.to_value().get(name).cloned());
+    let mut limits = job.ops.iter().map(|op| match &op.timeout_s {
+        Some(seconds) if name == "timeout_s" => Some(seconds.clone().into()),
+        _ => op.args.to_value().get(name).cloned(),
+    });
     let first = limits.next()?;
     if limits.all(|other| other == first) { first } else { None }
 }

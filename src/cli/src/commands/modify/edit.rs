@@ -1,5 +1,7 @@
 //! `raftq edit`: changes fields of the selected jobs, with one request per job.
 
+use std::time::Duration;
+
 use raftq_api::{Amount, BulkAnswer, endpoints::EditRequest};
 
 use raftq_types::resources::GPU;
@@ -13,13 +15,13 @@ use super::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    parse::{field_assignment, resources},
+    parse::{field_assignment, resources, units},
     requests::resolve_selector,
 };
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("changes")
-    .args(["set", "gpus", "resource", "limit", "tenant", "max_fails"])
+    .args(["set", "gpus", "resource", "limit", "tenant", "max_fails", "grace"])
     .required(true)
     .multiple(true))]
 pub struct EditArgs {
@@ -44,6 +46,9 @@ pub struct EditArgs {
     /// Put the job on hold once this many jobs in its group have failed [default: unchanged]
     #[arg(long, value_name = "N")]
     max_fails: Option<u32>,
+    /// Time that the job gets to stop after its time limit, a cancellation or a worker's shutdown [default: unchanged]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    grace: Option<Duration>,
     /// Edit the job only if it still has this version from `raftq show --json` [default: any version]
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
@@ -63,6 +68,7 @@ impl EditArgs {
             ("limits", (!self.limit.is_empty()).then(|| json!(self.limit))),
             ("tenant", self.tenant.as_deref().map(Value::from)),
             ("max_fails", self.max_fails.map(Value::from)),
+            ("grace_s", self.grace.map(|grace| grace.as_secs_f64().into())),
             ("version", self.if_version.map(Value::from)),
         ];
         // The flags come first, so that `--set resources.io=1` adds to `--gpus` instead of being overwritten.

@@ -26,8 +26,8 @@ use crate::{context::CliContext, error::CliResult, parse::units};
 pub struct CancelArgs {
     #[command(flatten)]
     select: RequiredSelector,
-    /// Also stop running commands, with SIGTERM and then SIGKILL after 5 seconds. A second cancel with this flag sends
-    /// SIGKILL immediately
+    /// Also stop running commands, with SIGTERM and then SIGKILL after the job's grace period. A second cancel with
+    /// this flag sends SIGKILL immediately
     #[arg(long, conflicts_with = "after_op")]
     kill: bool,
     /// Let the running op finish, and cancel the remaining ops

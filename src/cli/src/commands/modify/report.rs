@@ -36,6 +36,12 @@ pub fn report_result(
     if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
+    if let Some(outcome) = response.status().and_then(|status| state_after_recall(&action.operation, status)) {
+        context.output.note(&format!(
+            "job {id} was prefetched by a worker and is being recalled; it will be {outcome} unless it has already \
+             started and finishes"
+        ));
+    }
     let (status, state) = match (&action.operation, response.status()) {
         (Operation::Delete, _) => ("deleted", "deleted"),
         (_, None) => ("changed", "changed"),
@@ -57,9 +63,20 @@ pub fn report_result(
     Ok(result.into())
 }
 
+/// Returns the term for the state that a recalled job reaches when its worker returns it, or `None` if the action did
+/// not recall the job. Only a recall lets a hold or a plain cancel succeed for a running job.
+fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'static str> {
+    match (operation, status) {
+        (Operation::Bury(_), JobStatus::Running) => Some("put on hold"),
+        (Operation::Cancel(request), JobStatus::Running) if !request.after_op => Some("canceled"),
+        _ => None,
+    }
+}
+
 /// Returns the term for a job's status after an action. The response does not include why a job is suspended.
 fn state_after<'a>(operation: &Operation, status: &'a JobStatus) -> &'a str {
     match status {
+        _ if state_after_recall(operation, status).is_some() => "being recalled",
         JobStatus::Buried if matches!(operation, Operation::Bury(_)) => "on hold",
         JobStatus::Buried => "failed or on hold",
         JobStatus::Canceling => status.name(),
@@ -144,6 +161,24 @@ fn describe_dependents(dependents: &[JobId]) -> Option<String> {
     let ids: BTreeSet<u64> = dependents.iter().map(|id| id.0).collect();
     let ranges: Vec<String> = IdRange::covering(&ids).iter().map(IdRange::to_string).collect();
     (!ids.is_empty()).then(|| format!("{}: {}", pluralize(ids.len() as u64, "dependent job"), ranges.join(" ")))
+}
+
+/// Notes that the counts of a hold or cancel include jobs that their workers have yet to return.
+pub async fn note_recalls(context: &CliContext, action: &JobAction, target: &RequiredSelector, total: &BulkAnswer) {
+    let Some(outcome) = state_after_recall(&action.operation, &JobStatus::Running) else { return };
+    let stops_running_jobs = matches!(&action.operation, Operation::Cancel(request) if request.kill);
+    if total.changed == 0 || stops_running_jobs || target.dry_run {
+        return;
+    }
+    let prefetched = target.selection.clone().and_filter(["lease_phase = prefetched".to_owned()]);
+    // Older clusters reject the filter, and recall nothing.
+    let Ok(ids) = resolve_selector::resolve_live_ids(context, &prefetched).await else { return };
+    if !ids.is_empty() {
+        context.output.note(&format!(
+            "still recalling {} from workers; a recalled job is {outcome} unless it has already started and finishes",
+            pluralize(ids.len() as u64, "prefetched job")
+        ));
+    }
 }
 
 /// Explains that a retry matched nothing because the group's failed jobs are archived.

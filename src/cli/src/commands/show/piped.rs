@@ -29,6 +29,7 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
         shown.map(|(name, value)| (name.as_str(), output::format_cell(name, value))).collect();
     for (index, op) in job.ops.iter().enumerate() {
         record.push(("op", headline(index, op)));
+        record.extend(op.timeout_s.as_ref().map(|seconds| ("timeout_s", seconds.to_string())));
         record.extend(output_files(&op.args.to_value(), job.id()));
         record.extend(outcome_fields(op));
         if let Some((last, earlier)) = op.history.split_last() {

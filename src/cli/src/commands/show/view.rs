@@ -109,8 +109,13 @@ fn format_setting(name: &str, value: &Value) -> String {
         "resources" => humanize::named_resources(value).join(", "),
         "backoff" => ["base_ms", "cap_ms"].map(|bound| humanize::value(bound, &value[bound])).join(" to "),
         "on_failure" if value == "bury" => "wait for a retry".to_owned(),
+        "grace_s" => value.as_f64().map(format_seconds).unwrap_or_default(),
         _ => humanize::value(name, value),
     }
+}
+
+fn format_seconds(seconds: f64) -> String {
+    humanize::duration((seconds * 1000.0).round() as u64)
 }
 
 fn add_state(details: &mut Details, job: &JobJson) {
@@ -161,7 +166,8 @@ fn add_op(details: &mut Details, op: &OpRecord, job: u64) {
     let args = op.args.to_value();
     details.add("Command", command(std::slice::from_ref(op)));
     details.add_optional("Directory", args["cwd"].as_str());
-    details.add_optional("Time limit", args["timeout_s"].as_f64().map(|s| humanize::duration((s * 1000.0) as u64)));
+    let time_limit_s = op.timeout_s.as_ref().map_or_else(|| args["timeout_s"].as_f64(), serde_json::Number::as_f64);
+    details.add_optional("Time limit", time_limit_s.map(format_seconds));
     details.add_optional("Memory limit", args["max_ram_mb"].as_u64().map(humanize::megabytes));
     for (name, file) in output_files(&args, job) {
         details.add(&humanize::label(name), file);

@@ -10,7 +10,10 @@ use raftq_api::{
     Amount, Backoff, Body, Cores, Depends, NeedsSpec, OnFailure, Priority, ResourceAmounts, Spec, UniqueUntil,
     command_key, parse_priority,
 };
-use raftq_types::resources::GPU;
+use raftq_types::{
+    job::{KIND_SLEEP, is_command},
+    resources::GPU,
+};
 use serde_json::value::RawValue;
 
 pub use self::template::SpecTemplate;
@@ -124,9 +127,13 @@ pub struct SpecArgs {
     /// `raftq logs`]
     #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     stderr: Option<String>,
-    /// Kill the command after this time [default: unlimited]
+    /// Stop each attempt after this time. Also applies to jobs for a custom worker [default: unlimited]
     #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
     time_limit: Option<Duration>,
+    /// Time that the job gets to stop after its time limit, a cancellation or a worker's shutdown, up to 24h. A command
+    /// receives SIGTERM, and SIGKILL after this time [default: 5s]
+    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
+    grace: Option<Duration>,
     /// Kill the command if it uses more memory than this [default: unlimited]
     #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram_limit: Option<u64>,
@@ -360,7 +367,11 @@ impl SpecArgs {
         if self.kind.is_some() || self.body.is_some() || self.text.is_some() {
             let text = self.text.take().map(|text| Body::Text(text.into()));
             let body = self.body.take().map(parse_body).transpose()?.or(text);
-            return Ok((Spec { kind: self.kind.take().map(Into::into), args: self.args.take(), body, ..spec }, None));
+            // The arguments of a built-in kind already describe the whole op.
+            let is_built_in = self.kind.as_deref().is_some_and(|kind| is_command(kind) || kind == KIND_SLEEP);
+            let timeout_s = self.time_limit.filter(|_| !is_built_in).map(seconds);
+            let (kind, args) = (self.kind.take().map(Into::into), self.args.take());
+            return Ok((Spec { kind, args, body, timeout_s, ..spec }, None));
         }
         if self.command.is_empty() && self.shell.is_none() {
             return Err(CliError::usage(
@@ -402,6 +413,7 @@ impl SpecArgs {
             lost_limit: self.lost_limit,
             rerun_on_loss: self.no_rerun_on_loss.then_some(false),
             lease_ms: self.lease.map(milliseconds),
+            grace_s: self.grace.map(seconds),
             keep_output: self.keep_output.then_some(true),
             needs_override: self.needs_override,
             ..spec
