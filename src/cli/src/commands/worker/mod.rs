@@ -90,7 +90,7 @@ pub struct WorkerArgs {
     )]
     idle_time: Option<Duration>,
     /// Worker name [default: HOST-PID]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", overrides_with = "name")]
     name: Option<String>,
     /// Lease duration for claimed jobs [default: each job's lease]
     #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
