@@ -401,7 +401,11 @@ impl Client {
     async fn find_new_leader(&self, node: &Authority, call: &Call) -> Authority {
         let shared = &self.shared;
         let mut probes = 0;
-        tokio::time::sleep(call.wait()).await;
+        // Silence is normal during a long poll, unless another call has left the node in the meantime.
+        let wait_end = Instant::now() + call.wait();
+        while Instant::now() < wait_end && shared.nodes.current() == *node {
+            tokio::time::sleep_until(wait_end.min(Instant::now() + LONG_POLL_CHECK_INTERVAL)).await;
+        }
         let silent_since = Instant::now();
         loop {
             // The polling interval grows with the outage, so the delay in noticing a recovery is small relative to its
@@ -419,6 +423,8 @@ impl Client {
 
 /// Longer than a healthy node takes to respond, and short enough for interactive use.
 const LEADER_PROBE_DELAY: Duration = Duration::from_millis(250);
+/// How often a long poll checks whether the client still prefers its node.
+const LONG_POLL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between polls of other nodes is the time without a response, divided by this.
 const PAUSE_DIVISOR: u32 = 8;
 
