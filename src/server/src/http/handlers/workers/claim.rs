@@ -69,6 +69,10 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
 pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WithdrawResponse> {
     call.leader_only().await?;
     let withdrawn = call.http.waiters.claims.withdraw(&id, |offer| offer.request.principal == call.context.principal);
+    // A success would tell a stopping worker that the cluster is available and that its claim is about to return.
+    if !call.http.is_leader() {
+        return Err(ApiError::no_leader());
+    }
     Ok(JsonResponse::json(&WithdrawResponse { withdrawn }))
 }
 
