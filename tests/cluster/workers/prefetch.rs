@@ -35,8 +35,7 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
     let world = World::new(&cluster, "q");
     let _worker = start_worker(&cluster);
     let released = eventually("a job is prefetched and released", SETTLE, || {
-        // The worker learns of the cancellation when it renews the lease.
-        let long = json!({"queue": "remote", "sleep": 300, "lease_ms": 6000});
+        let long = json!({"queue": "remote", "sleep": 300});
         let ids = world.submit_each(&[vec![short_job(); 60], vec![long, short_job()]].concat());
         let (long, next) = (ids[60], ids[61]);
         eventually("the long job starts", SETTLE, || (world.job(long)["lease_phase"] == "running").then_some(()));

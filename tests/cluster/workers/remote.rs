@@ -150,8 +150,7 @@ fn worker_never_exceeds_its_resources() {
     let needs = |needs: Value| command(&world, "sleep 300", json!({"needs": needs}));
     let (first, second) = (needs(json!({"cores": 0.6})), needs(json!({"cores": 0.6})));
     let (small, large) = (needs(json!({"cores": 0.4})), needs(json!({"ram_mb": 1001})));
-    // A short lease makes the worker notice the cancellation quickly.
-    let arguments = ["worker", "--queue", "remote", "--slots", "4", "--cores", "1", "--ram", "1000M", "--lease", "3s"];
+    let arguments = ["worker", "--queue", "remote", "--slots", "4", "--cores", "1", "--ram", "1000M"];
     let _worker = Process::start(&cluster, "worker", &arguments);
     world.wait_status(first, "running");
     world.wait_status(small, "running");

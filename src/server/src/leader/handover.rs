@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use raftq_types::{ids::JobId, job::LeaderTerm};
 use tokio::sync::watch;
 
-use super::pool::{DrainProgress, PoolMode};
+use super::pool::{DrainGrace, DrainProgress, PoolMode};
 
 /// Extra time after the wait for running jobs. It covers SIGTERM, the grace period, SIGKILL and reporting the results.
 const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,15 +40,31 @@ impl PoolDrainHandle {
     /// `wait` at the latest. Can be called again with a different `wait` while draining. The pool stops claiming jobs
     /// until [`Self::resume`].
     pub async fn drain(&self, wait: Duration) -> DrainOutcome {
-        self.mode.send_replace(PoolMode::Draining { until: Instant::now() + wait });
+        self.drain_with(wait, DrainGrace::Short).await
+    }
+
+    /// Like [`Self::drain`], but also waits for the grace periods of the interrupted jobs.
+    pub(crate) async fn drain_for_shutdown(&self, wait: Duration) -> DrainOutcome {
+        self.drain_with(wait, DrainGrace::Full).await
+    }
+
+    async fn drain_with(&self, wait: Duration, grace: DrainGrace) -> DrainOutcome {
+        self.mode.send_replace(PoolMode::Draining { until: Instant::now() + wait, grace });
         if self.leader_term.borrow().is_none() {
             return DrainOutcome::default();
         }
         let (mut condition, mut leader_term) = (self.condition.clone(), self.leader_term.clone());
+        let timeout = async {
+            tokio::time::sleep(wait + INTERRUPT_TIMEOUT).await;
+            if grace == DrainGrace::Full {
+                let longest_grace = self.condition.borrow().longest_grace;
+                tokio::time::sleep(longest_grace).await;
+            }
+        };
         tokio::select! {
             _ = condition.wait_for(|condition| condition.is_finished) => {}
             _ = leader_term.wait_for(Option::is_none) => {}
-            () = tokio::time::sleep(wait + INTERRUPT_TIMEOUT) => tracing::warn!("timed out waiting for jobs to stop; continuing the leadership transfer"),
+            () = timeout => tracing::warn!("timed out waiting for jobs to stop; continuing the leadership transfer"),
         }
         let interrupted = condition.borrow().interrupted.clone();
         if !interrupted.is_empty() {

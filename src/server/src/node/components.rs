@@ -202,11 +202,11 @@ impl NodeComponents {
     async fn drain_and_transfer(&self, mut phase: watch::Receiver<ShutdownPhase>) {
         let handover = self.duties.drain_handle();
         let in_order = async {
-            handover.drain(JOBS_TIMEOUT).await;
+            handover.drain_for_shutdown(JOBS_TIMEOUT).await;
             shutdown_order::wait_for_permission(&self.node).await;
             // While this node waited, it may have become leader, and its pool may have claimed the jobs that the last
             // leader interrupted.
-            handover.drain(JOBS_TIMEOUT).await;
+            handover.drain_for_shutdown(JOBS_TIMEOUT).await;
         };
         tokio::select! {
             () = in_order => {}

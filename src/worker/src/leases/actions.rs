@@ -3,7 +3,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use raftq_types::{
-    command::{self, AttemptFacts, LeaseAction},
+    command::{self, AttemptFacts, LeaseAction, ReleaseCause},
     job::Json,
     limits,
 };
@@ -39,9 +39,14 @@ pub fn start(host: &str, pid: u32) -> LeaseAction {
     LeaseAction::Start { host: Some(host.into()), pid: Some(pid) }
 }
 
-/// Releases a granted job that the holder will not start.
+/// Releases a job without a cause. The queue treats a reserved job as unstarted, and any other job as interrupted.
 pub fn release() -> LeaseAction {
     LeaseAction::Release { delay_ms: 0, reason: Some(FailureReason::Interrupted.as_str().into()) }
+}
+
+/// Releases a job of which no code has run. This uses no attempt, and cannot fail a job that must not run twice.
+pub fn release_unstarted(reason: &str) -> LeaseAction {
+    LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, delay_ms: 0, reason: Some(reason.into()) }
 }
 
 /// The call that reports the outcome of an attempt to the queue.
@@ -54,9 +59,7 @@ pub struct FinishCall {
 
 /// Builds the call that reports an attempt's outcome, with the log lines that no touch has carried yet. **Every finish
 /// of raftq's own runners is built here.**
-///
-/// `reruns` is true if the job can be rerun after a lost attempt.
-pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bool) -> FinishCall {
+pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64) -> FinishCall {
     let finish_report = Box::new(command::FinishReport {
         exit_code: report.exit_code,
         error: report.error.as_deref().map(|error| limits::truncate_text(error, limits::TEXT_BYTES_MAX).into()),
@@ -77,16 +80,16 @@ pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bo
             atomic_children: false,
             report: finish_report,
         },
-        AttemptOutcome::Failure(FailureReason::Interrupted) if !report.started => {
-            unstarted_outcome(finish_report, reruns)
+        AttemptOutcome::Failure(FailureReason::Interrupted | FailureReason::Killed) if !report.started => {
+            release_unstarted(report.error.as_deref().unwrap_or("stopped before it started"))
         }
         AttemptOutcome::Failure(reason) => failure(reason, finish_report),
     };
     FinishCall { action, children: report.jobs.clone() }
 }
 
-/// Builds the outcome of a job that the claim marked as started but that never ran. It must count neither as an attempt
-/// nor as a lost attempt, even if the job must not run twice.
+/// Replaces [`release_unstarted`] for a queue that does not accept release causes. `reruns` is true if the job can be
+/// rerun after a lost attempt.
 ///
 /// The queue normally treats an interruption as a release, which is not counted, but treats it as a lost attempt for a
 /// job that must not run twice. In that case the reason is `start_failed`, which the queue accepts five times in a row.
@@ -221,7 +224,7 @@ mod tests {
                 ..AttemptReport::failure(FailureReason::NotFound, true, &*long)
             };
             let rest = TaskUpdates { log: vec![long.clone()], ..TaskUpdates::default() };
-            assert_eq!(finish(&failure, rest, 2, true).action.check(), Ok(()), "{chunk:?}");
+            assert_eq!(finish(&failure, rest, 2).action.check(), Ok(()), "{chunk:?}");
         }
     }
 

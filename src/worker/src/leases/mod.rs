@@ -9,13 +9,14 @@
 //!          LeaseCall                 stop, interrupt
 //! ```
 //!
-//! The pool and the remote worker each handle three things differently:
+//! The pool and the remote worker each handle four things differently:
 //!
 //! | | Pool on the leader | Remote worker |
 //! |---|---|---|
 //! | Lease duration | While the node is the leader | Until a deadline, which each touch renews |
 //! | After a lost response | The pool reads the state | The client retries with the same idempotency key |
-//! | A granted job starts | As soon as a slot is free | After a long poll, once the queue confirms the start |
+//! | A granted job starts | As soon as a slot is free | The same, but a reserved job waits for the queue's confirmation |
+//! | Stop requests arrive | As effects of log entries | Through a long poll, and in the results of renewals |
 
 pub mod actions;
 mod batch_limit;
@@ -40,7 +41,7 @@ pub use table::{GrantState, HolderInstruction, LeaseGrant, LeaseTable};
 pub use tasks::{FoundOnPeer, PeerFileProbe, TaskEvent};
 
 use raftq_types::{
-    command::{FinishReport, LeaseAction},
+    command::LeaseAction,
     ids::{JobId, LeaseId},
     resources::{ResourceRequests, Supplies},
 };
@@ -156,16 +157,9 @@ impl LeaseHolder {
     pub fn allocate_resources(&mut self, grant: LeaseGrant, requests: &ResourceRequests) -> bool {
         let fits = self.resources.allocate(grant.lease, requests);
         if !fits {
-            let error = Some("the requested resources are not available on this worker".into());
-            let report = Box::new(FinishReport { error, ..FinishReport::default() });
-            self.table.release(grant, actions::unstarted_outcome(report, grant.reruns));
+            self.release_unstarted(grant, "the requested resources are not available on this worker");
         }
         fits
-    }
-
-    /// Whether any job uses named resources.
-    pub fn uses_resources(&self) -> bool {
-        !self.resources.is_idle()
     }
 
     /// Attributes all later interruptions to the end of the worker's lifetime.
@@ -191,6 +185,16 @@ impl LeaseHolder {
         self.runs.forget(lease);
     }
 
+    /// See [`LeaseTable::set_release_causes`].
+    pub fn set_release_causes(&mut self, are_accepted: bool) {
+        self.table.set_release_causes(are_accepted);
+    }
+
+    /// See [`LeaseTable::grant`].
+    pub fn grant(&mut self, grant: LeaseGrant) -> Option<HolderInstruction> {
+        self.table.grant(grant)
+    }
+
     /// See [`LeaseTable::reserve`].
     pub fn reserve(&mut self, grant: LeaseGrant, start: LeaseAction) {
         self.table.reserve(grant, start);
@@ -199,6 +203,12 @@ impl LeaseHolder {
     /// See [`LeaseTable::release`].
     pub fn release(&mut self, grant: LeaseGrant, release: LeaseAction) {
         self.table.release(grant, release);
+    }
+
+    /// Returns a granted job to the queue instead of calling [`Self::start`].
+    pub fn release_unstarted(&mut self, grant: LeaseGrant, reason: &str) {
+        self.runs.forget(grant.lease);
+        self.table.release(grant, actions::release_unstarted(reason));
     }
 
     /// Returns the next event of a command. Waits indefinitely while no command is running.
@@ -275,8 +285,8 @@ impl LeaseHolder {
         let had_resources = self.resources.release(lease);
         let was_interrupted = report.started && report.outcome == AttemptOutcome::Failure(FailureReason::Interrupted);
         let worker_expired = self.has_expired && was_interrupted;
-        let had_needs = self.table.handle_exit(lease, |number, grant| {
-            let mut finish = actions::finish(report, rest, number, grant.reruns);
+        let had_needs = self.table.handle_exit(lease, |number| {
+            let mut finish = actions::finish(report, rest, number);
             if let LeaseAction::Failure { retryable, report, .. } = &mut finish.action {
                 report.facts.worker_expired = worker_expired;
                 report.facts.available_on_peer = had_elsewhere;
@@ -389,6 +399,16 @@ impl LeaseHolder {
         self.apply_instructions(instruction);
     }
 
+    /// Stops a job that the queue reports as having exceeded its time limit.
+    pub fn time_out(&self, lease: LeaseId) {
+        self.runs.time_out(lease);
+    }
+
+    /// Returns the grace period of a running job, if the job has its own.
+    pub fn grace(&self, lease: LeaseId) -> Option<Duration> {
+        self.runs.grace(lease)
+    }
+
     /// Stops a run because the holder is shutting down. The run is reported as interrupted.
     pub fn interrupt(&self, lease: LeaseId, grace: Duration) {
         self.runs.interrupt(lease, grace);
@@ -403,6 +423,7 @@ impl LeaseHolder {
         for instruction in instructions {
             match instruction {
                 HolderInstruction::Stop(lease, signal) => self.runs.cancel(lease, signal),
+                HolderInstruction::TimeOut(lease) => self.runs.time_out(lease),
                 HolderInstruction::Kill(lease) => self.runs.interrupt(lease, self.loss_grace),
                 HolderInstruction::Run(_) | HolderInstruction::Renewed(_) | HolderInstruction::Pause => {
                     others.push(instruction);

@@ -6,6 +6,8 @@
 
 use std::time::Instant;
 
+use raftq_types::ids::LeaseId;
+
 use super::{LeaseGrant, LeaseHolder};
 
 impl LeaseHolder {
@@ -44,6 +46,11 @@ impl LeaseHolder {
             }
         }
         starting
+    }
+
+    /// Releases a prefetched job at the queue's request. A job that has begun keeps running.
+    pub fn recall(&mut self, lease: LeaseId) {
+        self.table.decline(lease);
     }
 
     pub fn has_prefetched(&self) -> bool {

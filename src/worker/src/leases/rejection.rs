@@ -3,6 +3,7 @@
 //! | Cause of the rejection | The holder |
 //! |---|---|
 //! | The lease is lost | Stops the command and reports nothing: another worker runs the job, or no worker may |
+//! | A renewal is stale | Stops the command and reports its outcome, which the queue accepts after a grace period |
 //! | Temporary: no leader, no space, busy | Retains the call and retries later |
 //! | Part of the call is invalid | Retries without that part, and notes this in the job's log |
 //!
@@ -61,6 +62,11 @@ impl LeaseRejection {
             // expires.
             _ => RejectionKind::Temporary,
         }
+    }
+
+    /// Whether the job is under a lease that this call cannot use: another holder's, or one whose grace period is over.
+    pub(super) fn is_stale_lease(&self) -> bool {
+        &*self.code == "stale_lease"
     }
 
     /// Returns the index of the call that caused the entire request to be rejected, such as 3 for `items[3].log`.

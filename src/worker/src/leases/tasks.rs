@@ -136,6 +136,16 @@ impl LeasedTasks {
         });
     }
 
+    pub fn time_out(&self, lease: LeaseId) {
+        if let Some(handle) = self.handles.get(&lease) {
+            handle.time_out();
+        }
+    }
+
+    pub fn grace(&self, lease: LeaseId) -> Option<Duration> {
+        self.handles.get(&lease)?.grace()
+    }
+
     pub fn interrupt(&self, lease: LeaseId, grace: Duration) {
         if let Some(handle) = self.handles.get(&lease) {
             handle.interrupt(grace);

@@ -1,44 +1,80 @@
 //! How the remote worker claims jobs. At most one claim is in flight: either a long poll, or a claim that accompanies a
 //! finish.
+//!
+//! A long poll is an offer that the leader holds. The worker never drops one, because the response may carry leases. It
+//! withdraws the offer instead, and reads the response.
 
 use std::time::Duration;
 
-use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, endpoints::Claim, to_requests};
+use raftq_api::{
+    ClaimAnswer, ClaimRequest, ErrorBody,
+    endpoints::{Claim, WithdrawOffers},
+};
 use raftq_client::ClientError;
 use raftq_common::clock::boottime::Boottime;
-use raftq_types::{job::Needs, limits::CLAIM_MAX};
+use raftq_types::limits::CLAIM_MAX;
 use tokio::time::Instant;
 
-use super::{CLAIM_TIMEOUT, RemoteWorker, SHUTDOWN_GRACE, starts::GrantedJob, task_input};
-use crate::leases::{LeaseGrant, actions};
+use super::{CLAIM_TIMEOUT, RemoteWorker, starts::ClaimTerms};
 use crate::older_nodes::rejects_field;
 
-/// The long-poll duration of a claim. A worker that is shutting down must wait for the response, because the leases in
-/// a dropped response are treated as lost.
-const CLAIM_WAIT: Duration = Duration::from_secs(3);
-/// The long-poll duration while jobs use named resources. A resource that becomes free during a poll stays idle until
-/// the next poll.
-const RESOURCE_CLAIM_WAIT: Duration = Duration::from_millis(250);
+/// How long an offer stays open.
+const OFFER_WAIT: Duration = Duration::from_secs(20);
+/// The wait if the cluster cannot withdraw a claim, which then delays a shutdown. This is also how long a worker
+/// waits for a job before `--exit-when-idle` takes effect.
+const SHORT_WAIT: Duration = Duration::from_secs(3);
+/// The client retries a claim with its full wait, so an offer that is this late is withdrawn.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// A withdrawal can overtake its claim, and is therefore repeated until the claim returns.
+const WITHDRAW_INTERVAL: Duration = Duration::from_millis(250);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the worker remembers about its long poll.
+#[derive(Clone, Copy)]
+pub(super) struct Offer {
+    terms: ClaimTerms,
+    /// Whether the worker held no job. Otherwise, an empty response does not show that the worker is idle, because jobs
+    /// might be waiting for the worker's resources or results.
+    shows_idleness: bool,
+    /// When to send the next withdrawal.
+    withdraw_at: Instant,
+    /// Whether the offer no longer describes the worker.
+    is_stale: bool,
+}
 
 impl RemoteWorker<'_> {
-    /// Sends a long poll for free slots.
+    /// Sends a claim for the free slots.
     pub(super) fn send_claim(&mut self, now: Instant) {
         let is_claiming = self.pending_claim.is_some() || (self.pending_report.is_some() && self.report_has_claim);
         if is_claiming || now < self.next_request_at() {
             return;
         }
-        let wait = if self.holder.uses_resources() { RESOURCE_CLAIM_WAIT } else { CLAIM_WAIT };
+        let wait = self.claim_wait(now);
         let Some(request) = self.next_claim(wait) else { return };
-        self.offers_everything = !self.holder.uses_resources()
-            && self.holder.table().resource_requests().all(|needs| needs == Needs::default());
+        self.offer = Some(Offer {
+            terms: ClaimTerms::of(&request),
+            shows_idleness: self.capabilities.is_some() && self.holder.table().is_idle(),
+            withdraw_at: now + wait + OVERDUE_AFTER,
+            is_stale: false,
+        });
         let call = self.context.client.endpoint(Claim).body(&request).waiting(wait).deadline(now + CLAIM_TIMEOUT);
         let sent = Boottime::now();
         self.pending_claim = Some(Box::pin(async move { (sent, call.send().await) }));
     }
 
-    /// Builds the next claim. A claim that is sent with a job's result starts the granted jobs immediately and can
-    /// prefetch, because the worker is known to be running. A long poll can complete while the worker is frozen, so a
-    /// long poll only reserves jobs. The attempt is counted when the worker sends `start`.
+    /// The first claim does not wait, because its response lists the cluster's capabilities.
+    fn claim_wait(&self, now: Instant) -> Duration {
+        let Some(capabilities) = self.capabilities else { return Duration::ZERO };
+        let longest = if capabilities.offers { OFFER_WAIT } else { SHORT_WAIT };
+        let until_idle_exit = (self.config.exit_when_idle && self.holder.table().is_idle()).then(|| {
+            self.config.idle_time.map_or(SHORT_WAIT, |enough| enough.saturating_sub(self.last_ended.elapsed()))
+        });
+        [until_idle_exit, self.lifetime.longest_wait(now)].into_iter().flatten().fold(longest, Duration::min)
+    }
+
+    /// Builds the next claim. A claim that does not wait starts the granted jobs and can prefetch, because the worker
+    /// is known to be running. A long poll can complete while the worker is frozen, so it starts only jobs that can be
+    /// rerun. The other jobs are reserved until the worker sends `start`.
     pub(super) fn next_claim(&mut self, wait: Duration) -> Option<ClaimRequest> {
         let capacity = match self.config.disk_mb {
             Some(_) => self.capacity,
@@ -46,13 +82,14 @@ impl RemoteWorker<'_> {
         };
         self.disk.update(capacity.disk_mb);
         let left = capacity.remaining_after(self.holder.table().resource_requests());
-        let may_prefetch = wait.is_zero() && self.sends_new_fields && self.can_prefetch;
+        let may_prefetch = wait.is_zero() && self.supports().prefetch;
         let prefetch = if may_prefetch { self.holder.prefetch_capacity(capacity.slots) } else { 0 };
         let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(left.slots));
         if left.slots + prefetch == 0 || !self.accepts_jobs() {
             return None;
         }
-        let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + SHUTDOWN_GRACE).as_secs());
+        // A job must also fit if it is granted at the end of the wait.
+        let time_s = self.lifetime.time_for_jobs(Instant::now() + wait).map(|time| time.as_secs());
         Some(ClaimRequest {
             worker: self.worker_ref.clone(),
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
@@ -62,6 +99,7 @@ impl RemoteWorker<'_> {
             wait_ms: wait.as_millis() as u64,
             lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
             start: wait.is_zero(),
+            start_rerunnable: !wait.is_zero() && self.supports().offers,
             free: Some(left.to_claim_resources(time_s).into()),
             named_resources: self.holder.offer_resources().into(),
             largest_first: self.largest_first,
@@ -70,57 +108,53 @@ impl RemoteWorker<'_> {
     }
 
     pub(super) fn handle_claim_response(&mut self, sent: Boottime, answer: Result<ClaimAnswer, ClientError>) {
-        self.pending_claim = None;
+        // A withdrawal that is still being retried would end the next offer.
+        (self.pending_claim, self.pending_withdrawal) = (None, None);
+        let offer = self.offer.take().expect("a claim in flight has an offer");
         match answer {
             Ok(answer) => {
-                self.idle = answer.jobs.is_empty() && self.offers_everything;
-                self.record_success();
+                self.idle = answer.jobs.is_empty() && offer.shows_idleness;
+                self.record_success(answer.capabilities);
                 self.claims_separately = false;
-                for grant in self.take_grants(sent, answer.jobs, None) {
-                    match self.stopping_since {
-                        None => self.holder.reserve(grant, actions::start(&self.worker_ref.host, self.worker_ref.pid)),
-                        Some(_) => self.holder.release(grant, actions::release()),
-                    }
-                }
+                self.take_grants(sent.after_ms(answer.waited_ms.unwrap_or(0)), answer.jobs, offer.terms);
             }
             Err(ClientError::Refused(error)) if self.drop_rejected_preference(&error) => {}
             Err(error) => self.handle_error(error),
         }
     }
 
-    /// Allocates the resources of each granted lease, and stores each job until the job starts. If `slots` is set,
-    /// that many jobs are for free slots, and the remaining jobs are prefetched.
-    pub(super) fn take_grants(
-        &mut self,
-        claimed_at: Boottime,
-        jobs: Vec<ClaimedJob>,
-        slots: Option<u32>,
-    ) -> Vec<LeaseGrant> {
-        let mut grants = Vec::new();
-        for (position, claimed) in (0..).zip(jobs) {
-            let Some(mut grant) = task_input::to_grant(&claimed) else {
-                let id = claimed.job.id;
-                self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
-                continue;
-            };
-            self.idle = false;
-            let is_prefetched = slots.is_some_and(|slots| position >= slots);
-            // The cluster prefetches only jobs that can be rerun.
-            grant.reruns |= is_prefetched;
-            // `scheduled_at` was added in the same version as `prefetch` and the attempt facts.
-            self.sends_new_fields = claimed.job.scheduled_at.is_some();
-            if self.holder.allocate_resources(grant, &to_requests(&claimed.job.resources)) {
-                self.granted.insert(grant.lease, GrantedJob { claimed, claimed_at, is_prefetched });
-                grants.push(grant);
-            }
+    /// Schedules the withdrawal of the open offer, if there is one.
+    pub(super) fn mark_offer_stale(&mut self) {
+        if let Some(offer) = self.offer.as_mut().filter(|offer| !offer.is_stale && !offer.terms.starts_jobs) {
+            (offer.is_stale, offer.withdraw_at) = (true, Instant::now());
         }
-        grants
     }
 
-    /// Disables an optional claim field if an older node rejected the field. Returns whether a field was disabled, in
-    /// which case the request can be retried.
+    /// Withdraws an offer that is stale or overdue. A failed withdrawal is simply repeated.
+    pub(super) fn send_withdrawal(&mut self) {
+        let delays_idle_exit = self.config.exit_when_idle
+            && self.holder.table().is_idle()
+            && self.offer.is_some_and(|offer| !offer.shows_idleness);
+        if delays_idle_exit || !self.accepts_jobs() {
+            self.mark_offer_stale();
+        }
+        let now = Instant::now();
+        let is_due = self.next_withdrawal_at().is_some_and(|at| at <= now);
+        let Some(offer) = self.offer.as_mut().filter(|_| is_due) else { return };
+        offer.withdraw_at = now + WITHDRAW_INTERVAL;
+        let call = self.context.client.endpoint(WithdrawOffers(self.worker_ref.id.to_string()));
+        let call = call.without_key().deadline(now + WITHDRAW_TIMEOUT);
+        let sent = Boottime::now();
+        self.pending_withdrawal = Some(Box::pin(async move { (sent, drop(call.send_raw().await)) }));
+    }
+
+    pub(super) fn next_withdrawal_at(&self) -> Option<Instant> {
+        let can_withdraw = self.supports().offers && self.pending_withdrawal.is_none();
+        self.offer.filter(|_| can_withdraw).map(|offer| offer.withdraw_at)
+    }
+
+    /// Disables `largest_first` if an older node rejected the field. Returns whether the request can be retried.
     pub(super) fn drop_rejected_preference(&mut self, error: &ErrorBody) -> bool {
-        let preferences = [("largest_first", &mut self.largest_first), ("prefetch", &mut self.can_prefetch)];
-        preferences.into_iter().any(|(field, is_enabled)| rejects_field(error, field) && std::mem::take(is_enabled))
+        rejects_field(error, "largest_first") && std::mem::take(&mut self.largest_first)
     }
 }

@@ -20,6 +20,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 pub const TTL_MS: u64 = raftq_types::runner::REGISTRATION_TTL_MS;
 /// How often the worker refreshes the member list, because an operator can replace all nodes in quick succession.
 const MEMBER_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const MEMBER_REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a heartbeat. The next heartbeat supersedes a late one.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of the final request if the previous request failed. The nodes may have recovered or may stay down.
@@ -106,7 +107,14 @@ impl Registration<'_> {
                         self.context.observer.note(&format!("cannot register this worker, so `raftq workers` might not list it: {error}"));
                     }
                 }
-                _ = members.tick() => self.context.client.learn_members(Instant::now() + HEARTBEAT_TIMEOUT).await,
+                _ = members.tick() => {
+                    let deadline = Instant::now() + MEMBER_REFRESH_TIMEOUT;
+                    self.context.client.learn_members(deadline).await;
+                    // The leader may be frozen. A write finds its successor, and the worker's long polls then follow.
+                    if Instant::now() >= deadline {
+                        heartbeat.reset_immediately();
+                    }
+                }
             }
         }
     }

@@ -16,13 +16,29 @@ pub struct LeaseRenewals(BTreeMap<LeaseId, LeaseRenewal>);
 struct LeaseRenewal {
     lease_ms: u64,
     touch_at: Boottime,
+    /// When the job's time limit expires, until a touch has been sent for that.
+    time_limit: Boottime,
+}
+
+impl LeaseRenewal {
+    fn due_at(&self) -> Boottime {
+        self.touch_at.min(self.time_limit)
+    }
 }
 
 impl LeaseRenewals {
     /// Adds a lease that was granted by a request sent at `sent`. Returns the command's deadline.
     pub fn insert(&mut self, lease: LeaseId, lease_ms: u64, sent: Boottime) -> Boottime {
-        self.0.insert(lease, LeaseRenewal { lease_ms, touch_at: sent.after_ms(lease_ms / 3) });
+        self.0.insert(
+            lease,
+            LeaseRenewal { lease_ms, touch_at: sent.after_ms(lease_ms / 3), time_limit: Boottime::NEVER },
+        );
         valid_until(sent, lease_ms)
+    }
+
+    /// Adds a touch at the job's time limit, from which the cluster learns that the job was told to stop.
+    pub fn set_time_limit(&mut self, lease: LeaseId, at: Boottime) {
+        self.0.entry(lease).and_modify(|renewal| renewal.time_limit = at);
     }
 
     /// Returns the command's new deadline after a renewal that was sent at `sent`.
@@ -36,16 +52,19 @@ impl LeaseRenewals {
 
     /// The leases to touch now. Each is due again after a third of its length.
     pub fn take_due(&mut self, now: Boottime) -> Vec<LeaseId> {
-        let due = self.0.iter_mut().filter(|(_, renewal)| renewal.touch_at <= now);
+        let due = self.0.iter_mut().filter(|(_, renewal)| renewal.due_at() <= now);
         due.map(|(lease, renewal)| {
             renewal.touch_at = now.after_ms((renewal.lease_ms / 3).max(1));
+            if renewal.time_limit <= now {
+                renewal.time_limit = Boottime::NEVER;
+            }
             *lease
         })
         .collect()
     }
 
     pub fn next_due(&self) -> Option<Boottime> {
-        self.0.values().map(|renewal| renewal.touch_at).min()
+        self.0.values().map(LeaseRenewal::due_at).min()
     }
 }
 

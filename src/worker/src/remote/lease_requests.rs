@@ -1,6 +1,6 @@
 //! Translates lease calls into API requests, and API responses into input for the lease holder.
 
-use raftq_api::{ErrorBody, LeaseItem, LeaseResult};
+use raftq_api::{ErrorBody, LeaseItem, LeaseResult, StopCause};
 use serde_json::value::RawValue;
 
 use super::live_output::LiveOutputCollector;
@@ -22,19 +22,19 @@ fn child_spec_json(line: &str) -> Option<Box<RawValue>> {
 
 pub fn to_lease_result(result: &LeaseResult) -> Result<LeaseState, LeaseRejection> {
     match &result.error {
-        None => Ok(LeaseState {
-            cancel: cancel_signal(result),
-            lease_ms: result.lease_ms.unwrap_or(0),
-            ..LeaseState::default()
-        }),
+        None => {
+            let timed_out = result.stop == Some(StopCause::Timeout);
+            let cancel = result.cancel.as_deref().and_then(cancel_signal).filter(|_| !timed_out);
+            Ok(LeaseState { cancel, lease_ms: result.lease_ms.unwrap_or(0), timed_out })
+        }
         Some(error) => Err(to_rejection(error)),
     }
 }
 
-fn cancel_signal(result: &LeaseResult) -> Option<CancelSignal> {
-    match result.cancel.as_deref() {
-        Some("term") => Some(CancelSignal::Term),
-        Some("kill") => Some(CancelSignal::Kill),
+pub fn cancel_signal(name: &str) -> Option<CancelSignal> {
+    match name {
+        "term" => Some(CancelSignal::Term),
+        "kill" => Some(CancelSignal::Kill),
         _ => None,
     }
 }

@@ -4,10 +4,15 @@ mod claims;
 mod config;
 mod heartbeat;
 mod lease_deadlines;
+mod lease_record;
 mod lease_requests;
+mod lifetime;
 mod live_output;
 mod output_upload;
+mod predecessors;
+mod shutdown;
 mod starts;
+mod stop_requests;
 mod stop_signals;
 mod task_input;
 
@@ -16,18 +21,26 @@ pub use heartbeat::TTL_MS;
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use raftq_api::{ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef, endpoints::UpdateLeases};
+use raftq_api::{
+    Capabilities, ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, StopListResponse, WorkerRef,
+    endpoints::UpdateLeases,
+};
 use raftq_client::ClientError;
 use raftq_common::{clock::boottime::Boottime, os::systemd};
-use tokio::time::Instant;
+use raftq_types::job::GRACE_MS_DEFAULT;
+use tokio::{sync::watch, time::Instant};
 
 use self::{
+    claims::Offer,
     heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
     lease_deadlines::LeaseRenewals,
+    lease_record::RecordedLease,
+    lifetime::Lifetime,
     live_output::LiveOutputCollector,
     output_upload::OutputUploader,
-    starts::GrantedJob,
-    stop_signals::{StopSignal, StopSignals},
+    starts::{ClaimTerms, GrantedJob},
+    stop_requests::StopList,
+    stop_signals::StopSignals,
 };
 use crate::{
     Capacity, Runner, SupervisorHandle,
@@ -35,24 +48,16 @@ use crate::{
     resources::ResourceInventory,
 };
 
-/// How long a claim can spend finding a leader.
+/// How long a claim can spend finding a leader and waiting for jobs.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// A report without a response is rebuilt with newer touches after this time.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed call.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The time between SIGTERM and SIGKILL for commands that a shutdown interrupts.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
-/// How long a stopping worker waits for responses to its final reports.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Replaces `SHUTDOWN_TIMEOUT` if no node responds or there is no leader. This time is longer than an election but
-/// short enough for a waiting user.
-const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The time between SIGTERM and SIGKILL for a job without its own grace period.
+const DEFAULT_GRACE: Duration = Duration::from_millis(GRACE_MS_DEFAULT);
 /// The additional time for uploading the remaining output.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The shutdown timeout after a second signal. Killed commands exit within this time.
-const FORCED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// How often a stopping worker checks whether to keep waiting.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -82,6 +87,8 @@ struct RemoteWorker<'a> {
     renewals: LeaseRenewals,
     live: LiveOutputCollector,
     granted: BTreeMap<LeaseId, GrantedJob>,
+    /// The leases to record for the next worker.
+    recorded: watch::Sender<Vec<RecordedLease>>,
     pending_report: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
     /// Whether the request in flight carries a claim.
     report_has_claim: bool,
@@ -89,24 +96,26 @@ struct RemoteWorker<'a> {
     /// cause.
     claims_separately: bool,
     pending_claim: PendingRequest<'a, Result<ClaimAnswer, ClientError>>,
-    /// Whether the last long poll offered all resources. Otherwise, an empty response does not show that the worker is
-    /// idle, because jobs might be waiting for the resources that were in use.
-    offers_everything: bool,
+    /// Describes `pending_claim`.
+    offer: Option<Offer>,
+    pending_withdrawal: PendingRequest<'a, ()>,
+    pending_stops: PendingRequest<'a, Result<StopListResponse, ClientError>>,
+    stops: StopList,
     largest_first: bool,
-    /// False once a node has rejected `prefetch`. A follower decodes a request before the leader does.
-    can_prefetch: bool,
-    /// Whether the leader is known to accept the facts of a finish and `prefetch`, which older releases reject.
-    sends_new_fields: bool,
+    /// From the latest response, or `None` before the first.
+    capabilities: Option<Capabilities>,
     /// The end of the pause after a failure.
     not_before: Instant,
     reported_at: Instant,
     /// The last problem that was printed, so that an outage is reported once instead of on every retry.
     problem: Option<String>,
-    ends_at: Option<Instant>,
-    // The next four fields describe the shutdown. They are not phases: a stopping worker can still hit a fault or
+    lifetime: Lifetime,
+    // The next five fields describe the shutdown. They are not phases: a stopping worker can still hit a fault or
     // receive a signal.
     /// When the shutdown started. The worker stops claiming and exits after reporting everything.
     stopping_since: Option<Instant>,
+    /// The longest grace period of the jobs that the shutdown interrupted.
+    longest_grace: Duration,
     /// A permanent error. The worker stops claiming and exits with this error after its jobs finish.
     fatal_error: Option<ClientError>,
     /// Whether the worker has received a shutdown signal.
@@ -133,7 +142,7 @@ pub async fn run(
         context.observer.note("--gpus auto found no GPU; this worker runs only jobs that request no GPU");
     }
     let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
-    let time_s = config.max_time.map(|time| time.saturating_sub(SHUTDOWN_GRACE).as_secs());
+    let time_s = config.max_time.map(|time| time.saturating_sub(DEFAULT_GRACE).as_secs());
     let disk = &ReportedDiskSpace::new(capacity.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
     let registration = Registration {
@@ -158,8 +167,10 @@ pub async fn run(
             None => std::future::pending().await,
         }
     };
+    let recording = predecessors::run(context, runner.scratch_root().into(), remote_worker.recorded.subscribe());
     let ended = tokio::select! {
         ended = remote_worker.run() => ended,
+        () = recording => unreachable!("it never ends"),
         () = registration.run() => unreachable!("it never ends"),
         () = sending => unreachable!("it never ends"),
     };
@@ -194,19 +205,23 @@ impl<'a> RemoteWorker<'a> {
             renewals: LeaseRenewals::default(),
             live: LiveOutputCollector::default(),
             granted: BTreeMap::new(),
+            recorded: watch::Sender::default(),
             pending_report: None,
             report_has_claim: false,
             claims_separately: false,
             pending_claim: None,
-            offers_everything: true,
+            offer: None,
+            pending_withdrawal: None,
+            pending_stops: None,
+            stops: StopList::default(),
             largest_first: config.largest_first,
-            can_prefetch: true,
-            sends_new_fields: false,
+            capabilities: None,
             not_before: now,
             reported_at: now,
             problem: None,
-            ends_at: config.max_time.map(|time| now + time),
+            lifetime: Lifetime::new(config.max_time.map(|time| now + time)),
             stopping_since: None,
+            longest_grace: Duration::ZERO,
             fatal_error: None,
             was_signaled: false,
             forced_at: None,
@@ -220,17 +235,23 @@ impl<'a> RemoteWorker<'a> {
         systemd::notify("READY=1\nSTATUS=accepting jobs");
         self.context.observer.worker_started(&self.config.queues, self.capacity.slots);
         loop {
+            self.apply_stop_requests();
             self.start_prefetched();
+            self.record_leases();
             let now = Instant::now();
             self.send_reports(now);
             if self.is_done() || self.shutdown_deadline().is_some_and(|at| Instant::now() >= at) {
                 return self.finish();
             }
             self.send_claim(now);
+            self.send_withdrawal();
+            self.send_stops_poll(now);
             let wake = self.wake_at(now);
             tokio::select! {
                 (sent, (request, answer)) = await_response(&mut self.pending_report) => self.handle_report_response(sent, &request, answer),
                 (sent, answer) = await_response(&mut self.pending_claim) => self.handle_claim_response(sent, answer),
+                _ = await_response(&mut self.pending_withdrawal) => self.pending_withdrawal = None,
+                (_, list) = await_response(&mut self.pending_stops) => self.handle_stops_response(list),
                 event = self.holder.next_event() => {
                     let ended = self.holder.handle_event(event).await;
                     self.handle_exit(&ended);
@@ -239,84 +260,18 @@ impl<'a> RemoteWorker<'a> {
                 signal = signals.next() => self.handle_stop_signal(signal),
                 () = tokio::time::sleep_until(wake) => {}
             }
-            if self.ends_at.is_some_and(|at| Instant::now() + SHUTDOWN_GRACE >= at) {
-                self.expire();
-            }
+            self.check_lifetime(Instant::now());
         }
     }
 
-    /// Handles a shutdown signal. A second signal skips the grace period, unless that signal is a hangup.
-    fn handle_stop_signal(&mut self, signal: StopSignal) {
-        match signal {
-            StopSignal::Hangup => return self.begin_shutdown(),
-            StopSignal::AllocationExpired => self.expire(),
-            StopSignal::Terminate => {}
-        }
-        // Track signals separately, because the worker may have started to shut down without a signal.
-        if !std::mem::replace(&mut self.was_signaled, true) {
-            self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
-            return self.begin_shutdown();
-        }
-        self.context.observer.note("killing running jobs");
-        self.forced_at.get_or_insert_with(Instant::now);
-        self.interrupt_all(Duration::ZERO);
+    fn record_leases(&self) {
+        let record = |(job, lease)| RecordedLease { job, lease, has_begun: !self.granted.contains_key(&lease) };
+        let leases: Vec<_> = self.holder.table().jobs().map(record).collect();
+        self.recorded.send_if_modified(|recorded| std::mem::replace(recorded, leases) != *recorded);
     }
 
-    /// Shuts down at the end of the worker's lifetime. An earlier shutdown remains the cause of its interruptions.
-    fn expire(&mut self) {
-        if self.stopping_since.is_none() {
-            self.holder.mark_expired();
-        }
-        self.begin_shutdown();
-    }
-
-    /// Stops claiming, interrupts the running jobs and releases them.
-    fn begin_shutdown(&mut self) {
-        if self.stopping_since.is_none() {
-            systemd::notify("STOPPING=1\nSTATUS=stopping commands and releasing their jobs");
-            self.stopping_since = Some(Instant::now());
-            self.interrupt_all(SHUTDOWN_GRACE);
-        }
-    }
-
-    fn interrupt_all(&self, grace: Duration) {
-        self.holder.table().running().for_each(|(_, lease)| self.holder.interrupt(lease, grace));
-    }
-
-    /// Returns when a stopping worker gives up waiting for responses. Unreported jobs and grants in lost responses then
-    /// wait until their leases expire.
-    fn shutdown_deadline(&self) -> Option<Instant> {
-        let since = self.stopping_since?;
-        let report_deadline = since + SHUTDOWN_GRACE + SHUTDOWN_TIMEOUT;
-        let unserved_since = self.context.client.unserved_since().filter(|_| self.runner.running() == 0);
-        let unserved_deadline = unserved_since.map(|at| at.max(since).max(self.last_ended) + UNREACHABLE_TIMEOUT);
-        let forced_deadline = self.forced_at.map(|at| at + FORCED_SHUTDOWN_TIMEOUT);
-        [Some(report_deadline), unserved_deadline, forced_deadline].into_iter().flatten().min()
-    }
-
-    fn accepts_jobs(&self) -> bool {
-        self.stopping_since.is_none() && self.fatal_error.is_none()
-    }
-
-    fn is_done(&self) -> bool {
-        let quiet = self.holder.table().is_idle() && self.pending_report.is_none() && self.pending_claim.is_none();
-        quiet && (!self.accepts_jobs() || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
-    }
-
-    /// Returns whether the worker has been idle long enough to exit. Time without a responding node also qualifies,
-    /// because the worker holds an allocation that others could use.
-    fn is_idle_timeout_reached(&self) -> bool {
-        let Some(enough) = self.config.idle_time else { return self.idle };
-        let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= enough);
-        self.last_ended.elapsed() >= enough && (self.idle || is_unserved())
-    }
-
-    fn finish(self) -> Result<(), WorkerError> {
-        match self.fatal_error {
-            Some(fatal_error) => Err(fatal_error.into()),
-            None if self.holder.table().is_idle() => Ok(()),
-            None => Err(WorkerError::UnreportedResults),
-        }
+    fn supports(&self) -> Capabilities {
+        self.capabilities.unwrap_or_default()
     }
 
     /// The earliest time for the next report or claim.
@@ -329,14 +284,16 @@ impl<'a> RemoteWorker<'a> {
         let touch = self.renewals.next_due().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
         let update_at = self.holder.next_touch_at().map(Instant::from_std);
         let report_at = [touch, update_at].into_iter().flatten().min().filter(|_| self.pending_report.is_none());
-        let end = self.ends_at.filter(|_| self.stopping_since.is_none()).map(|at| at - SHUTDOWN_GRACE.min(at - now));
+        let end = self.lifetime.time_for_jobs(now).filter(|_| self.stopping_since.is_none()).map(|left| now + left);
         let pause = Some(request_at).filter(|at| *at > now);
         // Node availability can change without an event, so a stopping worker polls.
         let sleep_max = if self.stopping_since.is_some() { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
         // No report is sent before the pause is over.
         let report_at = report_at.map(|at| at.max(request_at));
         let release = self.holder.prefetch_deadline().map(Instant::from_std);
-        let soonest = [report_at, end, pause, release].into_iter().flatten().min();
+        let (interruption, withdrawal) = (self.lifetime.next_interruption_at(), self.next_withdrawal_at());
+        let timers = [report_at, end, pause, release, interruption, withdrawal, self.stops.retry_at()];
+        let soonest = timers.into_iter().flatten().min();
         soonest.unwrap_or(now + sleep_max).min(now + sleep_max)
     }
 
@@ -349,9 +306,10 @@ impl<'a> RemoteWorker<'a> {
         if !self.holder.collect_touches() {
             return;
         }
+        let sends_facts = self.supports().attempt_facts;
         let calls = self.holder.take_request();
         let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live));
-        let items: Vec<_> = items.map(|item| if self.sends_new_fields { item } else { item.without_facts() }).collect();
+        let items: Vec<_> = items.map(|item| if sends_facts { item } else { item.without_facts() }).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
         let may_claim = finishes && self.pending_claim.is_none() && !self.claims_separately;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };
@@ -368,7 +326,12 @@ impl<'a> RemoteWorker<'a> {
         for lease in &ended.leases {
             self.last_ended = Instant::now();
             self.renewals.remove(*lease);
+            self.lifetime.record_exit(*lease);
             self.live.mark_finished(*lease, self.runner.last_tail(*lease));
+        }
+        // A free slot alone changes nothing: the offer has a slot too, and is renewed as soon as a job takes it.
+        if ended.frees_capacity {
+            self.mark_offer_stale();
         }
         if let Some(warning) = &ended.warning {
             self.context.observer.note(warning);
@@ -382,24 +345,27 @@ impl<'a> RemoteWorker<'a> {
         answer: Result<LeasesAnswer, ClientError>,
     ) {
         self.pending_report = None;
-        let instructions = match answer {
+        match answer {
             Ok(answer) => {
-                self.record_success();
+                self.record_success(answer.capabilities);
                 self.report_rejections(request, &answer);
                 self.context.observer.leases_reported(request, &answer);
                 let results: Vec<_> = answer.results.iter().map(lease_requests::to_lease_result).collect();
-                let slots = request.claim.as_ref().and_then(|claim| Some(claim.max? - claim.prefetch));
-                let grants = self.take_grants(sent, answer.jobs, slots);
-                self.holder.handle_response(&results, &grants)
+                let instructions = self.holder.handle_response(&results, &[]);
+                self.execute_instructions(sent, instructions);
+                if let Some(claim) = &request.claim {
+                    self.take_grants(sent, answer.jobs, ClaimTerms::of(claim));
+                }
             }
-            Err(ClientError::Refused(error)) => self.handle_rejection(error),
+            Err(ClientError::Refused(error)) => {
+                let instructions = self.handle_rejection(error);
+                self.execute_instructions(sent, instructions);
+            }
             Err(error) => {
                 self.holder.handle_no_response();
                 self.handle_error(error);
-                Vec::new()
             }
-        };
-        self.execute_instructions(sent, instructions);
+        }
         let holder = &self.holder;
         self.granted.retain(|lease, _| holder.table().holds(*lease));
     }
@@ -441,7 +407,7 @@ impl<'a> RemoteWorker<'a> {
     fn execute_instructions(&mut self, sent: Boottime, instructions: Vec<HolderInstruction>) {
         for instruction in instructions {
             match instruction {
-                HolderInstruction::Run(grant) => self.start_or_hold(sent, grant),
+                HolderInstruction::Run(grant) => self.start_confirmed(sent, grant),
                 HolderInstruction::Renewed(lease) => {
                     if let Some(until) = self.renewals.record_renewal(lease, sent) {
                         self.runner.extend_lease(lease, until);
@@ -449,13 +415,15 @@ impl<'a> RemoteWorker<'a> {
                 }
                 HolderInstruction::Pause => self.not_before = Instant::now() + RETRY_DELAY,
                 // The holder has stopped the command already.
-                HolderInstruction::Stop(..) | HolderInstruction::Kill(_) => {}
+                HolderInstruction::Stop(..) | HolderInstruction::TimeOut(_) | HolderInstruction::Kill(_) => {}
             }
         }
     }
 
     /// Records that a node responded.
-    fn record_success(&mut self) {
+    fn record_success(&mut self, capabilities: Capabilities) {
+        self.capabilities = Some(capabilities);
+        self.holder.set_release_causes(capabilities.release_causes);
         self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {
             systemd::set_status("accepting jobs");
@@ -476,9 +444,7 @@ impl<'a> RemoteWorker<'a> {
         self.not_before = Instant::now() + RETRY_DELAY;
         if is_revoked(&error) {
             // The cluster no longer accepts this worker's reports, and other workers may already be running its jobs.
-            self.begin_shutdown();
-            self.forced_at.get_or_insert_with(Instant::now);
-            self.interrupt_all(Duration::ZERO);
+            self.force_shutdown();
         }
         if is_fatal(&error) {
             self.fatal_error = Some(error);

@@ -1,30 +1,88 @@
-//! How the remote worker starts granted jobs: immediately, or once a slot is free if the job was prefetched.
+//! How the remote worker starts granted jobs: immediately, after the cluster has confirmed the start, or once a slot is
+//! free if the job was prefetched.
 
-use raftq_api::ClaimedJob;
+use raftq_api::{ClaimRequest, ClaimedJob, to_requests};
 use raftq_common::clock::boottime::Boottime;
+use tokio::time::Instant;
 
-use super::{RemoteWorker, SHUTDOWN_GRACE, task_input};
-use crate::{ClusterAccess, leases::LeaseGrant};
+use super::{RemoteWorker, task_input};
+use crate::{
+    ClusterAccess,
+    leases::{LeaseGrant, actions},
+};
+
+const SHUTDOWN_REASON: &str = "the worker is shutting down";
 
 /// A granted job that does not run yet.
 pub(super) struct GrantedJob {
-    pub claimed: ClaimedJob,
-    /// When the request that granted the lease was sent.
-    pub claimed_at: Boottime,
-    pub is_prefetched: bool,
+    claimed: ClaimedJob,
+    /// The earliest time at which the cluster can have granted or renewed the lease.
+    leased_at: Boottime,
+}
+
+/// The parts of a claim that determine what its grants mean.
+#[derive(Clone, Copy)]
+pub(super) struct ClaimTerms {
+    /// How many jobs are for free slots. The remaining jobs are prefetched.
+    slots: u32,
+    pub starts_jobs: bool,
+}
+
+impl ClaimTerms {
+    pub fn of(claim: &ClaimRequest) -> Self {
+        Self { slots: claim.max.unwrap_or(1) - claim.prefetch, starts_jobs: claim.start }
+    }
 }
 
 impl RemoteWorker<'_> {
-    /// Handles a job whose start the cluster has confirmed, in response to a request that was sent at `sent`.
-    pub(super) fn start_or_hold(&mut self, sent: Boottime, grant: LeaseGrant) {
-        match self.granted.get_mut(&grant.lease) {
-            Some(job) if job.is_prefetched => self.holder.wait_for_slot(grant),
-            Some(job) => {
-                // The confirmation of a reserved job has renewed the lease.
-                job.claimed_at = sent;
-                self.start(grant);
+    /// Allocates the resources of each granted job, and starts, confirms, holds or releases the job.
+    pub(super) fn take_grants(&mut self, leased_at: Boottime, jobs: Vec<ClaimedJob>, terms: ClaimTerms) {
+        for (position, mut claimed) in (0..).zip(jobs) {
+            claimed.started |= terms.starts_jobs;
+            let Some(mut grant) = task_input::to_grant(&claimed) else {
+                let id = claimed.job.id;
+                self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
+                continue;
+            };
+            self.idle = false;
+            let is_prefetched = position >= terms.slots;
+            // The cluster prefetches only jobs that can be rerun.
+            grant.reruns |= is_prefetched;
+            let (is_started, requests) = (claimed.started, to_requests(&claimed.job.resources));
+            let job = GrantedJob { claimed, leased_at };
+            let needs_confirmation = !is_prefetched && self.needs_confirmation(&job);
+            self.granted.insert(grant.lease, job);
+            if self.stopping_since.is_some() {
+                let release = if is_started { actions::release_unstarted(SHUTDOWN_REASON) } else { actions::release() };
+                self.holder.release(grant, release);
+                continue;
             }
-            None => {}
+            if !self.holder.allocate_resources(grant, &requests) {
+                continue;
+            }
+            if needs_confirmation {
+                self.holder.reserve(grant, actions::start(&self.worker_ref.host, self.worker_ref.pid));
+            } else if self.holder.grant(grant).is_some() {
+                if is_prefetched { self.holder.wait_for_slot(grant) } else { self.start(grant) }
+            }
+        }
+    }
+
+    /// Whether to send `start` before running the job. That call also renews a lease that is half over, but only in a
+    /// cluster with offers.
+    fn needs_confirmation(&self, GrantedJob { claimed, leased_at }: &GrantedJob) -> bool {
+        let is_half_over = Boottime::now().ms_since(*leased_at) > claimed.lease_ms.unwrap_or(0) / 2;
+        !claimed.started || (is_half_over && self.supports().offers)
+    }
+
+    /// Starts a job whose start the cluster has confirmed, in response to a request that was sent at `sent`.
+    pub(super) fn start_confirmed(&mut self, sent: Boottime, grant: LeaseGrant) {
+        if self.stopping_since.is_some() {
+            return self.holder.release_unstarted(grant, SHUTDOWN_REASON);
+        }
+        if let Some(job) = self.granted.get_mut(&grant.lease) {
+            job.leased_at = sent;
+            self.start(grant);
         }
     }
 
@@ -39,14 +97,15 @@ impl RemoteWorker<'_> {
     }
 
     fn start(&mut self, grant: LeaseGrant) {
-        let Some(GrantedJob { claimed, claimed_at, .. }) = self.granted.remove(&grant.lease) else { return };
-        let until = self.renewals.insert(grant.lease, claimed.lease_ms.unwrap_or(0), claimed_at);
+        let Some(GrantedJob { claimed, leased_at }) = self.granted.remove(&grant.lease) else { return };
+        let until = self.renewals.insert(grant.lease, claimed.lease_ms.unwrap_or(0), leased_at);
+        if let Some(limit_ms) = claimed.op.as_ref().and_then(|op| op.timeout_ms) {
+            self.renewals.set_time_limit(grant.lease, Boottime::now().after_ms(limit_ms));
+        }
         self.context.observer.job_started(&claimed);
         let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
         let handle = self.holder.start(task_input::to_task(claimed, grant, cluster, until));
         self.live.insert(handle);
-        if self.stopping_since.is_some() {
-            self.holder.interrupt(grant.lease, SHUTDOWN_GRACE);
-        }
+        self.lifetime.record_start(grant.lease, self.grace(grant.lease), Instant::now());
     }
 }

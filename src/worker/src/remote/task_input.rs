@@ -15,7 +15,7 @@ pub fn to_grant(claimed: &ClaimedJob) -> Option<LeaseGrant> {
         job: claimed.job.id,
         op: op.index,
         lease: claimed.lease?,
-        attempt: op.attempts,
+        attempt: op.attempts + u32::from(!claimed.started),
         needs: claimed.job.needs.unwrap_or_default().into(),
         // The API does not report whether the job can be rerun.
         reruns: false,
@@ -44,6 +44,7 @@ pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, u
         results: actions::encode_earlier_results(&claimed.job.results),
         keep_output: claimed.job.keep_output,
         needs_ram_mb: grant.needs.ram_mb,
+        grace_ms: claimed.job.grace_ms,
         permit: RunPermit::Lease(until),
     }
 }

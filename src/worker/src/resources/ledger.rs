@@ -71,11 +71,6 @@ impl ResourceLedger {
         self.allocations.retain(|lease, _| is_active(*lease));
     }
 
-    /// Whether no lease has named resources.
-    pub fn is_idle(&self) -> bool {
-        self.allocations.is_empty()
-    }
-
     pub fn assignment(&self, lease: LeaseId, cores_milli: u64) -> ResourceAssignment {
         let shares = self.allocations.get(&lease).and_then(|allocation| allocation.devices.get(GPU));
         let positions: Vec<usize> = shares.into_iter().flatten().map(|share| share.device).collect();

@@ -388,7 +388,7 @@ fn start_message(
         stdout_file: output_file(&exec.stdout_file),
         stderr_file: output_file(&exec.stderr_file),
         timeout_ms: exec.timeout.map(|limit| limit.as_millis() as u64),
-        grace_ms: shared.options.grace_ms,
+        grace_ms: shared.grace_ms(task.grace_ms),
         max_ram_mb: exec.max_ram_mb,
         needs_ram_mb: task.needs_ram_mb,
         keep_output: task.keep_output,

@@ -10,7 +10,7 @@ mod orphans;
 mod output_writer;
 pub mod report;
 pub mod scratch;
-mod scratch_root;
+pub(crate) mod scratch_root;
 pub mod shutdown_detection;
 pub mod supervisor_client;
 pub mod task_state;
@@ -85,6 +85,8 @@ pub struct Task {
     pub keep_output: bool,
     /// The job's memory request. A command that exceeds it is killed only if the machine runs low on memory.
     pub needs_ram_mb: u64,
+    /// The job's own grace period, which replaces [`SupervisorOptions::grace_ms`].
+    pub grace_ms: Option<u64>,
     pub permit: RunPermit,
 }
 
@@ -193,6 +195,11 @@ impl Runner {
         Capacity::detect(&self.shared.options.scratch)
     }
 
+    /// This process's private directory on the scratch disk.
+    pub(crate) fn scratch_root(&self) -> PathBuf {
+        self.shared.scratches.all.path().to_owned()
+    }
+
     /// Returns the current free space on the scratch disk.
     pub fn free_disk_mb(&self) -> u64 {
         free_disk_mb(&self.shared.options.scratch)
@@ -238,8 +245,8 @@ impl Runner {
         };
         let run = Arc::new(TaskState::new(until, task.checkpoint.clone(), ended));
         let (report, reported) = watch::channel(None);
-        let handle =
-            TaskHandle { shared: self.shared.clone(), lease: task.lease.0, run: run.clone(), report: reported };
+        let (lease, grace_ms) = (task.lease.0, task.grace_ms);
+        let handle = TaskHandle { shared: self.shared.clone(), lease, grace_ms, run: run.clone(), report: reported };
         if !self.shared.register(task.lease.0, &run) {
             let refused = AttemptReport::failure(
                 FailureReason::StartFailed,
@@ -251,7 +258,6 @@ impl Runner {
         }
         let shared = self.shared.clone();
         self.shared.drivers.spawn(async move {
-            let lease = task.lease.0;
             let done = run_attempt(&shared, task, &assignment, &run, when_ended).await;
             // Publish the report before updating the count, so that a caller that waits for zero finds every report.
             report.send_replace(Some(Arc::new(done)));
@@ -329,6 +335,7 @@ async fn heartbeat_scratch_root(shared: Arc<RunnerInner>) {
 pub struct TaskHandle {
     shared: Arc<RunnerInner>,
     lease: u64,
+    grace_ms: Option<u64>,
     run: Arc<TaskState>,
     report: watch::Receiver<Option<Arc<AttemptReport>>>,
 }
@@ -353,8 +360,18 @@ impl TaskHandle {
 
     /// Stops the task for a user, with the reason `killed`. A second call may change TERM to KILL.
     pub fn cancel(&self, how: CancelMode) {
-        let grace_ms = if how == CancelMode::Kill { 0 } else { self.shared.options.grace_ms };
+        let grace_ms = if how == CancelMode::Kill { 0 } else { self.shared.grace_ms(self.grace_ms) };
         self.shared.stop(self.lease, &self.run, FailureReason::Killed, grace_ms);
+    }
+
+    /// Stops the task because the cluster reports that its time limit has passed.
+    pub(crate) fn time_out(&self) {
+        self.shared.stop(self.lease, &self.run, FailureReason::Time, self.shared.grace_ms(self.grace_ms));
+    }
+
+    /// The job's own grace period, if it has one.
+    pub(crate) fn grace(&self) -> Option<Duration> {
+        self.grace_ms.map(Duration::from_millis)
     }
 
     /// Stops the task because this worker stops, with the reason `interrupted`.
@@ -393,6 +410,10 @@ impl TaskHandle {
 }
 
 impl RunnerInner {
+    fn grace_ms(&self, of_job: Option<u64>) -> u64 {
+        of_job.unwrap_or(self.options.grace_ms)
+    }
+
     fn register(&self, lease: u64, run: &Arc<TaskState>) -> bool {
         let mut runs = self.runs.lock().expect("no holder of this lock panics");
         if self.shutdown.is_cancelled() || runs.contains_key(&lease) {

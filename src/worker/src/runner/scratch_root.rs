@@ -8,9 +8,10 @@
 //! Some file systems do not show the locks of other machines. An owner that ran on another machine, or before the last
 //! reboot, must therefore also have been inactive for a day. The commands of a killed process live for another half
 //! second, and anything they write during that time is lost.
+//!
+//! A dead worker's record of its leases is retained for a day, until a later worker has reported those leases.
 
 use std::{
-    ffi::OsStr,
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
@@ -29,6 +30,10 @@ use super::scratch;
 /// The names of all such directories start with this.
 const NAME_PREFIX: &str = "raftq-worker-";
 const LOCK: &str = "lock";
+/// See [`crate::supervisor::exit_proof`].
+pub const SUPERVISOR_STATE: &str = "supervisor";
+/// The leases of a remote worker. The file is empty or missing while the worker holds none.
+pub const LEASE_RECORD: &str = "leases";
 /// Differs after each start of a machine, and between machines.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// How often an owner updates the modification time of its lock file.
@@ -54,6 +59,7 @@ impl ScratchRoot {
         let path = all.join(format!("{NAME_PREFIX}{}-{:08x}", std::process::id(), rand::random::<u32>()));
         DirBuilder::new().mode(0o700).create(&path)?;
         let lock = lock(&path)?;
+        File::create_new(path.join(SUPERVISOR_STATE))?;
         remove_stale(all, &lock);
         let directory_lock = File::open(&path).and_then(|file| file.lock_shared().map(|()| file)).ok();
         Ok(Self { path, lock, _directory_lock: directory_lock })
@@ -97,6 +103,52 @@ impl Drop for ScratchRoot {
     }
 }
 
+/// The directory of another process whose lock was free. Holds that lock, so that only one process acts on it.
+pub struct UnlockedRoot {
+    pub path: PathBuf,
+    /// Whether the owner ran on this machine since the last boot, in which case it is certainly dead.
+    pub is_from_this_boot: bool,
+    /// Not the opposite, because either boot ID can be unknown.
+    pub is_from_other_boot: bool,
+    lock: File,
+}
+
+impl UnlockedRoot {
+    /// Returns those in `all` that belong to this user, and are not links.
+    pub fn list(all: &Path) -> impl Iterator<Item = Self> {
+        let entries = fs::read_dir(all).into_iter().flatten().flatten();
+        let named_so = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(NAME_PREFIX.as_bytes()));
+        named_so.filter_map(|entry| Self::acquire(entry.path()))
+    }
+
+    fn acquire(path: PathBuf) -> Option<Self> {
+        fs::symlink_metadata(&path).ok().filter(|found| found.is_dir() && found.uid() == geteuid().as_raw())?;
+        // On NFS only a file that is open for writing can be locked.
+        let lock = OpenOptions::new().read(true).write(true).custom_flags(O_NOFOLLOW).open(path.join(LOCK)).ok()?;
+        lock.try_lock().ok()?;
+        let (own, theirs) = (boot_id(), io::read_to_string(&lock).unwrap_or_default());
+        let are_known = !own.is_empty() && !theirs.is_empty();
+        Some(Self {
+            path,
+            is_from_this_boot: are_known && own == theirs,
+            is_from_other_boot: are_known && own != theirs,
+            lock,
+        })
+    }
+
+    fn has_leases(&self) -> bool {
+        fs::symlink_metadata(self.path.join(LEASE_RECORD)).is_ok_and(|record| record.len() > 0)
+    }
+
+    /// Removes the files of the commands, which are all in subdirectories.
+    fn remove_subdirectories(&self) {
+        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
+            drop(fs::remove_dir_all(entry.path()));
+        }
+    }
+}
+
 /// Locks the file before it gets its final name. So while the owner is alive, no other process finds the file unlocked.
 fn lock(directory: &Path) -> io::Result<File> {
     let unnamed = directory.join("lock.new");
@@ -114,10 +166,12 @@ fn boot_id() -> String {
 
 /// Removes directories whose owner is dead. Directories that cannot be checked or removed are harmless and remain.
 fn remove_stale(all: &Path, own: &File) {
-    for entry in fs::read_dir(all).into_iter().flatten().flatten() {
-        if is_stale(&entry.path(), &entry.file_name(), own) {
+    for root in UnlockedRoot::list(all) {
+        if is_heartbeat_expired(&root.lock, own) || (root.is_from_this_boot && !root.has_leases()) {
             // The next process tries again.
-            drop(fs::remove_dir_all(entry.path()));
+            drop(fs::remove_dir_all(&root.path));
+        } else if root.is_from_this_boot {
+            root.remove_subdirectories();
         }
     }
     // Older versions used no subdirectory, and locked this directory while they ran. They never used the system's
@@ -125,23 +179,6 @@ fn remove_stale(all: &Path, own: &File) {
     if all != std::env::temp_dir() && File::open(all).is_ok_and(|all| all.try_lock().is_ok()) {
         drop(scratch::remove_all(all));
     }
-}
-
-/// Whether this is a directory of the same user, not a link to one, whose owner is dead.
-fn is_stale(path: &Path, name: &OsStr, own: &File) -> bool {
-    let is_ours = |found: fs::Metadata| found.is_dir() && found.uid() == geteuid().as_raw();
-    let named_so = name.as_encoded_bytes().starts_with(NAME_PREFIX.as_bytes());
-    if !named_so || !fs::symlink_metadata(path).is_ok_and(is_ours) {
-        return false;
-    }
-    // On NFS only a file that is open for writing can be locked.
-    let lock = OpenOptions::new().read(true).write(true).custom_flags(O_NOFOLLOW).open(path.join(LOCK));
-    lock.is_ok_and(|lock| lock.try_lock().is_ok() && (is_from_this_boot(&lock) || is_heartbeat_expired(&lock, own)))
-}
-
-fn is_from_this_boot(lock: &File) -> bool {
-    let own = boot_id();
-    !own.is_empty() && io::read_to_string(lock).is_ok_and(|boot| boot == own)
 }
 
 /// Compares with a file that was written just now, by the clock of the file system.

@@ -15,6 +15,7 @@ use std::{
 
 use nix::sys::resource::{Resource, getrlimit};
 use raftq_output::{OutputLimits, OutputStore};
+use raftq_types::job::GRACE_MS_DEFAULT;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::Notify,
@@ -26,7 +27,7 @@ use super::{
     exec_args::Shell,
     orphans::{become_subreaper, reap_supervisor},
     output_writer,
-    scratch_root::ScratchRoot,
+    scratch_root::{SUPERVISOR_STATE, ScratchRoot},
 };
 use crate::{
     protocol::{ToSupervisor, decode, encode, failure_reason::FailureReason},
@@ -62,7 +63,8 @@ pub struct SupervisorOptions {
     /// The directory for the files of attempts, which is created if missing. Each process uses a separate subdirectory.
     pub scratch: PathBuf,
     pub shell: Shell,
-    /// From TERM to KILL for timeouts, cancellations, and processes that commands leave behind.
+    /// From TERM to KILL for timeouts, cancellations, and processes that commands leave behind. A job can set its
+    /// own grace period.
     pub grace_ms: u64,
     /// The time from TERM to KILL after the permit expires. All commands must be dead before the new leader reruns
     /// their jobs.
@@ -110,7 +112,7 @@ impl SupervisorOptions {
             program: "/proc/self/exe".into(),
             scratch: scratch.into(),
             shell: Shell::detect(),
-            grace_ms: 5000,
+            grace_ms: GRACE_MS_DEFAULT,
             loss_grace_ms: 500,
             unanswered_max: MISSED_PINGS_MAX,
             meminfo: MEMINFO.into(),
@@ -168,6 +170,7 @@ impl SupervisorHandle {
             .arg0("raftq")
             .args([ARGUMENT, &marker, &options.loss_grace_ms.to_string()])
             .arg(&options.meminfo)
+            .arg(directory.path().join(SUPERVISOR_STATE))
             .arg(options.open_files.to_string())
             .arg(&options.umask)
             .current_dir("/")

@@ -74,7 +74,7 @@ impl EventLoop {
         (node, outputs): (UnixStream, Option<UnixStream>),
         child_signal: SignalFd,
     ) -> io::Result<Self> {
-        let SupervisorArgs { marker, loss_grace_ms, meminfo, open_files, umask: _ } = orders;
+        let SupervisorArgs { marker, loss_grace_ms, meminfo, open_files, .. } = orders;
         let poller = Poller::new()?;
         poller.register(&node, PollToken::Node)?;
         poller.register(&child_signal, PollToken::Children)?;
@@ -349,7 +349,14 @@ mod tests {
         };
         let ((node, _of_node), (outputs, mut files)) = (pair(), pair());
         let meminfo = "/proc/meminfo".into();
-        let orders = SupervisorArgs { marker: String::new(), loss_grace_ms: 0, meminfo, umask: None, open_files: 1024 };
+        let orders = SupervisorArgs {
+            marker: String::new(),
+            loss_grace_ms: 0,
+            meminfo,
+            state_file: "".into(),
+            umask: None,
+            open_files: 1024,
+        };
         let dev_null = File::open("/dev/null").expect("it is there").into();
         let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).expect("a descriptor");
         let mut event_loop = EventLoop::new(orders, dev_null, (node, Some(outputs)), signals).expect("made");

@@ -29,6 +29,7 @@ mod control_socket;
 mod direct;
 mod env_file;
 mod event_loop;
+pub(crate) mod exit_proof;
 mod monitor;
 mod output_socket;
 mod paths;
@@ -40,6 +41,7 @@ mod spawn;
 mod start_status;
 
 use std::{
+    ffi::OsString,
     fs,
     io::{self, Write},
     os::{
@@ -63,9 +65,10 @@ use nix::{
 
 use super::sys::{cgroup::Cgroup, procfs};
 use event_loop::EventLoop;
+use exit_proof::StateFile;
 
-/// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO OPEN_FILES
-/// UMASK`.
+/// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO STATE_FILE
+/// OPEN_FILES UMASK`.
 pub const ARGUMENT: &str = "__supervisor";
 
 /// Makes the kernel kill commands first when memory runs out. The supervisor has the same value, but is far smaller.
@@ -79,21 +82,23 @@ struct SupervisorArgs {
     marker: String,
     loss_grace_ms: u64,
     meminfo: PathBuf,
+    state_file: PathBuf,
     /// `None` keeps the umask of this process.
     umask: Option<Mode>,
     open_files: u64,
 }
 
 impl SupervisorArgs {
-    fn parse(mut arguments: impl Iterator<Item = String>) -> Option<Self> {
+    fn parse(mut arguments: impl Iterator<Item = OsString>) -> Option<Self> {
         Some(Self {
-            marker: arguments.next()?,
-            loss_grace_ms: arguments.next()?.parse().ok()?,
+            marker: arguments.next()?.into_string().ok()?,
+            loss_grace_ms: arguments.next()?.to_str()?.parse().ok()?,
             meminfo: arguments.next()?.into(),
-            open_files: arguments.next()?.parse().ok()?,
+            state_file: arguments.next()?.into(),
+            open_files: arguments.next()?.to_str()?.parse().ok()?,
             umask: arguments
                 .next()
-                .and_then(|digits| u32::from_str_radix(&digits, 8).ok())
+                .and_then(|digits| u32::from_str_radix(digits.to_str()?, 8).ok())
                 .map(Mode::from_bits_truncate),
         })
     }
@@ -102,8 +107,8 @@ impl SupervisorArgs {
 /// Runs the supervisor if this process was started as one, and then never returns. Call this first in `main`, before
 /// any thread is started.
 pub fn run_if_supervisor() {
-    let mut arguments = std::env::args().skip(1);
-    if arguments.next().as_deref() != Some(ARGUMENT) {
+    let mut arguments = std::env::args_os().skip(1);
+    if arguments.next().is_none_or(|first| first != ARGUMENT) {
         return;
     }
     let code = match SupervisorArgs::parse(arguments) {
@@ -140,7 +145,9 @@ fn serve(orders: SupervisorArgs) -> io::Result<()> {
     // can run concurrently.
     _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     let cgroup = Cgroup::for_supervisor(&orders.marker).filter(|cgroup| cgroup.enter().is_ok());
+    let state_file = StateFile::begin(&orders.state_file, &orders.marker, cgroup.as_ref());
     EventLoop::new(orders, dev_null, (node, outputs), child_signal)?.run(cgroup.as_ref())?;
+    state_file.finish();
     if let Some(cgroup) = cgroup {
         cgroup.leave();
     }

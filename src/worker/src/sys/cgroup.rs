@@ -60,6 +60,18 @@ impl Cgroup {
         list.lines().filter_map(|line| line.parse().ok()).collect()
     }
 
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Whether no process is in the cgroup or below it. The kernel removes only empty cgroups.
+    pub fn is_empty(&self) -> bool {
+        match procfs::read(self.directory.join("cgroup.events")) {
+            Ok(events) => events.lines().any(|line| line == "populated 0"),
+            Err(error) => error.kind() == io::ErrorKind::NotFound && self.parent.join("cgroup.procs").exists(),
+        }
+    }
+
     /// Removes the cgroup. This fails while the cgroup contains a process.
     pub fn remove(&self) {
         let _may_be_in_use = fs::remove_dir(&self.directory);

@@ -100,6 +100,7 @@ fn task(lease: u64, kind: &str, args: Value) -> Task {
         results: None,
         keep_output: false,
         needs_ram_mb: 0,
+        grace_ms: None,
         permit: RunPermit::Leadership,
     }
 }

@@ -10,7 +10,7 @@ use raftq_types::{
     job::{OpResult, Spec},
     refusal::Refusal,
 };
-use raftq_worker::leases::{LeaseCall, LeaseRejection};
+use raftq_worker::leases::{LeaseCall, LeaseHolder, LeaseRejection};
 use serde_json::value::RawValue;
 
 /// Parses a job spec that a command wrote. This is the HTTP API's parser, so that both accept the same specs.
@@ -20,9 +20,10 @@ pub type SpecParser = fn(&[u8]) -> Result<Arc<Spec>, Refusal>;
 /// run.
 pub type ResultSerializer = fn(&OpResult) -> Option<Box<RawValue>>;
 
-/// Converts lease calls into log items. Since feature level 2, a success report can request that the queue retain the
-/// command's child jobs while submissions are being rejected.
-pub fn to_lease_items(calls: Vec<LeaseCall>, read_spec: SpecParser, level: FeatureLevel) -> Vec<LeaseItem> {
+/// Takes the holder's next request as log items. Since feature level 2, a success report can request that the queue
+/// retain the command's child jobs while submissions are being rejected.
+pub fn take_lease_items(holder: &mut LeaseHolder, read_spec: SpecParser, level: FeatureLevel) -> Vec<LeaseItem> {
+    holder.set_release_causes(level.rules().release_causes);
     let item = |LeaseCall { job, lease, mut action, children }| {
         if let LeaseAction::Success { jobs, .. } = &mut action {
             *jobs = children.iter().map(|text: &String| read_spec(text.as_bytes())).collect();
@@ -33,7 +34,7 @@ pub fn to_lease_items(calls: Vec<LeaseCall>, read_spec: SpecParser, level: Featu
         }
         LeaseItem { job, lease, action }
     };
-    calls.into_iter().map(item).collect()
+    holder.take_request().into_iter().map(item).collect()
 }
 
 pub fn to_lease_results(results: &[Result<LeaseState, Refusal>]) -> Vec<Result<LeaseState, LeaseRejection>> {

@@ -44,14 +44,14 @@ use std::{
 use raftq_core::AccessState;
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, FinishReport, LeaseItem},
+    command::{Command, LeaseItem},
     ids::{JobId, LeaseId},
     job::{LeaderTerm, Needs, is_command},
     resources::Supplies,
 };
 use raftq_worker::{
     Capacity, ClusterAccess, Runner,
-    leases::{GrantState, HolderInstruction, LeaseGrant, LeaseHolder, PeerFileProbe, actions::unstarted_outcome},
+    leases::{GrantState, HolderInstruction, LeaseGrant, LeaseHolder, PeerFileProbe},
     missing_paths,
     resources::{Gpus, ResourceInventory},
     run_blocking,
@@ -121,7 +121,17 @@ pub enum PoolMode {
     /// Stop claiming jobs. Running jobs are interrupted at `until`.
     Draining {
         until: Instant,
+        grace: DrainGrace,
     },
+}
+
+/// The time between SIGTERM and SIGKILL for the jobs that a drain interrupts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DrainGrace {
+    /// At most two seconds, because a request or another member is waiting.
+    Short,
+    /// Each job's own grace period, if it has one.
+    Full,
 }
 
 /// The progress of draining the pool.
@@ -129,6 +139,8 @@ pub enum PoolMode {
 pub struct DrainProgress {
     /// Jobs that were interrupted because they did not finish in time.
     pub interrupted: Vec<JobId>,
+    /// The longest grace period of those jobs.
+    pub longest_grace: Duration,
     /// The pool is drained: no job is running here, and the queue has all reports.
     pub is_finished: bool,
 }
@@ -189,11 +201,8 @@ impl<Q: QueueHandle> Pool<Q> {
     /// Sends all pending reports. If the queue rejects part of a report, the report is retried without that part.
     async fn report_all(&self, holder: &mut LeaseHolder) {
         while holder.table().has_pending_calls() {
-            let items = calls::to_lease_items(
-                holder.take_request(),
-                self.options.read_spec,
-                self.queue.with_state(|state, _| state.level()),
-            );
+            let level = self.queue.with_state(|state, _| state.level());
+            let items = calls::take_lease_items(holder, self.options.read_spec, level);
             let instructions = match self.propose_reports(&items).await.1 {
                 CommandResponse::Leases { results, .. } => {
                     holder.handle_response(&calls::to_lease_results(&results), &[])
@@ -252,11 +261,7 @@ fn peer_file_checker<Q: QueueHandle>(queue: Q, write_result: ResultSerializer) -
 fn release_unacknowledged<'a>(holder: &mut LeaseHolder, states: impl IntoIterator<Item = &'a GrantState>) {
     for GrantState { grant, .. } in states {
         if !holder.table().holds(grant.lease) {
-            let error = Some("the node lost leadership before the job started".into());
-            holder.release(
-                *grant,
-                unstarted_outcome(Box::new(FinishReport { error, ..FinishReport::default() }), grant.reruns),
-            );
+            holder.release_unstarted(*grant, "the node lost leadership before the job started");
         }
     }
 }

@@ -17,6 +17,7 @@ pub struct TaskInput {
     args: String,
     environment: Option<String>,
     keep_output: bool,
+    grace_ms: Option<u64>,
     checkpoint: Option<Vec<u8>>,
     results: Option<String>,
 }
@@ -45,6 +46,7 @@ impl TaskInput {
             args: args(&op.payload),
             environment,
             keep_output: spec.keep_output,
+            grace_ms: spec.policy.grace_ms,
             checkpoint,
             results: encode_earlier_results(&earlier),
         })
@@ -65,6 +67,7 @@ impl TaskInput {
             results: self.results,
             keep_output: self.keep_output,
             needs_ram_mb: grant.needs.ram_mb,
+            grace_ms: self.grace_ms,
             permit: RunPermit::Leadership,
         }
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_types::{
     applied::{ClaimGrant, LeaseState},
-    command::{FinishReport, LeaseAction},
+    command::{FinishReport, LeaseAction, ReleaseCause},
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs},
 };
@@ -22,7 +22,7 @@ use super::{
     batch_limit::{REQUEST_CALLS_MAX, count_fitting_calls},
     rejection::{LeaseRejection, RejectionKind},
 };
-use crate::leases::actions::unstarted_outcome;
+use crate::leases::actions::{release_unstarted, unstarted_outcome};
 
 #[derive(Debug)]
 pub struct LeaseTable {
@@ -34,11 +34,19 @@ pub struct LeaseTable {
     /// The maximum number of calls in the next request. After an entire request is rejected, this shrinks until the
     /// invalid call is found.
     request_max: usize,
+    /// Whether the queue accepts a cause in a release.
+    release_causes: bool,
 }
 
 impl Default for LeaseTable {
     fn default() -> Self {
-        Self { held: BTreeMap::new(), outbox: Vec::new(), sent: Vec::new(), request_max: REQUEST_CALLS_MAX }
+        Self {
+            held: BTreeMap::new(),
+            outbox: Vec::new(),
+            sent: Vec::new(),
+            request_max: REQUEST_CALLS_MAX,
+            release_causes: false,
+        }
     }
 }
 
@@ -55,12 +63,15 @@ struct LeaseEntry {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseStage {
-    /// The job is reserved. It runs once the queue has confirmed its start.
+    /// The job runs once the queue has confirmed its start.
     Reserved,
     /// The queue has confirmed the start, and the job waits here for a slot.
     Waiting,
     /// The command's process tree is alive and takes a slot.
     Running,
+    /// The queue has rejected a renewal, and the command is being killed. The outcome will be reported, because the
+    /// queue still accepts it if the cause was the end of a grace period.
+    Unrenewable,
     /// The lease is lost and the command is being killed. The outcome will not be reported.
     Lost,
     /// The process tree is gone. A call with the outcome is queued or in flight.
@@ -74,7 +85,9 @@ pub enum HolderInstruction {
     Run(LeaseGrant),
     /// A user canceled the job: send TERM and later KILL, or KILL immediately.
     Stop(LeaseId, CancelSignal),
-    /// The lease has been lost: kill the command.
+    /// The job has exceeded its time limit: send TERM and later KILL.
+    TimeOut(LeaseId),
+    /// The lease is lost or cannot be renewed: kill the command.
     Kill(LeaseId),
     /// The queue accepted a touch: the lease is renewed.
     Renewed(LeaseId),
@@ -145,6 +158,16 @@ impl LeaseTable {
         self.held.get(&lease).filter(|held| held.stage != LeaseStage::Reported).map(|held| held.grant)
     }
 
+    /// Whether the job waits for the queue to confirm its start.
+    pub fn is_reserved(&self, lease: LeaseId) -> bool {
+        self.stage(lease) == Some(LeaseStage::Reserved)
+    }
+
+    /// The jobs of all known leases.
+    pub fn jobs(&self) -> impl Iterator<Item = (JobId, LeaseId)> + '_ {
+        self.held.iter().map(|(lease, held)| (held.grant.job, *lease))
+    }
+
     /// Every lease that is known.
     pub fn leases(&self) -> BTreeSet<LeaseId> {
         self.held.keys().copied().collect()
@@ -159,13 +182,34 @@ impl LeaseTable {
         !self.outbox.is_empty()
     }
 
+    /// Sets whether the queue accepts a cause in a release.
+    pub fn set_release_causes(&mut self, are_accepted: bool) {
+        self.release_causes = are_accepted;
+    }
+
     /// Takes the waiting calls, as many as one request may carry. The table keeps them until [`Self::handle_response`],
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
         assert!(self.sent.is_empty(), "only one request is in flight");
         let later = self.outbox.split_off(count_fitting_calls(&self.outbox, self.request_max));
         self.sent = std::mem::replace(&mut self.outbox, later);
+        for call in self.sent.iter_mut().filter(|_| !self.release_causes) {
+            if let LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, reason, .. } = &mut call.action {
+                let report = Box::new(FinishReport { error: reason.take(), ..FinishReport::default() });
+                let reruns = self.held.get(&call.lease).is_some_and(|held| held.grant.reruns);
+                call.action = unstarted_outcome(report, reruns);
+            }
+        }
         self.sent.clone()
+    }
+
+    /// Adds a grant that the queue counts as started. Returns `None` if the lease is already known.
+    pub fn grant(&mut self, grant: LeaseGrant) -> Option<HolderInstruction> {
+        if self.held.contains_key(&grant.lease) {
+            return None;
+        }
+        self.insert_lease(grant, LeaseStage::Running);
+        Some(HolderInstruction::Run(grant))
     }
 
     /// Adds a grant that may start only after the queue has confirmed `start`.
@@ -203,9 +247,7 @@ impl LeaseTable {
     pub fn decline(&mut self, lease: LeaseId) {
         let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
         held.stage = LeaseStage::Reported;
-        let report = FinishReport { error: Some("released before it started".into()), ..FinishReport::default() };
-        let action = unstarted_outcome(Box::new(report), held.grant.reruns);
-        self.push(lease, action, Vec::new());
+        self.push(lease, release_unstarted("released before it started"), Vec::new());
     }
 
     /// Reports the process id of a running command, once.
@@ -233,7 +275,7 @@ impl LeaseTable {
 
     /// The command's process tree is gone. `outcome` builds the report, which is sent unless the lease has been lost.
     /// Returns whether a slot became free.
-    pub fn handle_exit(&mut self, lease: LeaseId, outcome: impl FnOnce(u64, LeaseGrant) -> FinishCall) -> bool {
+    pub fn handle_exit(&mut self, lease: LeaseId, outcome: impl FnOnce(u64) -> FinishCall) -> bool {
         let Some(held) = self.held.get_mut(&lease) else { return false };
         let frees_capacity = held.grant.needs != Needs::default();
         if held.stage == LeaseStage::Lost {
@@ -241,7 +283,7 @@ impl LeaseTable {
             return frees_capacity;
         }
         held.stage = LeaseStage::Reported;
-        let FinishCall { action, children } = outcome(held.touches + 1, held.grant);
+        let FinishCall { action, children } = outcome(held.touches + 1);
         self.push(lease, action, children);
         frees_capacity
     }
@@ -297,7 +339,7 @@ impl LeaseTable {
     pub fn handle_lease_lost(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
         let held = self.held.get_mut(&lease)?;
         match held.stage {
-            LeaseStage::Running => {
+            LeaseStage::Running | LeaseStage::Unrenewable => {
                 held.stage = LeaseStage::Lost;
                 self.outbox.retain(|call| call.lease != lease);
                 Some(HolderInstruction::Kill(lease))
@@ -332,12 +374,8 @@ impl LeaseTable {
         instructions
     }
 
-    fn grant(&mut self, grant: LeaseGrant) -> Option<HolderInstruction> {
-        if self.held.contains_key(&grant.lease) {
-            return None;
-        }
-        self.insert_lease(grant, LeaseStage::Running);
-        Some(HolderInstruction::Run(grant))
+    fn stage(&self, lease: LeaseId) -> Option<LeaseStage> {
+        self.held.get(&lease).map(|held| held.stage)
     }
 
     fn insert_lease(&mut self, grant: LeaseGrant, stage: LeaseStage) {
@@ -365,13 +403,13 @@ impl LeaseTable {
             _ => return self.forget(call.lease),
         }
         instructions.extend(state.cancel.and_then(|signal| self.stop(call.lease, signal)));
+        instructions.extend(state.timed_out.then_some(HolderInstruction::TimeOut(call.lease)));
     }
 
-    /// Lets a reserved job run. The start has incremented the attempt count since the grant.
+    /// Lets a reserved job run.
     fn handle_started(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
         let held = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Reserved)?;
         held.stage = LeaseStage::Running;
-        held.grant.attempt += 1;
         Some(HolderInstruction::Run(held.grant))
     }
 
@@ -384,6 +422,10 @@ impl LeaseTable {
     ) -> Option<LeaseCall> {
         tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %refused.message, "lease call rejected");
         match refused.kind() {
+            RejectionKind::LeaseLost if refused.is_stale_lease() && !call.ends_lease() => {
+                instructions.extend(self.handle_rejected_renewal(call.lease));
+                None
+            }
             RejectionKind::LeaseLost => {
                 instructions.extend(self.handle_lease_lost(call.lease));
                 None
@@ -403,8 +445,16 @@ impl LeaseTable {
         }
     }
 
-    fn is_reserved(&self, lease: LeaseId) -> bool {
-        self.held.get(&lease).is_some_and(|held| held.stage == LeaseStage::Reserved)
+    fn handle_rejected_renewal(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
+        let held = self.held.get_mut(&lease)?;
+        match held.stage {
+            LeaseStage::Running => {
+                held.stage = LeaseStage::Unrenewable;
+                Some(HolderInstruction::Kill(lease))
+            }
+            LeaseStage::Unrenewable | LeaseStage::Lost | LeaseStage::Reported => None,
+            LeaseStage::Reserved | LeaseStage::Waiting => self.handle_lease_lost(lease),
+        }
     }
 
     pub fn forget(&mut self, lease: LeaseId) {

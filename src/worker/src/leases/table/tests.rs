@@ -4,7 +4,7 @@ use raftq_types::{command::FinishReport, job::Status, refusal::Refusal};
 
 use super::*;
 
-const OK: Result<LeaseState, LeaseRejection> = Ok(LeaseState { cancel: None, lease_ms: 0 });
+const OK: Result<LeaseState, LeaseRejection> = Ok(LeaseState { cancel: None, lease_ms: 0, timed_out: false });
 
 fn grant(lease: u64) -> LeaseGrant {
     let needs = Needs { cores_milli: 100, ..Needs::default() };
@@ -55,12 +55,12 @@ fn leases(items: &[LeaseCall]) -> Vec<u64> {
 #[test]
 fn acknowledged_finish_frees_everything() {
     let mut table = running(&[1, 2]);
-    assert!(table.handle_exit(LeaseId(1), |_, _| success()), "what did not fit beside it may fit now");
+    assert!(table.handle_exit(LeaseId(1), |_| success()), "what did not fit beside it may fit now");
     assert_eq!(table.occupied_slots(), 1, "the slot is free as soon as the tree is gone");
     assert_eq!(leases(&table.take_request()), [1]);
     assert_eq!(table.handle_response(&[OK], &[grant(3)]), [HolderInstruction::Run(grant(3))]);
-    table.handle_exit(LeaseId(2), |_, _| success());
-    table.handle_exit(LeaseId(3), |_, _| success());
+    table.handle_exit(LeaseId(2), |_| success());
+    table.handle_exit(LeaseId(3), |_| success());
     assert_eq!(leases(&table.take_request()), [2, 3]);
     assert_eq!(table.handle_response(&[OK, OK], &[]), []);
     assert!(table.is_idle());
@@ -69,9 +69,9 @@ fn acknowledged_finish_frees_everything() {
 #[test]
 fn unacknowledged_finish_is_retried_before_later_calls() {
     let mut table = running(&[1, 2]);
-    table.handle_exit(LeaseId(1), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
     table.take_request();
-    table.handle_exit(LeaseId(2), |_, _| success());
+    table.handle_exit(LeaseId(2), |_| success());
     table.handle_no_response();
     assert_eq!(leases(&table.take_request()), [1, 2]);
 }
@@ -92,7 +92,7 @@ fn lease_missing_from_state_is_killed_and_not_reported() {
     assert_eq!(table.reconcile(&[]), [HolderInstruction::Kill(LeaseId(1))]);
     assert_eq!(table.reconcile(&[]), [], "once");
     assert_eq!(table.occupied_slots(), 1, "its tree may still live");
-    table.handle_exit(LeaseId(1), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
     assert!(table.is_idle());
 }
 
@@ -102,6 +102,42 @@ fn touch_rejected_as_stale_kills_command() {
     table.touch(LeaseId(1), touch);
     table.take_request();
     assert_eq!(table.handle_response(&[stale()], &[]), [HolderInstruction::Kill(LeaseId(1))]);
+}
+
+/// After the grace period, the queue rejects renewals but accepts the outcome.
+#[test]
+fn outcome_follows_rejected_renewal() {
+    let mut table = running(&[1, 2]);
+    (1..=2).for_each(|lease| table.touch(LeaseId(lease), touch));
+    table.take_request();
+    table.handle_exit(LeaseId(1), |_| success());
+    assert_eq!(table.handle_response(&[stale(), stale()], &[]), [HolderInstruction::Kill(LeaseId(2))]);
+    table.touch(LeaseId(2), touch);
+    table.handle_exit(LeaseId(2), |_| success());
+    let calls = table.take_request();
+    assert_eq!((leases(&calls), calls.iter().all(LeaseCall::ends_lease)), (vec![1, 2], true));
+    table.handle_response(&[OK, stale()], &[]);
+    assert!(table.is_idle());
+}
+
+#[test]
+fn touch_with_timeout_response_stops_command() {
+    let mut table = running(&[1]);
+    table.touch(LeaseId(1), touch);
+    table.take_request();
+    let instructions = table.handle_response(&[Ok(LeaseState { timed_out: true, ..LeaseState::default() })], &[]);
+    assert_eq!(instructions, [HolderInstruction::Renewed(LeaseId(1)), HolderInstruction::TimeOut(LeaseId(1))]);
+}
+
+#[test]
+fn recall_releases_only_waiting_job_as_unstarted() {
+    let mut table = running(&[1, 2]);
+    table.set_release_causes(true);
+    table.wait_for_slot(LeaseId(2));
+    (1..=2).for_each(|lease| table.decline(LeaseId(lease)));
+    let calls = table.take_request();
+    assert_eq!((leases(&calls), table.running().count()), (vec![2], 1));
+    assert!(matches!(calls[0].action, LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, .. }));
 }
 
 #[test]
@@ -119,7 +155,7 @@ fn touch_numbers_increase_through_finish() {
     table.touch(LeaseId(1), touch);
     table.touch(LeaseId(1), touch);
     let mut last = 0;
-    table.handle_exit(LeaseId(1), |number, _| {
+    table.handle_exit(LeaseId(1), |number| {
         last = number;
         success()
     });
@@ -131,7 +167,7 @@ fn touch_with_cancel_response_stops_command() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
     table.take_request();
-    let canceled = Ok(LeaseState { cancel: Some(CancelSignal::Term), lease_ms: 0 });
+    let canceled = Ok(LeaseState { cancel: Some(CancelSignal::Term), lease_ms: 0, timed_out: false });
     let stop = HolderInstruction::Stop(LeaseId(1), CancelSignal::Term);
     assert_eq!(table.handle_response(&[canceled], &[]), [HolderInstruction::Renewed(LeaseId(1)), stop]);
 }
@@ -139,7 +175,7 @@ fn touch_with_cancel_response_stops_command() {
 #[test]
 fn stop_of_finished_job_does_nothing() {
     let mut table = running(&[1]);
-    table.handle_exit(LeaseId(1), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
     assert_eq!(table.stop(LeaseId(1), CancelSignal::Kill), None);
     assert_eq!(table.stop(LeaseId(9), CancelSignal::Kill), None);
 }
@@ -149,7 +185,7 @@ fn outcome_is_retried_without_rejected_part() {
     let mut table = running(&[1]);
     let report = FinishReport { stdout: Some("x".into()), ..FinishReport::default() };
     let (jobs, report) = (Vec::new(), Box::new(report));
-    table.handle_exit(LeaseId(1), |_, _| {
+    table.handle_exit(LeaseId(1), |_| {
         finish(LeaseAction::Success { result: None, jobs, atomic_children: false, report })
     });
     table.take_request();
@@ -164,7 +200,7 @@ fn outcome_is_retried_without_rejected_part() {
 #[test]
 fn outcome_rejected_in_every_form_drops_lease_locally() {
     let mut table = running(&[1]);
-    table.handle_exit(LeaseId(1), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
     let requests = std::iter::from_fn(|| {
         let sent = table.take_request().pop()?;
         table.handle_response(&[Err(too_large())], &[]);
@@ -180,7 +216,7 @@ fn outcome_rejected_in_every_form_drops_lease_locally() {
 fn rejected_touch_with_accepted_finish_is_dropped() {
     let mut table = running(&[1]);
     table.touch(LeaseId(1), touch);
-    table.handle_exit(LeaseId(1), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
     table.take_request();
     assert_eq!(table.handle_response(&[Err(no_space()), OK], &[]), [HolderInstruction::Pause]);
     assert!(table.is_idle());
@@ -189,8 +225,8 @@ fn rejected_touch_with_accepted_finish_is_dropped() {
 #[test]
 fn temporarily_rejected_calls_are_retained() {
     let mut table = running(&[1, 2]);
-    table.handle_exit(LeaseId(1), |_, _| success());
-    table.handle_exit(LeaseId(2), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
+    table.handle_exit(LeaseId(2), |_| success());
     table.take_request();
     assert_eq!(table.handle_rejection(&no_space()), [HolderInstruction::Pause]);
     assert_eq!(leases(&table.take_request()), [1, 2]);
@@ -232,7 +268,7 @@ fn reserved_job_runs_when_its_start_is_confirmed() {
     [1, 2, 3].into_iter().for_each(|lease| table.reserve(grant(lease), start()));
     assert_eq!((table.occupied_slots(), table.running().count()), (3, 0));
     assert_eq!(leases(&table.take_request()), [1, 2, 3]);
-    let run = HolderInstruction::Run(LeaseGrant { attempt: 2, ..grant(1) });
+    let run = HolderInstruction::Run(grant(1));
     assert_eq!(table.handle_response(&[OK, stale(), Err(no_space())], &[]), [run, HolderInstruction::Pause]);
     assert_eq!((table.occupied_slots(), leases(&table.take_request())), (2, vec![3]));
     table.release(grant(4), LeaseAction::Release { delay_ms: 0, reason: None });
@@ -245,11 +281,9 @@ fn reserved_job_runs_when_its_start_is_confirmed() {
 #[test]
 fn unacknowledged_reports_are_retained_and_jobs_not_rerun() {
     let mut table = running(&[1, 2, 3]);
-    table.handle_exit(LeaseId(1), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| success());
     table.take_request();
-    table.handle_exit(LeaseId(2), |_, _| {
-        finish(LeaseAction::Release { delay_ms: 0, reason: Some("interrupted".into()) })
-    });
+    table.handle_exit(LeaseId(2), |_| finish(LeaseAction::Release { delay_ms: 0, reason: Some("interrupted".into()) }));
     table.handle_no_response();
     assert_eq!(table.reconcile(&[1, 2, 3].map(state)), []);
     assert_eq!((table.unreported(), leases(&table.take_request())), (vec![JobId(1), JobId(2)], vec![1, 2]));
@@ -283,8 +317,8 @@ fn request_is_limited_to_one_entry_size() {
         (count_fitting_calls(&small, REQUEST_CALLS_MAX), count_fitting_calls(&small, 5)),
         (REQUEST_CALLS_MAX, 5)
     );
-    table.handle_exit(LeaseId(1), |_, _| FinishCall { children: vec!["{}".into()], ..success() });
-    table.handle_exit(LeaseId(2), |_, _| success());
+    table.handle_exit(LeaseId(1), |_| FinishCall { children: vec!["{}".into()], ..success() });
+    table.handle_exit(LeaseId(2), |_| success());
     assert_eq!(leases(&table.take_request()), [1], "specs go alone");
 }
 
@@ -296,7 +330,7 @@ fn prefetched_job_uses_no_slot_and_starts_without_response() {
     assert_eq!(table.waiting().collect::<Vec<_>>(), [grant(2)]);
     table.mark_running(LeaseId(2), 7);
     assert_eq!((table.occupied_slots(), table.waiting().count()), (2, 0));
-    table.handle_exit(LeaseId(2), |_, _| success());
+    table.handle_exit(LeaseId(2), |_| success());
     let calls = table.take_request();
     assert!(matches!(calls[0].action, LeaseAction::Start { pid: Some(7), .. }), "{calls:?}");
     assert_eq!(leases(&calls), [2, 2]);

@@ -1,5 +1,6 @@
 //! The pool in one leader term: it claims jobs for free slots, runs them, and reports to the queue.
 
+mod drain;
 mod prefetched;
 
 use std::{
@@ -31,8 +32,6 @@ use crate::leader::queue_handle::{ProposalOutcome, QueueHandle};
 
 /// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The time between SIGTERM and SIGKILL for jobs that a planned leadership transfer interrupts.
-const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 /// How long to wait for the last reports once the process trees have exited. The runner has a separate timeout for
 /// trees that do not exit.
 const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -171,7 +170,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             return;
         }
         let level = self.queue.with_state(|state, _| state.level());
-        let items = calls::to_lease_items(self.holder.take_request(), self.options.read_spec, level);
+        let items = calls::take_lease_items(self.holder, self.options.read_spec, level);
         let may_prefetch = may_claim && level.rules().prefetch && self.accepts_jobs();
         let claims_ahead = may_prefetch && (slots > 0 || self.prefetch_supply.should_claim());
         let ahead = if claims_ahead { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
@@ -318,12 +317,13 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             }
             Effect::SettingsChanged | Effect::AccessChanged => {
                 self.reload();
+                self.recall_unstartable();
                 self.record_work_available(index);
             }
             Effect::Stop { lease, signal, .. } => self.holder.stop(*lease, *signal),
+            Effect::Recall { lease, .. } => self.holder.recall(*lease),
             Effect::LeaseEnded { lease, .. } => self.holder.handle_lease_lost(*lease),
             Effect::Posted { .. }
-            | Effect::Recall { .. }
             | Effect::Changed { .. }
             | Effect::Removed { .. }
             | Effect::GivenUp { .. }
@@ -350,10 +350,15 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 HolderInstruction::Run(grant) => grants.push(grant),
                 HolderInstruction::Pause => self.pause(),
                 // The pool's leases need no renewal, and the holder has already stopped the commands.
-                HolderInstruction::Renewed(_) | HolderInstruction::Stop(..) | HolderInstruction::Kill(_) => {}
+                HolderInstruction::Renewed(_)
+                | HolderInstruction::Stop(..)
+                | HolderInstruction::TimeOut(_)
+                | HolderInstruction::Kill(_) => {}
             }
         }
-        if !grants.is_empty() {
+        if self.has_interrupted {
+            grants.into_iter().for_each(|grant| self.holder.release_unstarted(grant, "the pool is draining"));
+        } else if !grants.is_empty() {
             self.allocate_resources(&mut grants);
             self.start_or_hold(grants);
         }
@@ -389,33 +394,10 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
     }
 
-    fn interrupt_if_overdue(&mut self) {
-        let PoolMode::Draining { until } = *self.mode.borrow() else { return };
-        if until > Instant::now() || std::mem::replace(&mut self.has_interrupted, true) {
-            return;
-        }
-        let running: Vec<_> = self.holder.table().running().collect();
-        for (_, lease) in &running {
-            self.holder.interrupt(*lease, INTERRUPT_GRACE);
-        }
-        self.condition.send_modify(|condition| {
-            condition.interrupted.extend(running.into_iter().map(|(job, _)| job));
-            condition.interrupted.sort_unstable();
-            condition.interrupted.dedup();
-        });
-    }
-
-    fn publish_progress(&self) {
-        let finishes = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
-        let is_finished = finishes && self.holder.table().is_idle() && self.sending.is_none();
-        self.condition
-            .send_if_modified(|condition| std::mem::replace(&mut condition.is_finished, is_finished) != is_finished);
-    }
-
     /// When the session must wake up even if no event arrives.
     fn wake_at(&self, now: Instant) -> Option<Instant> {
         let interrupt = match *self.mode.borrow() {
-            PoolMode::Draining { until } if !self.has_interrupted => Some(until),
+            PoolMode::Draining { until, .. } if !self.has_interrupted => Some(until),
             PoolMode::Draining { .. } | PoolMode::Running => None,
         };
         let request = self.next_request_at();

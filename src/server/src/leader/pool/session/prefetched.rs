@@ -1,13 +1,11 @@
 //! The pool's part in prefetching. The pool has the state, so it checks each prefetched job again before the start.
 
-use std::sync::Arc;
-
 use raftq_core::State;
 use raftq_types::job::{Job, Status};
 use raftq_worker::leases::LeaseGrant;
 
 use super::PoolSession;
-use crate::leader::queue_handle::QueueHandle;
+use crate::leader::{pool::PoolOptions, queue_handle::QueueHandle};
 
 impl<Q: QueueHandle> PoolSession<'_, Q> {
     /// Holds prefetched grants and starts the rest. The state records which grants were prefetched, even if the
@@ -27,11 +25,18 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
             return self.holder.release_prefetched();
         }
         let starting = self.holder.take_prefetched(self.settings.size, |grant| {
-            self.queue.with_state(|state, _| can_start(state, &self.options.claimed_kinds(state.access()), grant))
+            self.queue.with_state(|state, _| can_start(state, self.options, grant))
         });
         if !starting.is_empty() {
             self.start(starting);
         }
+    }
+
+    /// Releases the prefetched jobs that can no longer start, for example because their queue was paused.
+    pub(super) fn recall_unstartable(&mut self) {
+        let mut waiting: Vec<LeaseGrant> = self.holder.table().waiting().collect();
+        self.queue.with_state(|state, _| waiting.retain(|grant| !can_start(state, self.options, grant)));
+        waiting.iter().for_each(|grant| self.holder.recall(grant.lease));
     }
 }
 
@@ -42,10 +47,12 @@ fn is_prefetched(state: &State, grant: &LeaseGrant) -> bool {
 
 /// Whether the queue would still grant the job. This reads the state, because the relevant effects might not have
 /// arrived yet.
-fn can_start(state: &State, kinds: &[Arc<str>], grant: &LeaseGrant) -> bool {
+fn can_start(state: &State, options: &PoolOptions, grant: &LeaseGrant) -> bool {
     state.job(grant.job).is_some_and(|job| {
         let queue = &job.shape.queue;
-        let is_served = state.pool().queues.contains(queue) && !state.is_paused(queue);
-        job.status() == Status::Running && is_served && kinds.contains(&job.current_op().kind)
+        let is_paused = state.is_paused(queue) || state.is_worker_paused(&options.worker);
+        let is_served = state.pool().queues.contains(queue)
+            && options.claimed_kinds(state.access()).contains(&job.current_op().kind);
+        job.status() == Status::Running && job.stop_request().is_none() && is_served && !is_paused
     })
 }

@@ -1,0 +1,49 @@
+//! The pool's part in a planned leadership transfer: it interrupts the jobs that do not finish in time.
+
+use std::time::{Duration, Instant};
+
+use raftq_common::os::systemd;
+
+use super::PoolSession;
+use crate::leader::{
+    pool::{DrainGrace, PoolMode},
+    queue_handle::QueueHandle,
+};
+
+/// The time between SIGTERM and SIGKILL for a job without its own grace period. The job has already had time to finish.
+const SHORT_GRACE: Duration = Duration::from_secs(2);
+/// How long systemd must wait beyond the longest grace period, for the transfer and the rest of the shutdown.
+const SERVICE_STOP_MARGIN: Duration = Duration::from_secs(45);
+
+impl<Q: QueueHandle> PoolSession<'_, Q> {
+    pub(super) fn interrupt_if_overdue(&mut self) {
+        let PoolMode::Draining { until, grace: kind } = *self.mode.borrow() else { return };
+        if until > Instant::now() || std::mem::replace(&mut self.has_interrupted, true) {
+            return;
+        }
+        let running: Vec<_> = self.holder.table().running().collect();
+        let mut longest_grace = Duration::ZERO;
+        for (_, lease) in &running {
+            let full = self.holder.grace(*lease).unwrap_or(SHORT_GRACE);
+            let grace = if kind == DrainGrace::Full { full } else { full.min(SHORT_GRACE) };
+            self.holder.interrupt(*lease, grace);
+            longest_grace = longest_grace.max(grace);
+        }
+        if longest_grace > SHORT_GRACE {
+            systemd::notify(&format!("EXTEND_TIMEOUT_USEC={}", (longest_grace + SERVICE_STOP_MARGIN).as_micros()));
+        }
+        self.condition.send_modify(|condition| {
+            condition.longest_grace = longest_grace;
+            condition.interrupted.extend(running.into_iter().map(|(job, _)| job));
+            condition.interrupted.sort_unstable();
+            condition.interrupted.dedup();
+        });
+    }
+
+    pub(super) fn publish_progress(&self) {
+        let finishes = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
+        let is_finished = finishes && self.holder.table().is_idle() && self.sending.is_none();
+        self.condition
+            .send_if_modified(|condition| std::mem::replace(&mut condition.is_finished, is_finished) != is_finished);
+    }
+}

@@ -1,0 +1,126 @@
+//! When and how the remote worker stops: on a signal, at the end of its lifetime, when idle, or after a permanent error.
+
+use std::time::Duration;
+
+use raftq_api::LeaseId;
+use raftq_common::os::systemd;
+use tokio::time::Instant;
+
+use super::{DEFAULT_GRACE, RemoteWorker, WorkerError, stop_signals::StopSignal};
+
+/// How long a stopping worker waits for responses to its final reports.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Replaces `SHUTDOWN_TIMEOUT` if no node responds or there is no leader. This time is longer than an election but
+/// short enough for a waiting user.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The shutdown timeout after a second signal. Killed commands exit within this time.
+const FORCED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long systemd must wait beyond the longest grace period, for the final reports and output.
+const SERVICE_STOP_MARGIN: Duration = Duration::from_secs(55);
+
+impl RemoteWorker<'_> {
+    /// Handles a shutdown signal. A second signal skips the grace period, unless that signal is a hangup.
+    pub(super) fn handle_stop_signal(&mut self, signal: StopSignal) {
+        match signal {
+            StopSignal::Hangup => return self.begin_shutdown(),
+            StopSignal::AllocationExpired => {
+                self.mark_expired();
+                self.begin_shutdown();
+            }
+            StopSignal::Terminate => {}
+        }
+        // Track signals separately, because the worker may have started to shut down without a signal.
+        if !std::mem::replace(&mut self.was_signaled, true) {
+            self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
+            return self.begin_shutdown();
+        }
+        self.context.observer.note("killing running jobs");
+        self.force_shutdown();
+    }
+
+    /// Interrupts jobs and shuts down as the end of the worker's lifetime approaches.
+    pub(super) fn check_lifetime(&mut self, now: Instant) {
+        for (lease, grace) in self.lifetime.take_interruptions(now) {
+            self.mark_expired();
+            self.holder.interrupt(lease, grace);
+        }
+        if self.lifetime.time_for_jobs(now).is_some_and(|left| left.is_zero()) {
+            self.mark_expired();
+            self.begin_shutdown();
+        }
+    }
+
+    /// Attributes later interruptions to the worker's lifetime, unless an earlier shutdown is their cause.
+    fn mark_expired(&mut self) {
+        if self.stopping_since.is_none() {
+            self.holder.mark_expired();
+        }
+    }
+
+    /// Stops claiming, interrupts the running jobs and releases them.
+    pub(super) fn begin_shutdown(&mut self) {
+        if self.stopping_since.is_some() {
+            return;
+        }
+        self.stopping_since = Some(Instant::now());
+        for (_, lease) in self.holder.table().running() {
+            let grace = self.grace(lease);
+            self.longest_grace = self.longest_grace.max(grace);
+            self.holder.interrupt(lease, grace);
+        }
+        let timeout_us = (self.longest_grace + SERVICE_STOP_MARGIN).as_micros();
+        systemd::notify(&format!(
+            "STOPPING=1\nSTATUS=stopping commands and releasing their jobs\nEXTEND_TIMEOUT_USEC={timeout_us}"
+        ));
+    }
+
+    /// Kills the running jobs, and waits only briefly for their reports.
+    pub(super) fn force_shutdown(&mut self) {
+        self.begin_shutdown();
+        self.forced_at.get_or_insert_with(Instant::now);
+        self.holder.table().running().for_each(|(_, lease)| self.holder.interrupt(lease, Duration::ZERO));
+    }
+
+    /// The time between SIGTERM and SIGKILL for a running job.
+    pub(super) fn grace(&self, lease: LeaseId) -> Duration {
+        self.holder.grace(lease).unwrap_or(DEFAULT_GRACE)
+    }
+
+    /// Returns when a stopping worker gives up waiting for responses. Unreported jobs and grants in lost responses then
+    /// wait until their leases expire.
+    pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
+        let since = self.stopping_since?;
+        let has_commands = self.holder.table().running().next().is_some();
+        let last_exit = if has_commands { since + self.longest_grace } else { self.last_ended.max(since) };
+        let report_deadline = last_exit + SHUTDOWN_TIMEOUT;
+        let unserved_since = self.context.client.unserved_since().filter(|_| !has_commands);
+        let unserved_deadline = unserved_since.map(|at| at.max(last_exit) + UNREACHABLE_TIMEOUT);
+        let forced_deadline = self.forced_at.map(|at| at + FORCED_SHUTDOWN_TIMEOUT);
+        [Some(report_deadline), unserved_deadline, forced_deadline].into_iter().flatten().min()
+    }
+
+    pub(super) fn accepts_jobs(&self) -> bool {
+        self.stopping_since.is_none() && self.fatal_error.is_none() && !self.lifetime.is_ending()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        let quiet = self.holder.table().is_idle() && self.pending_report.is_none() && self.pending_claim.is_none();
+        quiet && (!self.accepts_jobs() || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
+    }
+
+    /// Returns whether the worker has been idle long enough to exit. Time without a responding node also qualifies,
+    /// because the worker holds an allocation that others could use.
+    fn is_idle_timeout_reached(&self) -> bool {
+        let Some(enough) = self.config.idle_time else { return self.idle };
+        let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= enough);
+        self.last_ended.elapsed() >= enough && (self.idle || is_unserved())
+    }
+
+    pub(super) fn finish(self) -> Result<(), WorkerError> {
+        match self.fatal_error {
+            Some(fatal_error) => Err(fatal_error.into()),
+            None if self.holder.table().is_idle() => Ok(()),
+            None => Err(WorkerError::UnreportedResults),
+        }
+    }
+}

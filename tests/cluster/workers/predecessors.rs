@@ -1,0 +1,108 @@
+//! Tests of how a restarted `raftq worker` reports the jobs of a dead worker, and only of a dead worker.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+use crate::harness::{Cluster, Process, SETTLE, World, eventually, stays};
+
+fn start_worker(cluster: &Cluster, scratch: &Path, queue: &str) -> Process {
+    let scratch = scratch.to_str().expect("UTF-8");
+    // The packaged unit sets a name, which the operator's flags can replace.
+    let arguments = ["worker", "--name", "host", "--name", "w1", "--queue", queue, "--scratch-dir", scratch];
+    Process::start(cluster, queue, &arguments)
+}
+
+/// Starts a worker with a job whose lease outlasts the test. Also returns the worker's directory.
+fn start_busy_worker(cluster: &Cluster, scratch: &Path) -> (Process, u64, PathBuf) {
+    let spec = json!({"queue": "first", "shell": "sleep 300", "lease_ms": 3_600_000});
+    let id = World::new(cluster, "q").submit(&spec);
+    let worker = start_worker(cluster, scratch, "first");
+    let prefix = format!("raftq-worker-{}-", worker.pid());
+    let root = eventually("the lease is recorded", SETTLE, || {
+        let mut entries = fs::read_dir(scratch).ok()?.flatten();
+        let root = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))?.path();
+        fs::read_to_string(root.join("leases")).ok()?.contains(r#""has_begun":true"#).then_some(root)
+    });
+    (worker, id, root)
+}
+
+/// Checks that a second worker with the same name runs jobs without reporting job `id`.
+fn check_not_reported(cluster: &Cluster, scratch: &Path, id: u64) {
+    let world = World::new(cluster, "q");
+    let _second = start_worker(cluster, scratch, "second");
+    world.wait_status(world.submit(&json!({"queue": "second", "sleep": 0})), "success");
+    stays("the job keeps its lease", Duration::from_secs(2), || world.status(id) == "running");
+}
+
+#[test]
+fn restarted_worker_reports_jobs_of_killed_worker_as_lost() {
+    let cluster = Cluster::of_one();
+    let scratch = cluster.directory().join("scratch");
+    let (worker, id, root) = start_busy_worker(&cluster, &scratch);
+    worker.end_with(Signal::SIGKILL, SETTLE);
+    let _second = start_worker(&cluster, &scratch, "second");
+    assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
+    eventually("the directory is removed", SETTLE, || (!root.exists()).then_some(()));
+}
+
+#[test]
+fn worker_does_not_report_jobs_of_frozen_namesake() {
+    let cluster = Cluster::of_one();
+    let scratch = cluster.directory().join("scratch");
+    let (worker, id, _) = start_busy_worker(&cluster, &scratch);
+    worker.pause();
+    check_not_reported(&cluster, &scratch, id);
+}
+
+#[test]
+fn worker_does_not_report_jobs_without_proof_that_commands_exited() {
+    let cluster = Cluster::of_one();
+    let scratch = cluster.directory().join("scratch");
+    let (worker, id, root) = start_busy_worker(&cluster, &scratch);
+    fs::remove_file(root.join("supervisor")).expect("it exists");
+    worker.end_with(Signal::SIGKILL, SETTLE);
+    check_not_reported(&cluster, &scratch, id);
+}
+
+#[test]
+fn worker_does_not_report_jobs_of_other_machine() {
+    let cluster = Cluster::of_one();
+    let scratch = cluster.directory().join("scratch");
+    let (worker, id, root) = start_busy_worker(&cluster, &scratch);
+    worker.end_with(Signal::SIGKILL, SETTLE);
+    fs::write(root.join("lock"), "another boot").expect("writable");
+    let record = fs::read_to_string(root.join("leases")).expect("readable");
+    fs::write(root.join("leases"), record.replace(r#""host":""#, r#""host":"other-"#)).expect("writable");
+    check_not_reported(&cluster, &scratch, id);
+}
+
+#[test]
+fn restarted_worker_reports_jobs_from_before_reboot() {
+    let cluster = Cluster::of_one();
+    // The cluster's directory can be in memory, and only a local disk is evidence of a reboot.
+    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let (worker, id, root) = start_busy_worker(&cluster, scratch.path());
+    fs::remove_file(root.join("supervisor")).expect("it exists");
+    worker.end_with(Signal::SIGKILL, SETTLE);
+    fs::write(root.join("lock"), "another boot").expect("writable");
+    let _second = start_worker(&cluster, scratch.path(), "second");
+    assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
+}
+
+#[test]
+fn worker_leaves_record_of_other_cluster_to_that_cluster() {
+    let (cluster, other) = (Cluster::of_one(), Cluster::of_one());
+    let scratch = cluster.directory().join("scratch");
+    let (worker, id, _) = start_busy_worker(&cluster, &scratch);
+    let (_other_worker, other_id, _) = start_busy_worker(&other, &scratch);
+    worker.end_with(Signal::SIGKILL, SETTLE);
+    check_not_reported(&other, &scratch, other_id);
+    let _second = start_worker(&cluster, &scratch, "second");
+    assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
+}
