@@ -90,7 +90,7 @@ impl<'a> Moment<'a> {
     pub fn is_starved_on_worker(self, worker: &str, free: &Capacity, job: &Job) -> bool {
         // A restarted worker still holds the leases of its previous process, whose resources it will never get back.
         let is_too_small = || self.state.worker_placement(job, worker).is_some_and(|it| it.fit == Fit::TooSmall);
-        if self.state.rules().unified_placement && is_too_small() {
+        if (self.state.rules().unified_placement && is_too_small()) || self.state.must_avoid_neighbors(job, worker) {
             return false;
         }
         let mut capacity = free.clone();
@@ -123,7 +123,8 @@ impl<'a> Moment<'a> {
         self.state.rank(held) > self.state.rank(job) && self.clocks.wall.0.saturating_sub(since.0) < waited_ms / 2
     }
 
-    /// Returns whether `held` runs first only because it was its tenant's turn. The job gets the next slot at its own turn.
+    /// Returns whether `held` runs first only because it was its tenant's turn. The job gets the next slot at its own
+    /// turn.
     fn takes_turns_with(self, held: &Job, job: &Job) -> bool {
         self.state.is_fair(&job.shape.queue)
             && (&held.shape.queue, held.priority()) == (&job.shape.queue, job.priority())

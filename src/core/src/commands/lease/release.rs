@@ -34,6 +34,11 @@ pub fn release(
         return stop::fail_as_timed_out(step, named, LeaseEnd::Released);
     }
     step.change(named, |job, writer| {
+        // Like a finish, a cause that says the job ran implies a start.
+        let has_run = stated.is_some_and(|cause| cause != ReleaseCause::Unstarted);
+        if has_run && matches!(job.current_op().status, OpStatus::Reserved(_)) {
+            job.start(writer.clocks.wall);
+        }
         let is_killed = stated == Some(ReleaseCause::Interrupted) && is_canceling(job);
         let reason = reason.unwrap_or(if is_killed { fail_reason::KILLED } else { "released" });
         let report = &FinishReport::default();
@@ -54,7 +59,8 @@ pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) 
     let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
     let lost = started && ending.cause == ReleaseCause::Interrupted && !job.policy.rerun_on_loss;
     if started {
-        let reason = if lost { fail_reason::LOST_CONTACT } else { ending.reason };
+        let was_told_to_stop = canceling && writer.rules.enforced_stops;
+        let reason = if lost && !was_told_to_stop { fail_reason::LOST_CONTACT } else { ending.reason };
         attempt::record(job, writer, Some(reason), ending.report);
     }
     let lease = job.end_lease(ending.ended_by, writer.clocks.wall);

@@ -17,11 +17,12 @@ use crate::{
     step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
-/// Starts the clock of the op's time limit. The pool enforces its limits itself, because its leases do not expire.
+/// Starts the clock of the op's time limit, unless the job still waits for a slot. The pool enforces its limits itself,
+/// because its leases do not expire.
 pub fn start_time_limit(job: &mut Job, now: ClusterMs) {
     let limit_ms = job.policy.time_limits_ms.get(&(job.current() as u32)).copied();
     let lease = current_lease(job);
-    if lease.holder.leader_term.is_none() {
+    if lease.holder.leader_term.is_none() && !lease.is_prefetched() {
         lease.time_limit = limit_ms.map(|limit_ms| TimeLimit::At(now.after(limit_ms)));
     }
 }
@@ -36,7 +37,7 @@ pub fn check_renewal(step: &mut ApplyContext, named: AuthorizedJob) -> Result<()
     if lease.renewable_until.is_some_and(|until| until < now) {
         return Err(StateCause::GraceExpired.into());
     }
-    let is_overdue = matches!(lease.time_limit, Some(TimeLimit::At(at)) if at <= now) && !lease.is_prefetched();
+    let is_overdue = matches!(lease.time_limit, Some(TimeLimit::At(at)) if at <= now);
     let grace_ms = match job.current_op().status {
         OpStatus::Canceling(_, CancelSignal::Kill) => 0,
         OpStatus::Canceling(..) => job.policy.grace_ms.unwrap_or(GRACE_MS_DEFAULT),
@@ -59,9 +60,12 @@ pub fn has_timed_out(step: &ApplyContext, id: JobId) -> bool {
     step.live_job(id).and_then(Job::stop_request) == Some(StopRequest::Timeout)
 }
 
-/// Fails an attempt that has timed out and whose holder reported no failure of its own.
+/// Fails an attempt that has timed out and whose holder reported no failure of its own. After an expiry, the outcome is
+/// unknown, so a job that must not run twice is not retried.
 pub fn fail_as_timed_out(step: &mut ApplyContext, named: AuthorizedJob, ended_by: LeaseEnd) {
     let report = FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
-    let failed = FailureDetails { reason: fail_reason::TIME, retryable: None, delay_ms: None, report: &report };
+    let can_rerun = step.live_job(named.id()).is_some_and(|job| job.policy.rerun_on_loss);
+    let retryable = (ended_by == LeaseEnd::Expired && !can_rerun).then_some(false);
+    let failed = FailureDetails { reason: fail_reason::TIME, retryable, delay_ms: None, report: &report };
     failure::finish_with_failure(step, named, &failed, ended_by);
 }

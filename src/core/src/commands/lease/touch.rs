@@ -28,11 +28,12 @@ pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, 
         });
     } else if step.state.rules().offers {
         step.change_silently(named, |job, writer| {
-            if current_lease(job).is_prefetched() {
-                stop::start_time_limit(job, writer.clocks.cluster);
-            }
+            let was_prefetched = current_lease(job).is_prefetched();
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
+            if was_prefetched {
+                stop::start_time_limit(job, writer.clocks.cluster);
+            }
         });
     } else if host.is_some() || pid.is_some() || job.lease().is_some_and(|lease| lease.holder.prefetched) {
         step.change_silently(named, |job, _| set_holder(job, host, pid));
