@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use raftq_core::query::wait_reasons::WaitReason;
 use raftq_types::{
     applied::{CommandResponse, ScheduleEvent, SubmitOutcome},
-    command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange, WorkerChange},
-    job::CancelSignal,
-    refusal::Refusal,
+    command::{Command, LeaseAction, LeaseActionModifier, ReleaseCause, ScheduleChange, WorkerChange},
+    job::{CancelSignal, LeaseEnd, StopRequest},
+    refusal::{Refusal, StateCause},
     schedule::SlotOutcome,
 };
 
@@ -65,6 +65,10 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("impossible", &["as it became ready", "by a tick"]),
     ("list", &["replaces a job"]),
     ("release", &["ok", "stale_lease", "not_claimed", "not_found"]),
+    ("release, unstarted", &["ok", "not_claimed"]),
+    ("release, snoozed", &["ok", "not_claimed"]),
+    ("release, interrupted", &["ok", "not_claimed"]),
+    ("stops", &["timeout", "recall", "pending hold", "grace expired", "expired after timeout", "expired after kill"]),
     ("bury held", &["ok", "stale_lease", "not_claimed", "not_found"]),
     ("leases", &["invalid"]),
     ("cancel", &["ok", "not_found", "not_cancelable", "finished", "invalid"]),
@@ -122,6 +126,7 @@ fn generate_logs_covers_every_command_and_rejection() {
             }
             count_effects(&mut seen, &pair.model.effects);
             count_scheduling(&mut seen, &pair.model);
+            count_stops(&mut seen, &pair.model);
             count_names(&mut seen, &pair.model, pair.model.names_dropped - dropped);
             for held_by in pair.model.live().flat_map(|job| pair.model.held_by(job)) {
                 *seen.entry(("held by", obstacle(&held_by))).or_default() += 1;
@@ -176,6 +181,8 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         CommandResponse::Leases { results, .. } => {
             let Command::Leases { items, .. } = command else { panic!("only calls under leases are answered so") };
             items.iter().zip(results).for_each(|(item, result)| note(action(&item.action), code(result)));
+            let is_late = |result: &&Result<_, _>| **result == Err(StateCause::GraceExpired.into());
+            results.iter().filter(is_late).for_each(|_| note("stops", "grace expired"));
         }
         CommandResponse::Evicted { .. }
         | CommandResponse::Done
@@ -210,6 +217,20 @@ fn count_scheduling(seen: &mut Seen, model: &Model) {
     note("prefetch", model.live().any(|job| job.held().is_some_and(|(_, lease)| lease.prefetched)));
     note("failure limit", reasons().any(|reason| &*reason.source == "max_fails"));
     note("unneeded callback", reasons().any(|reason| reason.text.starts_with("the group")));
+}
+
+fn count_stops(seen: &mut Seen, model: &Model) {
+    let mut note = |what, is_so| *seen.entry(("stops", what)).or_default() += u32::from(is_so);
+    for job in model.effects.news.iter().filter_map(|id| model.jobs.get(id)) {
+        note("recall", model.stop_request(job) == Some(StopRequest::Recall));
+        note("pending hold", job.held().is_some_and(|(_, lease)| lease.hold_after));
+        let expired = job.ops.iter().filter(|op| matches!(op.last, Some((_, LeaseEnd::Expired))));
+        for reason in expired.filter_map(|op| op.history.last()?.fail_reason.as_deref()) {
+            note("expired after timeout", reason == "time");
+            note("expired after kill", reason == "killed");
+        }
+    }
+    note("timeout", model.jobs.values().any(|job| model.stop_request(job) == Some(StopRequest::Timeout)));
 }
 
 fn count_effects(seen: &mut Seen, effects: &Effects) {
@@ -316,6 +337,9 @@ fn action(action: &LeaseAction) -> &'static str {
         LeaseAction::SuccessKeepingJobs { .. } => "success, deferring",
         LeaseAction::Failure { .. } => "failure",
         LeaseAction::Release { .. } => "release",
+        LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, .. } => "release, unstarted",
+        LeaseAction::ReleaseWithCause { cause: ReleaseCause::Snoozed, .. } => "release, snoozed",
+        LeaseAction::ReleaseWithCause { .. } => "release, interrupted",
         LeaseAction::Bury { .. } => "bury held",
         LeaseAction::With(_, LeaseActionModifier::Remove) => "remove",
         LeaseAction::With(_, LeaseActionModifier::Priority(_)) => "with priority",

@@ -143,6 +143,7 @@ impl Guarantees {
                         | LeaseAction::SuccessKeepingJobs { .. }
                         | LeaseAction::Failure { .. }
                         | LeaseAction::Release { .. }
+                        | LeaseAction::ReleaseWithCause { .. }
                         | LeaseAction::Bury { .. }
                         | LeaseAction::With(..) => drop(self.grants.remove(&item.lease)),
                     }

@@ -39,9 +39,13 @@ fn live(seed: u64) -> Result<(), String> {
 
 /// Generates the log for a seed.
 pub fn log(seed: u64, entries: usize) -> Vec<EntrySeed> {
+    draw(seed, &generate::log(entries..entries + 1))
+}
+
+pub fn draw<S: Strategy>(seed: u64, strategy: &S) -> S::Value {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-    generate::log(entries..entries + 1).new_tree(&mut runner).expect("the strategy refuses nothing").current()
+    strategy.new_tree(&mut runner).expect("the strategy refuses nothing").current()
 }

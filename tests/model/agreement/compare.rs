@@ -53,6 +53,7 @@ fn plain_refusal(refusal: Refusal) -> Refusal {
         Refusal::Claim { status, .. } => rejections::not_claimable(status),
         Refusal::State(_) => match refusal.code() {
             "too_large" => rejections::too_large(),
+            "stale_lease" => rejections::grace_expired(),
             "busy" => rejections::busy(),
             _ => rejections::conflict(),
         },
@@ -155,7 +156,23 @@ fn lease_of(lease: &job::Lease) -> Lease {
         deadline: lease.deadline,
         log_next: lease.log_next,
         cancel_after: lease.cancel_after,
+        hold_after: lease.hold_after,
+        time_limit: lease.time_limit,
+        grace_until: lease.renewable_until,
     }
+}
+
+/// Compares the stop requests of every worker that holds a job.
+pub fn same_stop_requests(model: &Model, core: &State) -> Result<(), String> {
+    let mut by_worker: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (job, (_, lease)) in model.jobs.values().filter_map(|job| Some((job, job.held()?))) {
+        by_worker.entry(&lease.worker).or_default().extend(model.stop_request(job).map(|it| (job.id, lease.id, it)));
+    }
+    by_worker.into_iter().try_for_each(|(worker, mine)| {
+        let mut theirs = core.stop_requests(worker, None);
+        theirs.sort_by_key(|(id, ..)| *id);
+        same("stop requests", &mine, &theirs)
+    })
 }
 
 /// Replaces the model's ranges with the core's values, if they are in range.

@@ -18,6 +18,7 @@ struct Reported<'a> {
     posted: Vec<JobId>,
     news: BTreeSet<JobId>,
     stops: Vec<(JobId, LeaseId, CancelSignal)>,
+    recalls: Vec<(JobId, LeaseId)>,
     leases_ended: BTreeSet<(JobId, LeaseId)>,
     removed: BTreeSet<JobId>,
     given_up: BTreeSet<JobId>,
@@ -35,6 +36,7 @@ pub fn same_effects(model: &Model, effects: &[Effect]) -> Result<(), String> {
     same("posted", &posted, &reported.posted)?;
     same("changed jobs", &expected.news, &reported.news)?;
     same("stop signals", &expected.stops, &reported.stops)?;
+    same("recalls", &expected.recalls, &reported.recalls)?;
     same("leases that ended", &expected.leases_ended, &reported.leases_ended)?;
     same("removed", &expected.removed, &reported.removed)?;
     same("given up", &expected.given_up, &reported.given_up)?;
@@ -49,6 +51,7 @@ fn read<'a>(expected: &Effects, effects: &'a [Effect]) -> Result<Reported<'a>, S
         posted: Vec::new(),
         news: BTreeSet::new(),
         stops: Vec::new(),
+        recalls: Vec::new(),
         leases_ended: BTreeSet::new(),
         removed: BTreeSet::new(),
         given_up: BTreeSet::new(),
@@ -80,6 +83,7 @@ impl<'a> Reported<'a> {
             }
             Effect::GivenUp { job, .. } => drop(self.given_up.insert(*job)),
             Effect::Stop { job, lease, signal } => self.stops.push((*job, *lease, *signal)),
+            Effect::Recall { job, lease } => self.recalls.push((*job, *lease)),
             Effect::LeaseEnded { job, lease, .. } => drop(self.leases_ended.insert((*job, *lease))),
             Effect::Schedule { name, news, .. } => self.schedules.push((name.clone(), news.clone())),
             Effect::SettingsChanged => self.settings = true,

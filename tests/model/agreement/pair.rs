@@ -11,7 +11,7 @@ use raftq_types::{
 };
 
 use super::{
-    compare::{adopt_jitter, plain, same_jobs},
+    compare::{adopt_jitter, plain, same_jobs, same_stop_requests},
     effects::same_effects,
     rows::same_rows,
     views::{same_histories, same_memory, same_views},
@@ -177,6 +177,7 @@ impl Pair {
         adopt_jitter(&mut self.model, &self.core);
         same_jobs(&self.model, &self.store)?;
         same_views(&self.model, &self.core)?;
+        same_stop_requests(&self.model, &self.core)?;
         same_rows(&self.model, &self.store)?;
         self.check_invariants()?;
         // The core chooses the numbers of the notices.

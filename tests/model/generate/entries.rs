@@ -3,6 +3,7 @@
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{
+    attempts::attempts,
     sequences::{limit_starvation, sequence, starvation},
     steps::{Step, step},
 };
@@ -59,26 +60,39 @@ pub enum KeySeed {
     },
 }
 
+impl EntrySeed {
+    fn after(cluster_ms: u64, requests: Vec<(KeySeed, Step)>) -> Self {
+        Self { cluster_ms, wall_ms: 0, leader_term: LeaderSeed::Same, restore: None, requests, features: None }
+    }
+}
+
 /// Generates a complete log.
 pub fn log(entries: impl Into<proptest::collection::SizeRange>) -> impl Strategy<Value = Vec<EntrySeed>> {
-    let entries_of = prop_oneof![90 => entry().prop_map(|entry| vec![entry]), 1 => minute()];
-    vec(entries_of, entries).prop_map(|entries| entries.concat())
+    let entries_of = prop_oneof![90 => entry().prop_map(|entry| vec![entry]), 1 => minute(), 1 => leases()];
+    vec(entries_of, entries).prop_map(|groups| groups.iter().flatten().take(groups.len()).cloned().collect())
+}
+
+/// Generates a log that consists of this many runs of [`attempts`], with some contention for workers in between.
+pub fn attempts_log(runs: usize) -> impl Strategy<Value = Vec<EntrySeed>> {
+    vec(prop_oneof![4 => leases(), 1 => minute()], runs).prop_map(|groups| groups.concat())
+}
+
+fn leases() -> BoxedStrategy<Vec<EntrySeed>> {
+    (attempts(), any::<u64>())
+        .prop_map(|(entries, seed)| {
+            let entry = |(number, (cluster_ms, steps)): (u64, (u64, Vec<Step>))| EntrySeed {
+                features: Some(seed.wrapping_add(number)),
+                ..EntrySeed::after(cluster_ms, steps.into_iter().map(|step| (KeySeed::None, step)).collect())
+            };
+            (0..).zip(entries).map(entry).collect()
+        })
+        .boxed()
 }
 
 /// Generates two entries that are more than a minute apart.
 fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
     (prop_oneof![starvation(), limit_starvation()], 60_000..150_000u64)
-        .prop_map(|([first, second], passed_ms)| {
-            let entry = |(cluster_ms, requests)| EntrySeed {
-                cluster_ms,
-                wall_ms: 0,
-                leader_term: LeaderSeed::Same,
-                restore: None,
-                requests,
-                features: None,
-            };
-            [(0, first), (passed_ms, second)].map(entry).to_vec()
-        })
+        .prop_map(|([first, second], passed_ms)| vec![EntrySeed::after(0, first), EntrySeed::after(passed_ms, second)])
         .boxed()
 }
 

@@ -1,11 +1,11 @@
-//! Adds the scheduling features of level 11 to generated commands: tenants, rates, named resources and more.
+//! Adds the features of levels 11 and 12 to generated commands: tenants, rates, named resources, time limits and more.
 
 use std::sync::Arc;
 
 use raftq_types::{
     command::{
-        AttemptFacts, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, LimitChange, ScheduleChange,
-        WorkerCapabilities, WorkerChange, WorkerRegistration, pool_name,
+        AttemptFacts, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, LimitChange, ReleaseCause,
+        ScheduleChange, WorkerCapabilities, WorkerChange, WorkerRegistration, pool_name,
     },
     job::{FinalStatuses, JobRef, OnConflict, Spec},
     rate::Rate,
@@ -81,6 +81,14 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
     if !spec.groups.is_empty() && random.random_bool(0.3) {
         spec.policy.max_fails = Some(random.random_range(1..3));
     }
+    for op in 0..spec.ops.len().min(4) as u32 {
+        let limit_ms = pick(random, &[None, None, None, None, Some(1), Some(50), Some(1_000), Some(u64::MAX)]);
+        spec.policy.time_limits_ms.extend(limit_ms.map(|ms| (op, ms)));
+    }
+    if random.random_bool(0.4) {
+        let is_invalid = random.random_bool(0.03);
+        spec.policy.grace_ms = Some(if is_invalid { 86_400_001 } else { pick(random, &[0, 0, 50, 86_400_000]) });
+    }
     if spec.unique.is_some() {
         spec.on_conflict = random.random_bool(0.6).then(|| pick(random, &POLICIES));
         spec.unique_until_start = random.random_bool(0.2);
@@ -99,6 +107,7 @@ fn extend_claim(claim: &mut Claim, random: &mut StdRng) {
     }
     claim.named_resources = supplies(random);
     claim.largest_first = random.random_bool(0.2);
+    claim.start_rerunnable = !claim.start && random.random_bool(0.4);
     if let ClaimTarget::Queues(queues) = &claim.wanted
         && claim.start
         && random.random_bool(0.2)
@@ -117,12 +126,25 @@ fn extend_action(action: &mut LeaseAction, random: &mut StdRng) {
             worker_expired: random.random_bool(0.1),
         };
     }
-    if matches!(action, LeaseAction::Failure { .. } | LeaseAction::Release { .. }) && random.random_bool(0.15) {
+    let can_delay_limit = matches!(action, LeaseAction::Failure { .. } | LeaseAction::Release { .. });
+    state_cause(action, random);
+    if can_delay_limit && random.random_bool(0.15) {
         let name = random.random_bool(0.5).then(|| limit_group(random));
         let modifier = LeaseActionModifier::DelayLimit { name, delay_ms: pick(random, &[0, 300, 300, u64::MAX]) };
         *action = LeaseAction::With(Box::new(action.clone()), modifier);
     }
     action.jobs_mut().iter_mut().flatten().for_each(|spec| extend_spec(spec, random));
+}
+
+fn state_cause(action: &mut LeaseAction, random: &mut StdRng) {
+    match action {
+        LeaseAction::Release { delay_ms, reason } if random.random_bool(0.8) => {
+            let cause = pick(random, &[ReleaseCause::Unstarted, ReleaseCause::Snoozed, ReleaseCause::Interrupted]);
+            *action = LeaseAction::ReleaseWithCause { cause, delay_ms: *delay_ms, reason: reason.take() };
+        }
+        LeaseAction::With(action, _) => state_cause(action, random),
+        _ => {}
+    }
 }
 
 fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {

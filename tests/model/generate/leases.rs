@@ -206,7 +206,7 @@ fn action() -> BoxedStrategy<ActionSeed> {
         8 => failure.prop_map(|(reason, retryable, delay_ms, report)| {
             ActionSeed::Failure { reason, retryable, delay_ms, report }
         }),
-        2 => (delay_ms(), any::<bool>(), option::weighted(0.3, priority()))
+        4 => (delay_ms(), any::<bool>(), option::weighted(0.3, priority()))
             .prop_map(|(delay_ms, has_text, priority)| ActionSeed::Release { delay_ms, has_text, priority }),
         1 => (any::<bool>(), option::weighted(0.3, priority()))
             .prop_map(|(has_text, priority)| ActionSeed::Bury { has_text, priority }),

@@ -3,6 +3,7 @@
 //! A strategy draws abstract steps, such as "cancel the third live job". A [`RequestBuilder`] turns the steps into concrete
 //! requests for the current state, so a sequence remains meaningful after shrinking.
 
+mod attempts;
 mod builder;
 mod entries;
 mod features;
@@ -16,5 +17,5 @@ mod steps;
 mod view;
 
 pub use builder::RequestBuilder;
-pub use entries::{EntrySeed, log};
+pub use entries::{EntrySeed, attempts_log, log};
 pub use view::StateView;

@@ -153,7 +153,7 @@ fn life() -> BoxedStrategy<Requests> {
 }
 
 /// Generates a spec whose job can run immediately.
-fn eager() -> impl Strategy<Value = SpecSeed> {
+pub fn eager() -> impl Strategy<Value = SpecSeed> {
     spec().prop_map(|spec| SpecSeed {
         fault: None,
         queue: 2,

@@ -1,7 +1,7 @@
 //! Defines which jobs users expect to start, from the simulation's own records.
 //!
 //! Nothing here calls the core's placement function, effective needs or wait reasons. The core supplies only a job's
-//! status, the time of its last change, and whether its queue is fair.
+//! status, lease and losses, the time of its last change, and whether its queue is fair.
 
 use raftq_types::{
     ids::JobId,
@@ -30,6 +30,7 @@ impl Cluster {
             let idle = self.workers.values().filter(|worker| worker.has_free_slot());
             let fitting = idle.filter(|worker| self.is_eligible(worker, task) && self.fits_now(worker, task));
             let free = fitting.filter(|worker| self.limits_allow(task) && !self.may_yield(job, worker, &ready));
+            let free = free.filter(|worker| !self.may_be_isolated(job, worker));
             startable.extend(free.map(|worker| (job.id, worker.machine.name)));
         }
         startable
@@ -70,6 +71,14 @@ impl Cluster {
                 && other.queues.contains(&task.spec.queue)
                 && covers(&other.supplies, &task.spec.resources)
         })
+    }
+
+    /// A job that has been lost repeatedly can wait until the worker holds no other job that was lost.
+    fn may_be_isolated(&self, job: &Job, worker: &Worker) -> bool {
+        let (state, losses) = (&self.replica.state, |job: &Job| job.current_op().runs().lost);
+        let is_at_limit = |job: &Job| losses(job) >= job.policy.lost_limit;
+        let mut held = state.jobs_leased_by(worker.machine.name).filter_map(|id| state.job(id));
+        losses(job) > 0 && held.any(|held| losses(held) > 0 && (is_at_limit(held) || is_at_limit(job)))
     }
 
     fn limits_allow(&self, task: &Task) -> bool {

@@ -134,6 +134,35 @@ fn run_excluded_job_elsewhere_marks_first_worker_unhealthy() {
     assert!(is_unhealthy(&cluster));
 }
 
+#[test]
+fn run_job_that_crashes_its_worker_fails_only_that_job() {
+    for position in [0, 7, 19] {
+        let (cluster, culprit) = crash_among_twenty_jobs(FeatureLevel::NEWEST, position);
+        for id in cluster.tasks.keys() {
+            assert_eq!(cluster.replica.status(*id) == Status::Success, *id != culprit, "job {id}");
+        }
+        assert!(cluster.replica.job(culprit).has_failed());
+    }
+    let (previous, _) = crash_among_twenty_jobs(FeatureLevel(11), 7);
+    assert!(previous.tasks.keys().all(|id| previous.replica.job(*id).has_failed()));
+}
+
+/// Runs 20 jobs on a worker with 20 slots, which restarts after each crash. Returns the job that causes the crashes.
+fn crash_among_twenty_jobs(level: FeatureLevel, position: usize) -> (Cluster, JobId) {
+    let mut cluster = Cluster::at(level);
+    let machine = Machine::new("worker", &["q"], 20, 1_000);
+    let jobs: Vec<JobId> = (0..20).map(|_| cluster.submit(Task::new("q", "sh"))).collect();
+    cluster.start_worker(machine.clone());
+    for _ in 0..10 * 60 {
+        assert_eq!(cluster.run_for(1_000), Ok(()));
+        if cluster.workers["worker"].runs.contains_key(&jobs[position]) {
+            cluster.crash_worker("worker");
+            cluster.start_worker(machine.clone());
+        }
+    }
+    (cluster, jobs[position])
+}
+
 fn assert_starves_under_previous_rules(scenario: Scenario) {
     let mut cluster = Cluster::at(PREVIOUS_SCHEDULER_LEVEL);
     let job = scenario(&mut cluster);

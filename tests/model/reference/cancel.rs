@@ -1,5 +1,5 @@
 //! Cancellation. A job that is not running finishes immediately. The holder of a running op is either signaled to stop
-//! or allowed to finish that op, after which no other op runs.
+//! or allowed to finish that op, after which no other op runs. A prefetched job is recalled.
 
 use raftq_types::{
     applied::JobBrief,
@@ -24,6 +24,9 @@ impl Model {
                     self.count_as_failed(id);
                 }
                 true
+            }
+            Status::Running if how != CancelHow::Kill && self.jobs[&id].is_prefetched() => {
+                self.recall(id, |lease| &mut lease.cancel_after, reason)
             }
             Status::Running => self.stop_running(id, how, reason)?,
             Status::Canceling => self.escalate(id, how),

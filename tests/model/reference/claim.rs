@@ -137,7 +137,7 @@ impl Model {
     /// Returns the first job, if it needs nothing but a slot, can safely wait on the worker, and overtakes no other job.
     fn next_to_prefetch(&self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<JobId> {
         let job = *self.eligible(claimant, &Capacity::default(), queues).first()?;
-        let can_wait = job.spec.policy.rerun_on_loss && job.spec.policy.max_fails.is_none();
+        let can_wait = !job.would_fail_if_lost() && job.spec.policy.max_fails.is_none();
         let is_first = self.constrained(queues).iter().all(|other| other.urgency() > job.urgency());
         (can_wait && is_first && self.needs(job) == Needs::default()).then_some(job.id)
     }
@@ -149,6 +149,7 @@ impl Model {
             .filter(|job| self.is_open_to(job, queues) && self.has_slots(job))
             .filter(|job| claimant.accepts(job) && self.fits(capacity, job))
             .filter(|job| !self.is_excluded(&job.wait.placement.excluded, &claim.worker, claim.pool))
+            .filter(|job| !self.must_avoid(job, &claim.worker))
             .collect();
         jobs.sort_by_key(|job| self.rank(job));
         jobs
@@ -176,7 +177,7 @@ impl Model {
             && capacity.named.fits(&job.spec.resources)
     }
 
-    /// An excluded worker can still claim a job by its ID.
+    /// A claim by ID ignores exclusions and the losses of the jobs that the worker holds.
     fn claim_by_id(&mut self, claimant: &mut Claimant, id: JobId) -> Result<ClaimGrant, Refusal> {
         let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
         let status = job.status();
@@ -214,7 +215,11 @@ impl Model {
             deadline: (!claim.pool).then(|| self.now.cluster.after(length_ms)),
             log_next: 0,
             cancel_after: false,
+            hold_after: false,
+            time_limit: None,
+            grace_until: None,
         };
+        let starts = claim.start || (claim.start_rerunnable && !job.would_fail_if_lost());
         self.count_against_rates(id);
         self.end_turn(id);
         let wall = self.now.wall;
@@ -224,11 +229,12 @@ impl Model {
         let number = job.current();
         let op = &mut job.ops[number];
         (op.reserved_at, op.exec_at, op.lease_ended_at) = (Some(wall), None, None);
-        op.status = if claim.start { OpStatus::Running(lease) } else { OpStatus::Reserved(lease) };
-        if claim.start {
+        op.status = if starts { OpStatus::Running(lease) } else { OpStatus::Reserved(lease) };
+        if starts {
             job.count_start(number, wall);
+            self.start_time_limit(id);
         }
-        let attempts = job.ops[number].attempts;
+        let attempts = self.jobs[&id].ops[number].attempts;
         self.changed(id);
         ClaimGrant { job: id, op: number as u32, lease: self.last_lease, lease_ms: length_ms, attempts }
     }

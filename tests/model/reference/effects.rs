@@ -27,6 +27,7 @@ pub struct Effects {
     pub news: BTreeSet<JobId>,
     /// The stop signals for holders, in order.
     pub stops: Vec<(JobId, LeaseId, CancelSignal)>,
+    pub recalls: Vec<(JobId, LeaseId)>,
     /// Leases that ended without a call from their holders.
     pub leases_ended: BTreeSet<(JobId, LeaseId)>,
     pub removed: BTreeSet<JobId>,

@@ -7,7 +7,7 @@ use raftq_types::{
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     job::{
         Attempt, CancelSignal, JobCounts, Json, LeaderTerm, LeaseEnd, LogLine, Needs, OpResult, Reason, Spec, Status,
-        Suspension,
+        Suspension, TimeLimit,
     },
 };
 
@@ -91,6 +91,11 @@ pub struct Lease {
     pub log_next: u64,
     /// Whether the later ops are canceled after this op.
     pub cancel_after: bool,
+    /// Whether the job is put on hold when this lease ends.
+    pub hold_after: bool,
+    pub time_limit: Option<TimeLimit>,
+    /// The end of the grace period, once the holder has been told to stop.
+    pub grace_until: Option<ClusterMs>,
 }
 
 impl Lease {
@@ -203,6 +208,10 @@ impl Op {
             OpStatus::Reserved(lease) | OpStatus::Running(lease) | OpStatus::Canceling(lease, _) => Some(lease),
             OpStatus::Queued | OpStatus::Success | OpStatus::Error | OpStatus::Canceled => None,
         }
+    }
+
+    pub fn cancel_signal(&self) -> Option<CancelSignal> {
+        if let OpStatus::Canceling(_, signal) = self.status { Some(signal) } else { None }
     }
 
     pub fn lease_mut(&mut self) -> Option<&mut Lease> {

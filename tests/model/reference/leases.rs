@@ -15,6 +15,7 @@ use super::{
     exclusions::STARTUP_MS,
     job::{Job, Lease, OpStatus},
     rejections::too_large,
+    release::Return,
     validation::{allow, wrong_call},
 };
 
@@ -50,7 +51,7 @@ impl Model {
     fn lease_item(&mut self, item: &LeaseItem) -> Result<LeaseState, Refusal> {
         let removes = matches!(item.action, LeaseAction::With(_, LeaseActionModifier::Remove));
         if removes && self.removed.get(&item.lease) == Some(&item.job) {
-            return Ok(LeaseState { cancel: None, lease_ms: 0 });
+            return Ok(LeaseState::default());
         }
         let (id, job) = (item.job, self.job(item.job)?);
         match job.held() {
@@ -61,7 +62,7 @@ impl Model {
                 answer
             }
             _ if is_identical_repeat(job, item.lease, &item.action) => {
-                allow(wrong_call(&item.action)).map(|()| LeaseState { cancel: None, lease_ms: 0 })
+                allow(wrong_call(&item.action)).map(|()| LeaseState::default())
             }
             Some((_, lease)) => {
                 let owner = Some(lease.worker.clone());
@@ -79,6 +80,9 @@ impl Model {
         action: &LeaseAction,
     ) -> Result<LeaseState, Refusal> {
         allow(wrong_call(action))?;
+        if matches!(action, LeaseAction::Start { .. } | LeaseAction::Touch { .. }) {
+            self.admit_renewal(id)?;
+        }
         let state = self.lease_state(id, op);
         match action {
             LeaseAction::Start { host, pid } => self.start(id, op, host.as_deref(), *pid),
@@ -108,22 +112,14 @@ impl Model {
                 self.success(id, op, lease, OpResult { result: result.clone(), jobs }, report);
             }
             LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
-                self.failure(
-                    id,
-                    op,
-                    lease,
-                    &Failure { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report },
-                );
+                // After a timeout, the reported error is only a consequence of being stopped.
+                let reason = if self.jobs[&id].has_timed_out() { "time" } else { fail_reason };
+                let failure = Failure { reason, retryable: *retryable, delay_ms: *delay_ms, report };
+                self.failure(id, op, lease, &failure, LeaseEnd::FinishedFailure);
             }
-            LeaseAction::Release { delay_ms, reason } => {
-                let reason = reason.as_deref().unwrap_or("released");
-                self.release(
-                    id,
-                    op,
-                    lease,
-                    &Return { delay_ms: *delay_ms, how: LeaseEnd::Released, reason, report: &FinishReport::default() },
-                );
-                self.count(id, |counts| counts.releases += 1);
+            LeaseAction::Release { delay_ms, reason } => self.release(id, None, *delay_ms, reason.as_deref()),
+            LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
+                self.release(id, Some(*cause), *delay_ms, reason.as_deref());
             }
             LeaseAction::Bury { reason } => {
                 self.add_reason(id, reason.as_deref());
@@ -151,27 +147,28 @@ impl Model {
 
     /// Returns the response to the holder, which describes the lease before the call.
     fn lease_state(&self, id: JobId, op: usize) -> LeaseState {
-        let op = &self.jobs[&id].ops[op];
-        let cancel = match &op.status {
-            OpStatus::Canceling(_, signal) => Some(*signal),
-            OpStatus::Queued | OpStatus::Reserved(_) | OpStatus::Running(_) => None,
-            OpStatus::Success | OpStatus::Error | OpStatus::Canceled => None,
-        };
-        LeaseState { cancel, lease_ms: op.lease().map_or(0, |lease| lease.length_ms) }
+        let job = &self.jobs[&id];
+        let lease_ms = job.ops[op].lease().map_or(0, |lease| lease.length_ms);
+        LeaseState { cancel: job.ops[op].cancel_signal(), lease_ms, timed_out: job.has_timed_out() }
     }
 
+    /// Always renews the lease. Only the first start of a reserved or prefetched op begins its time limit.
     fn start(&mut self, id: JobId, op: usize, host: Option<&str>, pid: Option<u32>) {
         let wall = self.now.wall;
         let job = self.job_mut(id);
         let lease = job.ops[op].lease_mut().expect("its lease was found");
+        let was_prefetched = std::mem::take(&mut lease.prefetched);
         lease.host = host.map_or(lease.host.clone(), Into::into);
-        (lease.pid, lease.prefetched) = (pid.unwrap_or(lease.pid), false);
+        lease.pid = pid.unwrap_or(lease.pid);
         if let OpStatus::Reserved(lease) = job.ops[op].status.clone() {
             job.ops[op].status = OpStatus::Running(lease);
             job.count_start(op, wall);
-            self.renew(id, op);
+            self.start_time_limit(id);
             self.changed(id);
+        } else if was_prefetched {
+            self.start_time_limit(id);
         }
+        self.renew(id, op);
     }
 
     /// Resets the deadline instead of extending it. A pool's lease has no deadline during its leader term, and the
@@ -240,14 +237,23 @@ impl Model {
         // The progress and checkpoint were only needed for another attempt of this op.
         (job.progress, job.checkpoint) = (None, None);
         job.wait.clear_exclusions();
-        if lease.cancel_after {
+        // A recalled job that has finished is not put on hold.
+        if lease.cancel_after || job.status().is_final() {
             job.end_unfinished(&OpStatus::Canceled);
         }
         self.changed(id);
         self.settle(id);
     }
 
-    fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>) {
+    /// Ends an attempt that has timed out, if its holder reports no failure. An expiry leaves the outcome unknown, so a
+    /// job that must not run twice is then not retried.
+    pub(super) fn time_out(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) {
+        let retryable = Some(how != LeaseEnd::Expired || self.jobs[&id].spec.policy.rerun_on_loss);
+        let report = &FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
+        self.failure(id, op, lease, &Failure { reason: "time", retryable, delay_ms: None, report }, how);
+    }
+
+    fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>, how: LeaseEnd) {
         // Some commands exit with 128 for any error.
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
         let counts = is_128 && failure.retryable != Some(false);
@@ -271,14 +277,14 @@ impl Model {
         self.log_report(id, op, failure.report);
         if let Retry::Released = rule.retry {
             let Failure { reason, delay_ms, report, .. } = *failure;
-            let back = Return { delay_ms: delay_ms.unwrap_or(0), how: LeaseEnd::FinishedFailure, reason, report };
-            return self.release(id, op, lease, &back);
+            let back = Return { is_interruption: true, delay_ms: delay_ms.unwrap_or(0), how, reason, report };
+            return self.requeue(id, op, lease, &back);
         }
         self.record_attempt(id, op, Some(failure.reason), failure.report);
-        if self.ends_canceled(id, op, lease, LeaseEnd::FinishedFailure) {
+        if self.ends_canceled(id, op, lease, how) {
             return;
         }
-        self.end_lease(id, op, lease, LeaseEnd::FinishedFailure);
+        self.end_lease(id, op, lease, how);
         if lease.cancel_after {
             self.job_mut(id).ops[op].status = OpStatus::Error;
             return self.end_all(id, &OpStatus::Canceled);
@@ -361,27 +367,6 @@ impl Model {
         self.check_failure_limit(id);
     }
 
-    /// Requeues the job without using a retry. A started op that must not run twice is recorded as lost instead.
-    fn release(&mut self, id: JobId, op: usize, lease: &Lease, back: &Return<'_>) {
-        let is_lost = !self.jobs[&id].spec.policy.rerun_on_loss;
-        self.record_if_started(id, op, if is_lost { "lost_contact" } else { back.reason }, back.report);
-        if self.ends_canceled(id, op, lease, back.how) {
-            return;
-        }
-        let start = self.start_time(StartTime::Delay(back.delay_ms));
-        let job = self.end_lease(id, op, lease, back.how);
-        let started = matches!(job.ops[op].status, OpStatus::Running(_));
-        if lease.cancel_after {
-            return self.end_all(id, &OpStatus::Canceled);
-        }
-        if started && !job.spec.policy.rerun_on_loss {
-            return self.lose_once(id, op);
-        }
-        job.ops[op].status = OpStatus::Queued;
-        job.wait.set_start(start);
-        self.changed(id);
-    }
-
     fn bury_held(&mut self, id: JobId, op: usize, lease: &Lease) {
         self.record_if_started(id, op, "buried", &FinishReport::default());
         if self.ends_canceled(id, op, lease, LeaseEnd::Buried) {
@@ -397,7 +382,7 @@ impl Model {
     }
 
     /// Finishing a reserved op also records a start.
-    fn count_start(&mut self, id: JobId, op: usize) {
+    pub(super) fn count_start(&mut self, id: JobId, op: usize) {
         let wall = self.now.wall;
         let job = self.job_mut(id);
         if let OpStatus::Reserved(_) = job.ops[op].status {
@@ -406,7 +391,7 @@ impl Model {
     }
 
     /// A command that could not run is not an attempt, even if the worker reported a start.
-    fn uncount_start(&mut self, id: JobId, op: usize) {
+    pub(super) fn uncount_start(&mut self, id: JobId, op: usize) {
         let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Reserved(_)) {
             (job.ops[op].attempts, job.ops[op].exec_at) = (job.ops[op].attempts - 1, None);
@@ -428,16 +413,11 @@ impl Model {
         let wall = self.now.wall;
         let job = self.job_mut(id);
         (job.ops[op].last, job.ops[op].lease_ended_at) = (Some((lease.id, how)), Some(wall));
+        if lease.hold_after {
+            job.wait.suspend(Suspension::OnHold);
+        }
         job
     }
-}
-
-/// How a lease is released without an outcome.
-struct Return<'a> {
-    delay_ms: u64,
-    how: LeaseEnd,
-    reason: &'a str,
-    report: &'a FinishReport,
 }
 
 pub struct Failure<'a> {
@@ -478,7 +458,7 @@ fn is_identical_repeat(job: &Job, lease: LeaseId, action: &LeaseAction) -> bool 
     let outcome = match action {
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } => LeaseEnd::FinishedSuccess,
         LeaseAction::Failure { .. } => LeaseEnd::FinishedFailure,
-        LeaseAction::Release { .. } => LeaseEnd::Released,
+        LeaseAction::Release { .. } | LeaseAction::ReleaseWithCause { .. } => LeaseEnd::Released,
         LeaseAction::Bury { .. } => LeaseEnd::Buried,
         LeaseAction::Start { .. } | LeaseAction::Touch { .. } => return false,
         LeaseAction::With(action, _) => return is_identical_repeat(job, lease, action),

@@ -44,9 +44,14 @@ impl Model {
     }
 
     /// Requeues a job that is suspended, delayed, failed or canceled, or that has excluded workers. The first unsuccessful
-    /// op and all later ops run again. Retries and losses are reset, and attempts are retained.
+    /// op and all later ops run again. Retries and losses are reset, and attempts are retained. A kick also
+    /// withdraws the hold of a recalled job.
     pub(super) fn kick(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
-        let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
+        if self.job(id)?.lease_mut().is_some_and(|lease| std::mem::take(&mut lease.hold_after)) {
+            self.changed(id);
+            return Ok(self.jobs[&id].brief(true));
+        }
+        let job = &self.jobs[&id];
         let was_final = match job.status() {
             Status::Error | Status::Canceled => true,
             Status::Buried | Status::Delayed => false,
@@ -104,12 +109,16 @@ impl Model {
         self.refreshed_dependencies(id)[self.jobs[&id].next_op()].iter().any(Dependency::has_failed)
     }
 
-    /// An operator can bury any job that has no lease.
+    /// An operator can bury any job that has no lease. A prefetched job is recalled.
     pub(super) fn bury(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
         let job = self.job(id)?;
         let status = job.status();
         match status {
             Status::Success | Status::Error | Status::Canceled => return Err(Refusal::Finished { status }),
+            Status::Running if job.is_prefetched() => {
+                let changed = self.recall(id, |lease| &mut lease.hold_after, reason);
+                return Ok(self.jobs[&id].brief(changed));
+            }
             Status::Reserved | Status::Running | Status::Canceling => {
                 let owner = job.held().expect("it has a lease").1.worker.clone();
                 return Err(Refusal::Claimed { owner });

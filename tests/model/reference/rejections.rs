@@ -1,7 +1,10 @@
 //! Rejections for which the model specifies only the code, and the field or status. The comparison reduces the core's
 //! rejections to the same form.
 
-use raftq_types::{job::Status, refusal::Refusal};
+use raftq_types::{
+    job::Status,
+    refusal::{Refusal, StateCause},
+};
 
 pub fn invalid(field: impl Into<Box<str>>) -> Refusal {
     Refusal::invalid(field, "")
@@ -17,6 +20,10 @@ pub fn too_large() -> Refusal {
 
 pub fn busy() -> Refusal {
     Refusal::Busy { message: "".into() }
+}
+
+pub fn grace_expired() -> Refusal {
+    StateCause::GraceExpired.into()
 }
 
 pub fn not_claimable(status: Status) -> Refusal {

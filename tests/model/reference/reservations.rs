@@ -32,7 +32,8 @@ impl Job {
         let (spec, policy) = (&self.spec, &self.spec.policy);
         let needs = (spec.needs.unwrap_or_default(), self.raised, policy.needs_override, &policy.resource_group);
         let excluded = &self.wait.placement.excluded;
-        (self.kind(), &spec.queue, &spec.tenant, self.limit_groups(), &spec.resources, needs, excluded)
+        let losses = (self.was_lost(), self.is_on_last_chance());
+        (self.kind(), &spec.queue, &spec.tenant, self.limit_groups(), &spec.resources, needs, excluded, losses)
     }
 }
 
@@ -46,7 +47,7 @@ impl Model {
             return None;
         }
         let id = job.id;
-        if self.has_slots(job) && self.fits(&claimant.capacity, job) {
+        if self.has_slots(job) && self.fits(&claimant.capacity, job) && !self.must_avoid(job, &claimant.claim.worker) {
             return Some((id, true));
         }
         if self.is_starved_on_worker(claimant, job) {
@@ -73,6 +74,7 @@ impl Model {
         let fitting = first_jobs.filter(|job| {
             self.waited_ms(job) >= STARVED_AFTER_MS && claimant.accepts(job) && self.fits(&claimant.capacity, job)
         });
+        let fitting = fitting.filter(|job| !self.must_avoid(job, &claimant.claim.worker));
         let waiting = fitting.filter_map(|first| self.awaiting_reservation(first));
         if let Some((.., id)) = waiting.filter(|job| self.is_starved_in_limits(job)).map(|job| self.rank(job)).min() {
             self.reserve(id, None);
@@ -107,6 +109,7 @@ impl Model {
         let registered = self.workers.get(&*claimant.claim.worker).filter(|worker| self.serves(worker, job));
         registered.is_none_or(|worker| self.fits(&worker.capacity(), job))
             && self.has_slots(job)
+            && !self.must_avoid(job, &claimant.claim.worker)
             && self.fits(&self.capacity_without(claimant, |held| self.starves(held, job)), job)
     }
 

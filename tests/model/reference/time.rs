@@ -102,11 +102,15 @@ impl Model {
     }
 
     /// A reserved job is requeued without changing its counters. A started job is marked lost, and is rerun or fails
-    /// according to its spec.
+    /// according to its spec. If the holder was told to stop, the attempt has timed out or was killed instead.
     pub(super) fn lose(&mut self, id: JobId) {
         let job = self.job_mut(id);
         let (op, lease) = job.held().expect("the job has a lease");
         let lease = &lease.clone();
+        if job.has_timed_out() {
+            self.effects.leases_ended.insert((id, lease.id));
+            return self.time_out(id, op, lease, LeaseEnd::Expired);
+        }
         // A prefetched job may have run, so its loss is recorded, but not counted.
         let state = &mut job.ops[op];
         if lease.is_prefetched() && matches!(state.status, OpStatus::Running(_)) {
@@ -115,7 +119,8 @@ impl Model {
             let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());
             self.record_attempt(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
         }
-        self.record_if_started(id, op, "lost_contact", &FinishReport::default());
+        let reason = if lease.grace_until.is_some() { "killed" } else { "lost_contact" };
+        self.record_if_started(id, op, reason, &FinishReport::default());
         self.effects.leases_ended.insert((id, lease.id));
         if self.ends_canceled(id, op, lease, LeaseEnd::Expired) {
             return;

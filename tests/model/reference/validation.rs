@@ -72,6 +72,7 @@ pub fn wrong_policy(spec: &Spec) -> Field {
         .or_else(|| more("backoff.cap_ms", policy.backoff_cap_ms, TEN_YEARS_MS))
         .or_else(|| more("no_retry_after_ms", policy.no_retry_after_ms.unwrap_or(0), TEN_YEARS_MS))
         .or_else(|| (!LEASE_MS.contains(&policy.lease_ms)).then_some("lease_ms"))
+        .or_else(|| more("grace_s", policy.grace_ms.unwrap_or(0), 86_400_000))
         .or(when)
 }
 
@@ -136,7 +137,7 @@ pub fn wrong_call(action: &LeaseAction) -> Field {
         LeaseAction::Failure { delay_ms, report, .. } => {
             more("delay_ms", delay_ms.unwrap_or(0), TEN_YEARS_MS).or_else(|| wrong_report(report))
         }
-        LeaseAction::Release { delay_ms, reason } => {
+        LeaseAction::Release { delay_ms, reason } | LeaseAction::ReleaseWithCause { delay_ms, reason, .. } => {
             more("delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| long("reason", reason.as_deref(), TEXT_BYTES))
         }
         LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),

@@ -84,6 +84,7 @@ mod scripts {
         fairness,
         batches,
         conflicts,
+        stops,
     );
 }
 
@@ -160,6 +161,10 @@ impl Script {
             "rows" => self.rows(JobId(number(args)?)),
             "why" => {
                 self.bench.state.wait_reasons(JobId(number(args)?)).iter().map(|held| format!("{held}\n")).collect()
+            }
+            "stops" => {
+                let stops = self.bench.state.stop_requests(&text(args)?, None);
+                format!("{:?}\n", stops.iter().map(|(job, _, request)| (job.0, request)).collect::<Vec<_>>())
             }
             "counts" => self.counts(),
             "demand" => self.demand(args)?,
@@ -398,7 +403,13 @@ impl Script {
                 delay_ms: args.lookup_parse("delay")?,
                 report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
-            "release" => LeaseAction::Release { delay_ms: args.lookup_parse("delay")?.unwrap_or(0), reason },
+            "release" => {
+                let delay_ms = args.lookup_parse("delay")?.unwrap_or(0);
+                match args.lookup("cause").map(|cause| script_args::release_cause(&cause.value)).transpose()? {
+                    Some(cause) => LeaseAction::ReleaseWithCause { cause, delay_ms, reason },
+                    None => LeaseAction::Release { delay_ms, reason },
+                }
+            }
             _ => LeaseAction::Bury { reason },
         };
         let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);

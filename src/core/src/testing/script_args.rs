@@ -4,7 +4,7 @@
 use std::{error::Error, sync::Arc};
 
 use raftq_types::{
-    command::{Claim, ClaimTarget, Free},
+    command::{Claim, ClaimTarget, Free, ReleaseCause},
     ids::{JobId, Priority, WallMs},
     job::{
         Depends, FailureRule, FinalStatuses, JobRef, Json, Needs, OnConflict, OpSpec, Payload, QUEUE_DEFAULT, Reason,
@@ -82,6 +82,8 @@ fn set_policy(policy: &mut RunPolicy, key: &str, value: &str) -> ParseResult<()>
         "backoff_cap" => policy.backoff_cap_ms = value.parse()?,
         "no_retry_after" => policy.no_retry_after_ms = Some(value.parse()?),
         "lease" => policy.lease_ms = value.parse()?,
+        "timeout" => drop(policy.time_limits_ms.insert(0, value.parse()?)),
+        "grace" => policy.grace_ms = Some(value.parse()?),
         "override" => policy.needs_override = value.parse()?,
         "resource_group" => policy.resource_group = Some(value.into()),
         _ => return Err(format!("unknown word: {key}").into()),
@@ -143,6 +145,8 @@ pub fn claim(words: &[String]) -> ParseResult<Claim> {
             "max" => claim.max = value.parse()?,
             "lease" => claim.lease_ms = Some(value.parse()?),
             "start" => claim.start = value.parse()?,
+            "start_rerunnable" => claim.start_rerunnable = value.parse()?,
+            "slots" => claim.wanted = ClaimTarget::Ahead { queues: vec![QUEUE_DEFAULT.into()], slots: value.parse()? },
             "gpus" => {
                 let devices = value.split(',').map(str::parse).collect::<Result<_, _>>()?;
                 claim.named_resources.0.insert(GPU.into(), Supply::Devices(devices));
@@ -153,6 +157,10 @@ pub fn claim(words: &[String]) -> ParseResult<Claim> {
         }
     }
     Ok(claim)
+}
+
+pub fn release_cause(word: &str) -> ParseResult<ReleaseCause> {
+    Ok(ReleaseCause::deserialize(StrDeserializer::<ValueError>::new(word))?)
 }
 
 pub fn set_resource(free: &mut Free, key: &str, value: &str) -> ParseResult<()> {

@@ -85,6 +85,7 @@ fn claimed(claimed: &ClaimGrant) -> String {
 fn lease(state: &LeaseState) -> String {
     match state.cancel {
         Some(signal) => format!("ok, cancel {signal:?}").to_lowercase(),
+        None if state.timed_out => "ok, timed out".to_owned(),
         None => "ok".to_owned(),
     }
 }
@@ -100,6 +101,7 @@ fn effect_line(effect: &Effect) -> String {
         Effect::Ready { queue } => format!("ready {queue}"),
         Effect::Changed { job, status, .. } => format!("changed {job} {}", status.name()),
         Effect::Stop { job, lease, signal } => format!("stop {job} lease {lease} {signal:?}").to_lowercase(),
+        Effect::Recall { job, lease } => format!("recall {job} lease {lease}"),
         Effect::LeaseEnded { job, lease, .. } => format!("lease {lease} of {job} ended"),
         Effect::Removed { job, .. } => format!("removed {job}"),
         Effect::GivenUp { job, reason } => format!("gave up {job}: {reason}"),

@@ -133,7 +133,9 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
         LeaseAction::Failure { delay_ms, report, .. } => {
             delay_ms.iter_mut().map(Number::U64).chain(of_report(report)).collect()
         }
-        LeaseAction::Release { delay_ms, .. } => vec![Number::U64(delay_ms)],
+        LeaseAction::Release { delay_ms, .. } | LeaseAction::ReleaseWithCause { delay_ms, .. } => {
+            vec![Number::U64(delay_ms)]
+        }
         LeaseAction::Bury { .. } => Vec::new(),
         LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::DelayLimit { .. }) => {
             of_action(action)

@@ -147,7 +147,7 @@ fn policy(seed: &SpecSeed) -> RunPolicy {
         lease_ms: seed.lease_ms,
         needs_override: seed.needs_override,
         resource_group: seed.resource_group.map(|group| format!("rg{group}").into()),
-        max_fails: None,
+        ..RunPolicy::for_ops(seed.ops.len())
     }
 }
 
