@@ -65,6 +65,16 @@ func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
 	assertEqual(t, []string{failure.Reason, failure.Message}, []string{"time", raftq.ErrJobTimedOut.Error()})
 }
 
+func TestAdvance_PastTheTimeLimit_ChangesTheReasonOfAnyFailure(t *testing.T) {
+	cluster := raftqtest.New(t)
+	e := newEnvironment(t, cluster.Config())
+	e.work(func(context.Context, *raftq.Task[string]) (string, error) {
+		cluster.Advance(time.Hour)
+		return "", errors.New("failed before the signal")
+	})
+	assertEqual(t, e.awaitFailure(e.submit("a", raftq.TimeLimit(time.Hour))).Reason, "time")
+}
+
 func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing.T) {
 	onEachCluster(t, func(e environment) {
 		e.awaitFeatures()
@@ -77,7 +87,8 @@ func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing
 			return "", err
 		})
 		e.run(worker)
-		assertEqual(e.T, e.awaitFailure(e.submit("a", raftq.Lease(time.Hour))).Status, raftq.StatusCanceled)
+		failure := e.awaitFailure(e.submit("a", raftq.Lease(time.Hour)))
+		assertEqual(e.T, []any{failure.Status, failure.Reason}, []any{raftq.StatusCanceled, "killed"})
 		assertIs(e.T, receive(e.T, cause), raftq.ErrJobCanceled)
 	})
 }

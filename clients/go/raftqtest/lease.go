@@ -58,6 +58,9 @@ func (c *Cluster) applyLeaseCall(j *job, call leaseCall) {
 		c.touch(j, call)
 	case j.status == raftq.StatusCanceling:
 		j.status = raftq.StatusCanceled
+		if call.Cause == "interrupted" {
+			j.failReason = "killed"
+		}
 	case call.Do == "release":
 		c.release(j, call)
 	case call.Outcome == "success":
@@ -71,8 +74,8 @@ func (c *Cluster) release(j *job, call leaseCall) {
 	started := j.status == raftq.StatusRunning
 	interrupted := started && cmp.Or(call.Cause, "interrupted") == "interrupted"
 	switch {
-	case c.stopOf(j) == stopTimeout:
-		c.failAttempt(j, leaseCall{FailReason: "time"})
+	case interrupted && c.stopOf(j) == stopTimeout:
+		c.failAttempt(j, leaseCall{Error: "the job exceeded its time limit"})
 	case interrupted && !j.isRerunnable():
 		j.failReason = "lost_contact"
 		c.giveUp(j)
@@ -88,6 +91,9 @@ func (c *Cluster) release(j *job, call leaseCall) {
 func (c *Cluster) failAttempt(j *job, call leaseCall) {
 	j.failures++
 	j.failReason, j.error = call.FailReason, call.Error
+	if c.stopOf(j) == stopTimeout {
+		j.failReason = "time"
+	}
 	if j.failures <= j.Retries && (call.Retryable == nil || *call.Retryable) {
 		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(j.backoff()))
 	} else {
