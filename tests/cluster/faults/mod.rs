@@ -7,6 +7,7 @@ mod guarantees;
 mod isolation;
 pub mod network;
 mod outages;
+mod overload;
 mod panic_recovery;
 mod power;
 mod restarts;

@@ -1,0 +1,80 @@
+//! More submissions than the cluster can commit.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    thread,
+    time::Duration,
+};
+
+use serde_json::json;
+
+use crate::harness::{Call, Client, Cluster, Fault, SETTLE, World, eventually};
+
+const SUBMITTERS: usize = 16;
+/// One such job fills an entry, so slow disks limit the cluster to a few jobs per second.
+const BODY_BYTES: usize = 1_000_000;
+
+/// The outcomes of the submissions so far.
+#[derive(Default)]
+struct Outcomes {
+    accepted: AtomicU64,
+    shed: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Outcomes {
+    fn submit_until_over(&self, client: &Client) {
+        let job = json!({"queue": "flood", "kind": "flood", "body": "x".repeat(BODY_BYTES)});
+        while !self.is_over.load(Ordering::Relaxed) {
+            match client.attempt(&Call::post("/v1/jobs", &job).within(SETTLE)) {
+                Ok(answer) if answer.status == 200 => _ = self.accepted.fetch_add(1, Ordering::Relaxed),
+                Ok(answer) if answer.code() == "busy" => _ = self.shed.fetch_add(1, Ordering::Relaxed),
+                _ => {}
+            }
+            // Retrying immediately would take the CPU from the nodes.
+            thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Waits until the cluster has both accepted and shed more submissions.
+    fn wait_for_overload(&self) {
+        let counts = || [&self.accepted, &self.shed].map(|count| count.load(Ordering::Relaxed));
+        let [accepted, shed] = counts();
+        let has_both = || matches!(counts(), [now_accepted, now_shed] if now_accepted > accepted && now_shed > shed);
+        eventually("submissions are accepted and shed", 3 * SETTLE, || has_both().then_some(()));
+    }
+}
+
+/// Ends the flood even if the test fails.
+struct StopOnDrop<'a>(&'a Outcomes);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn running_job_outlasts_overload_and_failover() {
+    let cluster = Cluster::failing();
+    let world = World::new(&cluster, "q");
+    let id = world.submit(&world.task(1));
+    let held = world.take();
+    cluster.nodes.iter().for_each(|node| node.fail(Fault::SlowDisk(250)));
+    let outcomes = Outcomes::default();
+    thread::scope(|scope| {
+        let _stop = StopOnDrop(&outcomes);
+        for _ in 0..SUBMITTERS {
+            let (outcomes, client) = (&outcomes, cluster.client());
+            scope.spawn(move || outcomes.submit_until_over(&client));
+        }
+        outcomes.wait_for_overload();
+        world.touch(&held);
+        cluster.kill_leader();
+        outcomes.wait_for_overload();
+        world.succeed(&held, json!(null));
+    });
+    assert_eq!(world.job(id)["ops"][0]["attempts"], 1);
+    let stored = world.get("/v1/stats").ok()["live_jobs"].as_u64().expect("a count");
+    assert!(stored >= outcomes.accepted.load(Ordering::Relaxed), "an acknowledged job is missing");
+}

@@ -1,0 +1,106 @@
+//! Claims that wait on the leader: what they cost, and how they end.
+
+use std::{thread, time::Duration};
+
+use serde_json::{Value, json};
+
+use crate::{
+    faults::network::metric,
+    harness::{Call, Client, Cluster, Held, SETTLE, World, eventually},
+};
+
+/// Longer than any test, so that only a grant or a withdrawal ends the wait.
+const WAIT_MS: u64 = 60_000;
+
+/// Sends a waiting claim, runs `meanwhile` once the leader holds the claim, and returns the claim's response.
+fn offer(world: &World, more: Value, meanwhile: impl FnOnce()) -> Value {
+    let mut body = world.claim_body(more);
+    body["wait_ms"] = WAIT_MS.into();
+    let (cluster, servers) = (world.cluster, world.cluster.servers());
+    thread::scope(|scope| {
+        let call = Call::post("/v1/claim", &body).within(Duration::from_millis(2 * WAIT_MS));
+        let claim = scope.spawn(move || Client::new(servers).call(call).ok());
+        let is_held = || (metric(cluster, cluster.leader(), "raftq_waiting_claims") == 1).then_some(());
+        eventually("the leader holds the offer", SETTLE, is_held);
+        meanwhile();
+        eventually("the claim returns", SETTLE, || claim.is_finished().then_some(()));
+        claim.join().expect("the claim succeeds")
+    })
+}
+
+fn logged_requests(cluster: &Cluster) -> usize {
+    metric(cluster, cluster.leader(), "raftq_entry_requests_sum")
+}
+
+#[test]
+fn empty_claims_stay_out_of_the_log() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "q");
+    world.submit(&world.task_with(1, json!({"needs": {"ram_mb": 100}})));
+    let before = logged_requests(&cluster);
+    for wait_ms in [0, 1].repeat(25) {
+        assert!(world.claim_with(json!({"wait_ms": wait_ms, "free": {"ram_mb": 10}})).is_empty());
+    }
+    // The leader's own tasks log a few requests.
+    assert!(logged_requests(&cluster) - before < 25);
+    assert!(world.claim().is_some());
+}
+
+#[test]
+fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "q");
+    for (rerun_on_loss, start_rerunnable, status) in
+        [(true, true, "running"), (false, true, "reserved"), (true, false, "reserved")]
+    {
+        let response = offer(&world, json!({"start_rerunnable": start_rerunnable}), || {
+            world.submit(&world.task_with(1, json!({"rerun_on_loss": rerun_on_loss})));
+        });
+        let held = Held::read(&response["jobs"][0]);
+        assert_eq!((world.status(held.job), held.raw["started"] == true), (status.into(), status == "running"));
+        assert!(response["waited_ms"].is_u64() && response["capabilities"]["offers"] == true, "{response}");
+    }
+}
+
+#[test]
+fn offer_shares_the_entry_of_the_submission() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "q");
+    // A submission can arrive while the leader is still checking the new offer, which then needs its own entry.
+    eventually("a job is granted in the entry that creates it", SETTLE, || {
+        let mut position = None;
+        let response = offer(&world, json!({}), || position = world.post("/v1/jobs", &world.task(1)).index);
+        let granted_at = world.job(Held::read(&response["jobs"][0]).job)["version"].clone();
+        position?.ends_with(&format!(".{granted_at}")).then_some(())
+    });
+}
+
+#[test]
+fn offer_ends_when_its_worker_withdraws_it_or_frees_resources() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "q");
+    let withdraw =
+        |worker: &str| world.client.delete(&format!("/v1/workers/{worker}/offers")).ok()["withdrawn"].clone();
+    let response = offer(&world, json!({}), || assert_eq!([withdraw("other"), withdraw("tester")], [0, 1]));
+    assert_eq!(response["jobs"], json!([]));
+
+    let ids = world.submit_each(&vec![world.task_with(1, json!({"needs": {"ram_mb": 6_000}})); 2]);
+    let first = world.take();
+    let response = offer(&world, json!({"free": {"ram_mb": 2_000}}), || world.succeed(&first, json!(null)));
+    assert_eq!((&response["jobs"], world.status(ids[1])), (&json!([]), "queued".into()));
+}
+
+#[test]
+fn retried_claim_receives_its_grant_from_the_next_leader() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "q");
+    world.submit(&world.task(1));
+    let body = world.claim_body(json!({"wait_ms": 5_000, "start_rerunnable": true}));
+    let call = || Call::post("/v1/claim", &body).header("idempotency-key", "claims/1");
+    let first = world.client.call(call()).ok();
+    cluster.kill_leader();
+    // The new leader then knows that no job is ready, so only the key can make it propose the claim.
+    assert!(world.claim().is_none());
+    let retried = world.client.call(call()).ok();
+    assert_eq!((&retried["jobs"], &retried["waited_ms"]), (&first["jobs"], &json!(0)));
+}
